@@ -12,9 +12,10 @@ from typing import Any, Final
 
 from rewinddb.backup.images.capture import capture as capture_image
 from rewinddb.backup.images.consolidation import consolidate as consolidate_chains
-from rewinddb.backup.images.expire import delete_image, delete_images
+from rewinddb.backup.images.expire import delete_image
 from rewinddb.backup.images.expire import expire as apply_retention
 from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.images.named_deletion import delete_images
 from rewinddb.backup.recovery.incremental import capture_incremental
 from rewinddb.backup.recovery.synthesis import synthesise as synthesise_image
 from rewinddb.backup.recovery.verify import verify as verify_vault
@@ -44,10 +45,12 @@ from rewinddb.backup.vault_requests import (
 from rewinddb.backup.vaults import holds
 from rewinddb.backup.vaults.access import claim_if_new, open_vault
 from rewinddb.backup.vaults.copying import copy_vault
+from rewinddb.backup.vaults.erasure_list import read_erasures
 from rewinddb.backup.vaults.inventory import VaultListing, list_vault
 from rewinddb.backup.vaults.locations import local_directory
 from rewinddb.backup.vaults.manifest import ImageSummary, image_name, summarize_image
 from rewinddb.backup.vaults.vault import Label, Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault_contents import IMAGES
 from rewinddb.backup.vaults.writers import writing_to
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
@@ -85,6 +88,7 @@ def capture(request: CaptureImage, pipe: WorkerPipe[VaultOpened, WriteImage]) ->
                 with suppress(RewindError):  # a backup that is reported as failed must not be listed
                     delete_image(vault, command.image.image)
                 raise
+        _check_erasure_list(vault, command.image.image)
         return CapturedImage(summarize_image(captured.manifest), captured.sha256, reason)
 
 
@@ -119,8 +123,9 @@ def expire(request: ExpireImages, pipe: SimplePipe) -> DeletionReport:
 def delete(request: DeleteImages, pipe: SimplePipe) -> DeletionReport:
     with writing_to(request.vault.open(), request.writer) as vault:
         images = _selected_images(vault, request)
-        delete_images(vault, images, request.retention, request.now_ms, request.dry_run, progress_reporter(pipe))
-    return DeletionReport(images=images, dry_run=request.dry_run)
+        progress = progress_reporter(pipe)
+        consolidated = delete_images(vault, images, request.retention, request.now_ms, request.dry_run, progress)
+    return DeletionReport(images=images, consolidated=consolidated, dry_run=request.dry_run)
 
 
 def hold(request: SetHolds, pipe: SimplePipe) -> HoldReport:
@@ -159,8 +164,20 @@ def sync(request: SyncVault, pipe: SimplePipe) -> SyncReport:
     return SyncReport(copied.images, copied.objects, copied.bytes, list(copied.problems))
 
 
+def _check_erasure_list(vault: Vault, image: str) -> None:
+    """Fails a backup that no restore would accept. It is kept, because the list can be repaired."""
+    try:
+        read_erasures(vault)
+    except UnfitArchive as error:
+        raise UnfitArchive(
+            f"The base backup {image} is stored, but not restorable. {error.message}", error.hint
+        ) from error
+
+
 def _selected_images(vault: Vault, request: ImagesRequest[Any]) -> list[str]:
-    return [image for image in request.images if not request.skip_missing or holds.image_exists(vault, image)]
+    return [
+        image for image in dict.fromkeys(request.images) if not request.skip_missing or vault.names(f"{IMAGES}/{image}")
+    ]
 
 
 def _check_label(vault: Vault, label: Label | None, expected: Label) -> None:

@@ -220,12 +220,14 @@ class DeletionReport(Struct, frozen=True, kw_only=True):
         slices: the number of archived segments.
         leftovers: base backups that were never finished.
         kept: backup name -> reason for keeping it.
+        consolidated: incremental backups that were made full, because they depended on a deleted one.
     """
 
     images: list[str]
     slices: int = 0
     leftovers: list[str] = []
     kept: dict[str, str] = {}
+    consolidated: list[str] = []
     dry_run: bool
 
 

@@ -109,7 +109,7 @@ def _serve_from_vault(
     from rewinddb.backup.recovery.partial_restore import plan_full_restore
     from rewinddb.backup.recovery.restore_plan import retry_with_older_image
 
-    vault = vault_args.open()
+    vault = vault_args.open(target_text, image).vault
     target = parse_target_in_vault(vault, target_text)
 
     def serve(planned: RestorePlan | PartialRestorePlan) -> int:

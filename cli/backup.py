@@ -5,8 +5,9 @@ By default the server does the work, as a job. With --vault URL the command work
 
 from __future__ import annotations
 
+import shlex
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final, NoReturn
@@ -14,8 +15,8 @@ from typing import Any, Final, NoReturn
 import click
 from msgspec import to_builtins
 
+from rewinddb.backup.vaults.access import VaultRef
 from rewinddb.backup.vaults.replication_gaps import format_gap_lines, gaps_field
-from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.backup.vaults.writers import OfflineTool
 from rewinddb.cli.admin_client import AdminClient, JobFailed, Row, without_none
 from rewinddb.cli.click_classes import SectionedCommand, SectionedGroup
@@ -29,7 +30,9 @@ from rewinddb.cli.options import (
     pop_connection_params,
 )
 from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, Output, RestoreProgressBar, format_rate
+from rewinddb.cli.suggested_commands import complete_commands
 from rewinddb.cli.vault_arguments import (
+    OpenedVault,
     VaultArguments,
     image_option,
     now_ms,
@@ -86,7 +89,7 @@ def backup(
 def _format_stored_image(image: Row) -> list[str]:
     reason = f", because {image['full_because']}" if image.get("full_because") else ""
     return [
-        f"image {image['image']} in vault {image['vault']} ({image['url']}), {format_size(image['bytes'])}",
+        f"base backup {image['image']} in vault {image['vault']} ({image['url']}), {format_size(image['bytes'])}",
         f"    {format_kind(image)}{reason}",
     ]
 
@@ -95,7 +98,7 @@ def _format_stored_image(image: Row) -> list[str]:
 @vault_options
 @client_options
 def backups(**flags: Any) -> None:
-    """List each vault's base backups (images), archived log, restorable time ranges and latest checks."""
+    """List each vault's base backups, archived log, restorable time ranges and latest checks."""
     if click.get_current_context().invoked_subcommand is not None:
         return
     output, vault_args = Output(flags), VaultArguments.pop_from(flags)
@@ -103,12 +106,16 @@ def backups(**flags: Any) -> None:
         if vault_args.is_url:
             from rewinddb.backup.vaults.inventory import list_vault
 
-            vaults = [summarize_vault(to_builtins(list_vault(vault_args.open())), None, ())]
+            vaults = [summarize_vault(to_builtins(list_vault(vault_args.open().vault)), None, ())]
         else:
             with AdminClient(pop_connection_params(flags)) as client:
                 vaults = _list_server_vaults(client, vault_args.vault)
-        lines = [line for vault in vaults for line in [*format_vault(vault), ""]]
-        output.done(lines[:-1] or ["The server has no vaults; add one with `rewinddb vault add`."], {"vaults": vaults})
+        lines = [complete_commands(line) for vault in vaults for line in [*format_vault(vault), ""]]
+        for line in lines[:-1] or ["The server has no vaults; add one with `rewinddb vault add`."]:
+            output.result(line)
+        if errors := [f"vault {one['name']} cannot be listed: {one['error']}" for one in vaults if one["log"] is None]:
+            output.failed("; ".join(errors), {"vaults": vaults})
+        output.done([], {"vaults": vaults})
 
 
 def _list_server_vaults(client: AdminClient, name: str | None) -> list[Row]:
@@ -136,7 +143,7 @@ def export_archive(to: str, image: str | None, file: str | None, selected: tuple
     """
     from rewinddb.backup.dump_export import DumpExportOptions, export
     from rewinddb.backup.recovery.partial_restore import plan_partial_restore
-    from rewinddb.backup.recovery.restore_plan import plan_from_vault
+    from rewinddb.backup.recovery.restore_plan import RestorePlan, plan_from_vault, retry_with_older_image
     from rewinddb.backup.vaults.plan import NoBaseImage
     from rewinddb.dump.codec import codec_for_file, get_codec
     from rewinddb.dump.dump import default_top_directory
@@ -149,19 +156,26 @@ def export_archive(to: str, image: str | None, file: str | None, selected: tuple
         path = None if file == "-" else Path(file or default_name).absolute()
         if path is not None and path.exists() and not flags["overwrite_file"]:
             raise BadSetting(f"Output file already exists: {path}")
-        vault = vault_args.open()
+        vault = vault_args.open(to, image).vault
         target = parse_target_in_vault(vault, to)
-        try:
-            planned = plan_from_vault(vault, target, image, selected)
-        except NoBaseImage:
-            parts = None if selected or image else plan_partial_restore(vault, target)
-            if parts is None or len(parts.planned) > 1:
-                raise
-            planned = parts.base
-            output.warn(f"Only {', '.join(planned.plan.image.selection)}: there is no backup of the whole server.")
         options = DumpExportOptions(path, names, codec, flags["level"], flags["threads"], flags["temp_dir"])
+
+        def plan(without: Collection[str]) -> RestorePlan:
+            try:
+                return plan_from_vault(vault, target, image, selected, without=without)
+            except NoBaseImage:
+                parts = None if selected or image else plan_partial_restore(vault, target, without=without)
+                if parts is None or len(parts.planned) > 1:
+                    raise
+                selection = ", ".join(parts.base.plan.image.selection)
+                output.warn(f"Only {selection}: there is no backup of the whole server.")
+                return parts.base
+
         with output.progress_bar("loading rows") as bar:
-            summary, gaps = export(planned, options, RestoreProgressBar(bar), bar)
+            planned, exported = retry_with_older_image(
+                plan, lambda planned: export(planned, options, RestoreProgressBar(bar), bar), output.warn
+            )
+        summary, gaps = exported
         done = f"Done ({summary.seconds:.2f} seconds): {path or '<stdout>'}"
         document = {"file": None if path is None else str(path), **asdict(summary), "plan": planned.as_plain()}
         document |= gaps_field(gaps)
@@ -191,7 +205,7 @@ class VaultTask:
     def run(
         self,
         request: Row,
-        run_locally: Callable[[WritableVault, RestoreProgressBar], object],
+        run_locally: Callable[[OpenedVault, RestoreProgressBar], object],
         format_result: Callable[[str, Row], list[str]],
     ) -> NoReturn:
         """Runs the task and exits.
@@ -202,10 +216,10 @@ class VaultTask:
             format_result: formats the result for one vault, given the vault's name.
         """
         if self.vault_args.is_url:
-            vault = OfflineTool().attach(self.vault_args.open())
+            opened = self.vault_args.open(image=next(iter(request.get("images", ())), None))
             with self.output.progress_bar(self._title) as bar:
-                document = to_builtins(run_locally(vault, RestoreProgressBar(bar)))
-            results = {vault.url: document}
+                document = to_builtins(run_locally(opened, RestoreProgressBar(bar)))
+            results = {opened.vault.url: document}
             if self._warn_of_problems(results):
                 self.output.done([f"{self._title} failed"], document, EXIT_FAILED)
         else:
@@ -244,11 +258,13 @@ class VaultTask:
 def verify(depth: str, part: str | None, **flags: Any) -> None:
     """Check the integrity of base backups and the archived log."""
 
-    def run_locally(vault: WritableVault, progress: RestoreProgressBar) -> object:
+    def run_locally(opened: OpenedVault, progress: RestoreProgressBar) -> object:
         from rewinddb.backup.recovery.verify import verify as run_verification
 
         with tempfile.TemporaryDirectory(prefix="rewinddb-verify-") as scratch:
-            return run_verification(vault, depth, progress, Path(scratch) / "rows", fraction).summary()
+            return run_verification(
+                OfflineTool().attach(opened.vault), depth, progress, Path(scratch) / "rows", fraction
+            ).summary()
 
     task = VaultTask("verify", flags)
     with task.output.errors():
@@ -273,7 +289,7 @@ def _format_verification(name: str, result: Row) -> list[str]:
 
 
 def _format_contents(images: int, segments: int, separator: str) -> str:
-    return plural(images, "image") + separator + plural(segments, "log segment")
+    return plural(images, "base backup") + separator + plural(segments, "log segment")
 
 
 @click.command("drill", cls=SectionedCommand, epilog=EXIT_CODES)
@@ -282,11 +298,11 @@ def _format_contents(images: int, segments: int, separator: str) -> str:
 def drill(**flags: Any) -> None:
     """Test a restore: restore the latest state into a temporary directory, check it, and report the recovery time."""
 
-    def run_locally(vault: WritableVault, progress: RestoreProgressBar) -> object:
+    def run_locally(opened: OpenedVault, progress: RestoreProgressBar) -> object:
         from rewinddb.backup.recovery.drill import drill as run_drill
 
         with tempfile.TemporaryDirectory(prefix="rewinddb-drill-") as scratch:
-            return run_drill(vault, Path(scratch) / "rows", progress)
+            return run_drill(OfflineTool().attach(opened.vault), Path(scratch) / "rows", progress)
 
     task = VaultTask("drill", flags)
     with task.output.errors():
@@ -314,12 +330,11 @@ def consolidate(**flags: Any) -> None:
     The chain stays until the retention policy deletes it.
     """
 
-    def run_locally(vault: WritableVault, progress: RestoreProgressBar) -> object:
+    def run_locally(opened: OpenedVault, progress: RestoreProgressBar) -> object:
         from rewinddb.backup import vault_jobs
         from rewinddb.backup.vault_requests import ConsolidateImages
-        from rewinddb.backup.vaults.access import VaultRef
 
-        request = ConsolidateImages(vault=VaultRef(task.vault_args.access()), writer=OfflineTool())
+        request = ConsolidateImages(vault=VaultRef(opened.access), writer=OfflineTool())
         return vault_jobs.consolidate(request, _ProgressPipe(progress))
 
     task = VaultTask("consolidate", flags)
@@ -329,14 +344,18 @@ def consolidate(**flags: Any) -> None:
 
 def _format_consolidation(name: str, result: Row) -> list[str]:
     return [
-        f"{name}: full image {image['image']} from {image['parent']}, {format_size(image['stored_bytes'])}"
+        f"{name}: full backup {image['image']} from {image['parent']}, {format_size(image['stored_bytes'])}"
         for image in result["images"]
     ] or [f"{name}: nothing to consolidate: there is no incremental backup after the last full one"]
 
 
 @click.command("expire", cls=SectionedCommand, epilog=EXIT_CODES)
 @click.option(
-    "--image", "images", multiple=True, metavar="NAME", help="Delete this base backup, unless retention keeps it."
+    "--image",
+    "images",
+    multiple=True,
+    metavar="NAME",
+    help="Delete this base backup, unless retention keeps it. Those that depend on it are consolidated first.",
 )
 @retention_options
 @click.option("--dry-run", is_flag=True, help="Only show what would be deleted.")
@@ -348,19 +367,21 @@ def expire(images: tuple[str, ...], dry_run: bool, **flags: Any) -> None:
     The retention options need --vault URL. A server's vault has its own policy, set with `rewinddb vault add`.
     """
 
-    def run_locally(vault: WritableVault, progress: RestoreProgressBar) -> object:
+    def run_locally(opened: OpenedVault, progress: RestoreProgressBar) -> object:
         from rewinddb.backup import vault_jobs
         from rewinddb.backup.vault_requests import DeleteImages, ExpireImages
-        from rewinddb.backup.vaults.access import VaultRef
         from rewinddb.backup.vaults.retention import parse_policy
 
-        ref, policy = VaultRef(task.vault_args.access()), parse_policy(retention)
+        ref, policy = VaultRef(opened.access), parse_policy(retention)
         pipe = _ProgressPipe(progress)
         if images:
             named = DeleteImages(
                 vault=ref, writer=OfflineTool(), images=list(images), retention=policy, now_ms=now_ms(), dry_run=dry_run
             )
             return vault_jobs.delete(named, pipe)
+        if opened.passed:
+            urls = " or ".join(f"--vault {shlex.quote(url)}" for url in (*opened.passed, opened.vault.url))
+            raise ToolFailed("Nothing is deleted: the vault holds several clusters.", f"Choose one with {urls}.")
         return vault_jobs.expire(
             ExpireImages(vault=ref, writer=OfflineTool(), retention=policy, now_ms=now_ms(), dry_run=dry_run), pipe
         )
@@ -375,11 +396,13 @@ def expire(images: tuple[str, ...], dry_run: bool, **flags: Any) -> None:
 
 def _format_expiry(name: str, result: Row) -> list[str]:
     action = "would delete" if result["dry_run"] else "deleted"
+    consolidation = "would consolidate" if result["dry_run"] else "consolidated"
     return [
         f"{name}: {action} {_format_contents(len(result['images']), result['slices'], ' and ')}",
-        *(f"    {action} image {image}" for image in result["images"]),
+        *(f"    {consolidation} base backup {image}" for image in result.get("consolidated", ())),
+        *(f"    {action} base backup {image}" for image in result["images"]),
         *(f"    {action} the files of an unfinished backup: {backup}" for backup in result["leftovers"]),
-        *(f"    kept image {image}: {reason}" for image, reason in result["kept"].items()),
+        *(f"    kept base backup {image}: {reason}" for image, reason in result["kept"].items()),
     ]
 
 
@@ -391,10 +414,10 @@ def _format_expiry(name: str, result: Row) -> list[str]:
 def hold(image: str, release: bool, **flags: Any) -> None:
     """Exempt a base backup from retention."""
 
-    def run_locally(vault: WritableVault, progress: RestoreProgressBar) -> Row:
+    def run_locally(opened: OpenedVault, progress: RestoreProgressBar) -> Row:
         from rewinddb.backup.vaults import holds
 
-        (holds.release if release else holds.hold)(vault, image)
+        (holds.release if release else holds.hold)(OfflineTool().attach(opened.vault), image)
         return {"images": [image], "held": not release}
 
     action = "release" if release else "hold"

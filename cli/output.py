@@ -18,6 +18,7 @@ from typing import Any, Final, NoReturn
 import click
 
 from rewinddb.cli.click_classes import fields_to_options
+from rewinddb.cli.suggested_commands import complete_commands
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.escaping import escape_indented, escape_line
@@ -55,7 +56,7 @@ class Output:
 
     def warn(self, line: str) -> None:
         self.warnings.append(line)
-        click.echo(f"Warning: {escape_indented(line)}", err=True)
+        click.echo(f"Warning: {escape_indented(complete_commands(line))}", err=True)
 
     def result(self, line: str) -> None:
         """Prints one line of the result, unless --quiet or --json is given."""
@@ -72,7 +73,7 @@ class Output:
 
     def failed(self, message: str, document: Any, code: int = EXIT_FAILED) -> NoReturn:
         """Prints an error and, with --json, `document`, and exits."""
-        click.echo(f"Error: {escape_indented(message.removeprefix('Error: '))}", err=True)
+        click.echo(f"Error: {escape_indented(complete_commands(message.removeprefix('Error: ')))}", err=True)
         self.done([], document, code)
 
     @contextmanager

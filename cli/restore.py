@@ -199,12 +199,11 @@ def _restore_into_directory(
     from rewinddb.app.new_cluster.restore_directory import check_empty, restore_to_directory
     from rewinddb.backup.recovery.partial_restore import plan_full_restore
     from rewinddb.backup.recovery.restore_plan import retry_with_older_image
-    from rewinddb.backup.vaults.lineage import list_successors
 
     parse_recovery_target(target_text, now_ms())  # only to validate it
     check_empty(data_dir)
     try:
-        opened = vault_args.open_for(target_text, server)
+        opened = vault_args.open_for(target_text, server, image)
     except ServerUnreachable as error:
         error.hint += " If that server is lost, give the vault's URL: --vault file:///..."
         raise
@@ -214,8 +213,6 @@ def _restore_into_directory(
 
     def run_restore(planned: RestorePlan | PartialRestorePlan) -> NewCluster:
         if dry_run:
-            for line in superseded:
-                output.warn(line)
             output.done([*planned.describe(), f"into the new directory {data_dir}"], planned.as_plain())
         for line in planned.describe():
             output.notice(line)
@@ -223,14 +220,10 @@ def _restore_into_directory(
             return restore_to_directory(planned, data_dir, RestoreProgressBar(bar), now_ms)
 
     target = parse_target_in_vault(vault, target_text)
-    superseded = [
-        f"This vault ends where its cluster was lost. For the data of a cluster recovered from it, use --vault {url}"
-        for url in list_successors(vault)
-    ]
     planned, cluster = retry_with_older_image(
         partial(plan_full_restore, vault, target, image, history), run_restore, output.warn
     )
-    _report_new_cluster(output, vault_args, vault.url, data_dir, planned, cluster, superseded=superseded)
+    _report_new_cluster(output, vault_args, vault.url, data_dir, planned, cluster, vault_notes=opened.notes)
 
 
 def _report_new_cluster(
@@ -241,7 +234,7 @@ def _report_new_cluster(
     planned: RestorePlan | PartialRestorePlan,
     cluster: NewCluster,
     *,
-    superseded: list[str],
+    vault_notes: tuple[str, ...],
 ) -> NoReturn:
     from rewinddb.backup.recovery.gap_report import gaps_at_restore
     from rewinddb.backup.vaults.lineage import cluster_location
@@ -249,7 +242,7 @@ def _report_new_cluster(
     state, built, base = cluster.rebuilt, cluster.indexes, planned.base
     gaps = gaps_field(gaps_at_restore(state, base.source, base.contents.segments))
     warnings = [] if cluster.missing_data is None else list(cluster.missing_data.in_words())
-    for line in (*warnings, *superseded, *paused_notices(state.catalog)):
+    for line in (*warnings, *paused_notices(state.catalog)):
         output.warn(line)
     next_vault = cluster_location(vault_url, cluster.cluster_id)
     add_vault = shlex.join(
@@ -276,7 +269,7 @@ def _report_new_cluster(
         "tables": cluster.tables,
         "restored": names,
         "not_restored": [] if cluster.missing_data is None else list(cluster.missing_data.tables),
-        "warnings": [*warnings, *superseded],
+        "warnings": [*warnings, *vault_notes],
         "next_vault": next_vault,
         "rows": state.rows,
         "log_entries": state.entries,

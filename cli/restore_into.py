@@ -6,11 +6,11 @@ The differences are counted first. Rows there are changed or deleted only with -
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from typing import NoReturn
 
-from rewinddb.backup.recovery.restore_plan import plan_from_vault
+from rewinddb.backup.recovery.restore_plan import plan_from_vault, retry_with_older_image
 from rewinddb.backup.service.restore.request import Affixes, rename_tables
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.replication_gaps import format_gap_lines, gaps_field
@@ -64,9 +64,13 @@ def _open_past_tables(
     if (opened := vault_args.open_for(target_text, server)) is None:
         yield tables_at(server, _pin_recovery_target(target_text, server), selection)
         return
-    planned = plan_from_vault(opened.vault, parse_target_in_vault(opened.vault, target_text), None, names)
-    bar = output.progress_bar("loading rows")
-    with bar, rebuilt_tables(planned, selection.names, RestoreProgressBar(bar)) as tables:
+    vault, target = opened.vault, parse_target_in_vault(opened.vault, target_text)
+    with output.progress_bar("loading rows") as bar, ExitStack() as stack:
+        _, tables = retry_with_older_image(
+            lambda without: plan_from_vault(vault, target, None, names, without=without),
+            lambda planned: stack.enter_context(rebuilt_tables(planned, selection.names, RestoreProgressBar(bar))),
+            output.warn,
+        )
         bar.stop()
         yield tables
 

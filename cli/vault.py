@@ -22,6 +22,7 @@ from rewinddb.cli.click_classes import PathArgument, SectionedGroup
 from rewinddb.cli.options import client_options, export_option, file_option, output_options, pop_connection_params
 from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, Output
 from rewinddb.cli.row_commands import add_remove_command, add_update_command
+from rewinddb.cli.suggested_commands import complete_commands
 from rewinddb.cli.vault_arguments import VaultArguments, pop_retention, retention_options, split_names, vault_options
 from rewinddb.cli.vault_listing import format_status
 from rewinddb.model.errors import BadSetting, ToolFailed
@@ -147,17 +148,22 @@ def check(name: str | None, **flags: Any) -> None:
         if vault_args.is_url:
             from rewinddb.backup.vaults.inventory import list_vault
 
-            checks = _check_contents(str(vault_args.vault), to_builtins(list_vault(vault_args.open())))
+            checks = _check_contents(str(vault_args.vault), to_builtins(list_vault(vault_args.open().vault)))
         else:
             with AdminClient(pop_connection_params(flags)) as client:
                 name = name or vault_args.vault
                 rows = [client.row_by_name("vaults", name)] if name else client.rows("vaults")
                 checks = [check for row in rows for check in _check_server_vault(client, row)]
         output.done(
-            [f"{label}: {f'FAILED: {reason}' if reason else 'ok'}" for label, reason in checks],
+            [_format_check(label, reason) for label, reason in checks],
             {"checks": [{"check": label, "ok": not reason, "why": reason or None} for label, reason in checks]},
             EXIT_FAILED if any(reason for _, reason in checks) else EXIT_OK,
         )
+
+
+def _format_check(label: str, reason: str) -> str:
+    outcome = f"FAILED: {complete_commands(reason)}" if reason else "ok"
+    return f"{label.replace(': has an image of ', ': has a base backup of ')}: {outcome}"
 
 
 # Scripts identify a check in the JSON output by its label, so the labels must not change.
@@ -195,7 +201,7 @@ def sync(source: str, target: str, **flags: Any) -> None:
         request = {"task": "sync", "vaults": [source], "to": target}
         row = client.run_job("backup_tasks", request, "sync", quiet=output.quiet)
         result = (row["result"] or {}).get(source, {})
-        copied = f"{plural(result['images'], 'image')}, {plural(result['objects'], 'object')}"
+        copied = f"{plural(result['images'], 'base backup')}, {plural(result['objects'], 'object')}"
         output.done([f"{source} to {target}: {copied}, {format_size(result['bytes'])}", "sync successful"], row)
 
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import click
 
 from rewinddb.backup.vaults.locations import directory_url
+from rewinddb.backup.vaults.plan import LATEST
 from rewinddb.backup.vaults.recovery_target import RecoveryTarget, parse_recovery_target
 from rewinddb.backup.vaults.vault import LABEL, DamagedLabel, Vault
 from rewinddb.backup.vaults.vault_contents import IMAGES
@@ -22,6 +23,7 @@ from rewinddb.cli.click_classes import VAULT, PathArgument, SectionOption
 from rewinddb.cli.options import combine
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
+from rewinddb.model.escaping import escape_line
 from rewinddb.model.selection import parse_name
 
 if TYPE_CHECKING:
@@ -29,7 +31,7 @@ if TYPE_CHECKING:
 
 ARCHIVING_STATES: Final = ("ok", "starting")  # a vault in these states will soon have the latest changes
 ARCHIVE_TIMEOUT_S: Final = 10.0
-RETENTION_FIELDS: Final = ("keep_images", "keep_days", "window_days", "minimum_images")
+RETENTION_FIELDS: Final = ("keep_images", "keep_full", "keep_days", "window_days", "minimum_images")
 
 _FILE: Final = PathArgument(exists=True, dir_okay=False, path_type=Path)
 _option = partial(click.option, cls=SectionOption, section=VAULT)
@@ -44,6 +46,9 @@ image_option = click.option(
 )
 retention_options = combine(
     click.option("--keep-images", type=click.IntRange(1), help="Retention: keep the latest N base backups."),
+    click.option(
+        "--keep-full", type=click.IntRange(1), help="Retention: keep the latest N full backups and later ones."
+    ),
     click.option("--keep-days", type=float, help="Retention: keep the base backups of the last N days."),
     click.option("--window-days", type=float, help="Retention: keep any time of the last N days restorable."),
     click.option("--minimum-images", type=click.IntRange(1), help="Retention: keep at least N base backups."),
@@ -56,8 +61,12 @@ def pop_retention(flags: dict[str, Any]) -> dict[str, Any]:
 
 
 class OpenedVault(NamedTuple):
+    """For `notes`, which have been printed, and `passed`, see `ResolvedUrl`."""
+
     vault: Vault
     access: VaultAccess
+    notes: tuple[str, ...] = ()
+    passed: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -98,11 +107,19 @@ class VaultArguments:
         files = (self.key, self.passphrase_file, self.options)
         return access_for_url(url, *("" if file is None else str(file.absolute()) for file in files))
 
-    def open(self) -> Vault:
-        """Opens a vault given by URL. Raises BadSetting, VaultUnavailable, or UnfitArchive if there is none."""
-        return _open(self.access())
+    def open(self, target: str = LATEST, image: str | None = None) -> OpenedVault:
+        """Opens the cluster to which a URL leads for a recovery target, or for the base backup `image`.
 
-    def open_for(self, target: str, server: ConnectionParams) -> OpenedVault | None:
+        Raises BadSetting, VaultUnavailable, AmbiguousLineage, or UnfitArchive if there is no vault.
+        """
+        from rewinddb.backup.vaults.url_resolution import resolve_url
+
+        access, notes, passed = resolve_url(self.access(), parse_recovery_target(target, now_ms()), image, now_ms())
+        for note in notes:
+            click.echo(f"Warning: {escape_line(note)}", err=True)
+        return OpenedVault(_open(access), access, notes, passed)
+
+    def open_for(self, target: str, server: ConnectionParams, image: str | None = None) -> OpenedVault | None:
         """Decides where a command reads the past: None means on `server`, or else from this vault in its own process.
 
         A vault of `server` may be given by name, and is then opened once it has reached the recovery target. The files
@@ -113,10 +130,9 @@ class VaultArguments:
         if self.vault is None:
             return None
         if self.is_url:
-            access = self.access()
-        else:
-            with AdminClient(server) as client:
-                access = stored_access(_wait_for_vault(client, self.vault, parse_recovery_target(target, now_ms())))
+            return self.open(target, image)
+        with AdminClient(server) as client:
+            access = stored_access(_wait_for_vault(client, self.vault, parse_recovery_target(target, now_ms())))
         return OpenedVault(_open(access), access)
 
 
@@ -152,7 +168,7 @@ def _wait_for_vault(client: AdminClient, name: str, target: RecoveryTarget) -> R
     index = row["shipped_index"]
     raise ToolFailed(
         f"The vault {name} ({row['state']}) lacks {missing}, so {target.text!r} cannot be restored from it.",
-        "Let the vault catch up (`rewinddb vault resume NAME` if it is paused), or restore into the running server."
+        f"Let the vault catch up (`rewinddb vault resume {name}` if it is paused), or restore into the running server."
         + ("" if index is None else f" The latest target in the vault is `--to index:{index}`."),
     )
 

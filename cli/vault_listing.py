@@ -87,14 +87,16 @@ def format_vault(summary: Row) -> list[str]:
     if summary.get("histories"):
         lines.append("    MIXED: two servers wrote here; `restore --to latest` needs --history ID:")
     for history in summary.get("histories", ()):
-        images = f", images {', '.join(history['images'])}" if history["images"] else ""
+        images = f", base backups {', '.join(history['images'])}" if history["images"] else ""
         entries = f"entries {history['after_index'] + 1} to {history['last_index']}"
         lines.append(f"        history: {history['history']}, {entries}, until {history['last_time']}{images}")
     for span in summary["restorable"]:
         times = f"{span['first_time']} to {span['last_time']}"
         lines.append(f"    restorable: {times} (log index {span['first_log_index']} to {span['last_log_index']})")
-    if not summary["restorable"]:
-        tables = "the tables in the images, and those created since" if summary["images"] else "nothing yet"
+    if not summary["restorable"] and (summary["damaged"] or any(image.get("damage") for image in summary["images"])):
+        lines.append("    restorable: no state of the whole server, because of the damage below")
+    elif not summary["restorable"]:
+        tables = "the tables in the base backups, and those created since" if summary["images"] else "nothing yet"
         lines.append(f"    restorable: {tables}: there is no backup of the whole server")
     log = summary["log"]
     if log["slices"]:
@@ -113,7 +115,7 @@ def format_vault(summary: Row) -> list[str]:
 
 def format_status(vault: Row) -> str:
     """Formats the state of log archiving, from a row of `vaults` or a vault's summary."""
-    parts = [str(vault["state"])]
+    parts = [str(vault["state"]).replace("a new image", "a new base backup")]
     if vault["error"]:
         parts.append(str(vault["error"]))
     if vault["shipped_index"] is not None:
@@ -133,7 +135,7 @@ def _format_check(check: Row) -> str:
     if check["restore_seconds"] is not None:
         parts.append(f"restored in {check['restore_seconds']} s")
     if check["newer_images"]:
-        parts.append(f"{plural(check['newer_images'], 'image')} since")
+        parts.append(f"{plural(check['newer_images'], 'base backup')} since")
     if check["error"]:
         parts.append(str(check["error"]))
     return ", ".join(parts)
@@ -142,7 +144,7 @@ def _format_check(check: Row) -> str:
 def _format_image(image: Row) -> list[str]:
     selection = ", ".join(image["selection"]) or "the whole server"
     lines = [
-        f"    image: {image['image']}{'  (held)' if image.get('held') else ''}",
+        f"    base backup: {image['image']}{'  (held)' if image.get('held') else ''}",
         f"        of: {selection}, {plural(len(image['tables']), 'table')}, log index {image['log_index']}",
         f"        kind: {format_kind(image)}",
         f"        time: {image['time']}, taken in {image['seconds']:.1f} s",

@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 import shutil
 
 import pytest
@@ -65,6 +66,37 @@ def test_restore_into_a_directory_from_a_named_vault(shop, tmp_path):
         assert orders(there) == expected
     _, why = command("restore", "--to", "latest", "--data-dir", tmp_path / "x", "--vault", "no", "-c", port, expect=1)
     assert "There is no `no` in `vaults`" in why and not (tmp_path / "x").exists()
+
+
+def test_vault_that_cannot_be_listed_is_an_error(shop, tmp_path):
+    port, conn = shop
+    done(conn)
+    (tmp_path / "far").rename(tmp_path / "unmounted")
+    said, why = command("backups", "-c", port, "--json", expect=1)
+    assert "vault far cannot be listed" in why
+    assert {vault["name"]: len(vault["images"]) for vault in json.loads(said)["vaults"]} == {"near": 1, "far": 0}
+
+
+def test_suggested_command_removes_a_damaged_backup_that_exports_pass_over(shop, tmp_path):
+    port, conn = shop
+    done(conn)
+    r.db("shop").table("orders").insert({"id": ROWS}).run(conn)
+    damaged = done(conn)["images"][0]["image"]
+    shipped(conn, "near")
+    shutil.copytree(
+        tmp_path / "near", tmp_path / "a copy", ignore=shutil.ignore_patterns("marks", "writers", "*.part-*")
+    )
+    url = f"file://{tmp_path}/a copy"
+    [block] = tmp_path.glob(f"a copy/images/{damaged}/*/0*")
+    block.write_bytes(block.read_bytes()[::-1])
+    said, why = command("backups", "export", "--vault", url, "-f", tmp_path / "out.tar.gz")
+    assert f"{ROWS + 1} rows" in said and damaged in why
+    into = ["-i", "shop.orders", "--as", "shop.orders=shop.again", "--into", f"rethinkdb://admin@{port}"]
+    command("restore", "--to", "latest", "--vault", url, *into)
+    assert r.db("shop").table("again").count().run(conn) == ROWS + 1
+    _, why = command("expire", "--keep-images", "1", "--vault", url, expect=1)
+    command(*shlex.split(re.search(r"`rewinddb (expire .*?)`", why)[1]))
+    command("verify", "--vault", url)
 
 
 def test_restore_into_a_directory_needs_a_target(tmp_path):

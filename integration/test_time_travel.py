@@ -134,7 +134,7 @@ def test_restore_to_new_cluster(start, server, conn, shop, tmp_path, rng):
     for number, words in enumerate(targets):
         folder = tmp_path / f"restored{number}"
         planned, _ = command("restore", "--to", words, "--vault", vault, "--data-dir", folder, "--dry-run")
-        assert "install image" in planned and not folder.exists()
+        assert "install base backup" in planned and not folder.exists()
         said, _ = command("restore", "--to", words, "--vault", vault, "--data-dir", folder)
         assert said.rstrip().endswith("restore successful")
         restored = start(data_dir=folder)

@@ -7,6 +7,7 @@ to the operator. The exit code is 0 if the vault was restored or is empty; only 
 from __future__ import annotations
 
 import os
+import shlex
 import signal
 import sys
 import threading
@@ -24,10 +25,17 @@ from rewinddb.app.new_cluster.restore_directory import NewCluster, restore_to_di
 from rewinddb.backup.recovery.restore_plan import RestorePlan, plan_from_vault, retry_with_older_image
 from rewinddb.backup.vaults.access import VaultAccess, open_vault
 from rewinddb.backup.vaults.archive_job import MARK_INTERVAL_S
-from rewinddb.backup.vaults.lineage import ClusterArchive, base_url, current_archive, list_cluster_archives
+from rewinddb.backup.vaults.lineage import (
+    AmbiguousLineage,
+    ClusterArchive,
+    base_url,
+    current_archive,
+    later_writers,
+    list_cluster_archives,
+)
 from rewinddb.backup.vaults.locations import local_directory
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault import LABEL, Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import list_segments
 from rewinddb.backup.vaults.vault_time import log_end_ms
 from rewinddb.model.clocks import WallClock
@@ -63,6 +71,11 @@ def restore_newest(
     if directory is not None and not Path(directory).is_dir():
         raise VaultUnavailable(f"The directory {directory} does not exist.", "Mount it; for a first start, create it.")
     archives = list_cluster_archives(access.url, open_at)
+    for unknown in (one for one in archives if not one.has_label):
+        raise AmbiguousLineage(
+            f"{unknown.url} has no readable {LABEL} that identifies its cluster.",
+            f"Restore it with `rewinddb restore --to latest --vault {shlex.quote(unknown.url)} --data-dir DIRECTORY`.",
+        )
     archive = current_archive(archives, access.url, cluster)
     if archive is None:
         say(f"The vault {access.url} is empty, so the cluster starts without data")
@@ -78,6 +91,11 @@ def restore_newest(
     for other in archives:
         if not other.has_backup and other.end_ms > archive.end_ms:
             say(f"Warning: {other.url} was written later, but has no backup: its changes cannot be restored")
+    for other in later_writers(archive, archives):
+        say(
+            f"Warning: {other.url} was written later, until {format_time(other.end_ms)}. If that cluster is the "
+            f"current one, start again with empty data directories and --bootstrap-cluster {other.cluster_id}"
+        )
 
     def restore(planned: RestorePlan) -> NewCluster:
         say(f"Restoring the cluster {archive.cluster_id} from {archive.url}: {format_size(planned.stored_bytes)}")

@@ -1,7 +1,7 @@
 """Takes a base backup: writes the rows of a checkpoint to a vault as blocks, followed by the manifest.
 
 Invariant: the manifest is written only after every block has been read back and verified, so any listed backup was
-complete.
+complete. A backup succeeds only if the vault still has its whole chain after that.
 """
 
 from __future__ import annotations
@@ -15,7 +15,10 @@ from rewinddb.backup.images.capture_changes import ChangeSet, capture_changes
 from rewinddb.backup.images.capture_tables import Progress, capture_tables
 from rewinddb.backup.images.expire import delete_image
 from rewinddb.backup.vaults.manifest import FORMAT, INCREMENTAL_FORMAT, CaptureRequest, ImageManifest, encode
-from rewinddb.backup.vaults.vault_contents import IMAGES, manifest_name
+from rewinddb.backup.vaults.restorable import (
+    confirm_written,
+)
+from rewinddb.backup.vaults.vault_contents import IMAGES, finished_name, manifest_name
 from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect, Kind
@@ -145,10 +148,12 @@ def _store_blocks(
 
 
 def store_manifest(vault: WritableVault, manifest: ImageManifest) -> CaptureResult:
-    """Completes a base backup whose blocks are stored."""
+    """Completes a base backup whose blocks are stored. Raises NotRestorable if any that it needs are gone."""
     name = manifest_name(manifest.image)
     text = encode(manifest)
     sha256, _ = vault.put(name, text)
     if vault.get(name, sha256) != text:
         raise UnfitArchive(f"The manifest {name} does not read back as it was written.")
+    confirm_written(vault, manifest)
+    vault.put(finished_name(manifest.image), b"")
     return CaptureResult(manifest, sha256)

@@ -6,23 +6,28 @@ stays until retention deletes it.
 
 from __future__ import annotations
 
+import secrets
 import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 
 from rewinddb.backup.images.block_writer import BlockWriter, StoredBlock
 from rewinddb.backup.images.blocks import check_count
 from rewinddb.backup.images.capture import deleting_on_failure, store_manifest
 from rewinddb.backup.images.capture_tables import BLOCK_BYTES
-from rewinddb.backup.images.integrity import Progress, recording_damage
+from rewinddb.backup.images.integrity import Progress, clear_checks, recording_damage
 from rewinddb.backup.images.table_reader import Rows, read_rows, whole_table
+from rewinddb.backup.vaults.erasure_list import read_erasures
 from rewinddb.backup.vaults.history_choice import select_history
-from rewinddb.backup.vaults.manifest import FORMAT, ImageManifest, TableImage, image_name
+from rewinddb.backup.vaults.manifest import FORMAT, ImageManifest, TableImage, encode, image_name
+from rewinddb.backup.vaults.restorable import (
+    confirm_written,
+)
 from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import IMAGES, list_contents, wrong_row_images
+from rewinddb.backup.vaults.vault_contents import IMAGES, list_contents, manifest_name, noting_start, wrong_row_images
 from rewinddb.backup.vaults.writable import WritableVault
-from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.errors import RewindError, UnfitArchive
 
 
 def consolidate(vault: WritableVault, progress: Progress) -> list[ImageManifest]:
@@ -31,6 +36,7 @@ def consolidate(vault: WritableVault, progress: Progress) -> list[ImageManifest]
     Raises UnfitArchive, VaultUnavailable or AmbiguousHistory.
     """
     contents = select_history(list_contents(vault))
+    read_erasures(vault)  # no restore accepts the result without it
     newest = {frozenset(image.selection): image for image in contents.images}
     for orphan in contents.orphans:
         other = newest.get(frozenset(orphan.selection))
@@ -45,17 +51,46 @@ def consolidate(vault: WritableVault, progress: Progress) -> list[ImageManifest]
 
 def _refusal(image: ImageManifest, reason: str) -> UnfitArchive:
     return UnfitArchive(
-        f"The image {image.image} cannot be consolidated: {reason}.",
+        f"The base backup {image.image} cannot be consolidated: {reason}.",
         "Take a full backup with `rewinddb backup --full`.",
     )
 
 
 def _consolidate(vault: WritableVault, image: ImageManifest, progress: Progress) -> ImageManifest:
     name, began_s = image_name(image.time_ms, image.log_index), time.monotonic()
+    with deleting_on_failure(vault, name), noting_start(vault, name):
+        full = _write_blocks(vault, image, f"{IMAGES}/{name}", progress)
+        ended_ms = image.began_ms + round((time.monotonic() - began_s) * 1000)
+        return store_manifest(vault, replace(full, image=name, parent=image.image, ended_ms=ended_ms)).manifest
+
+
+def make_full(vault: WritableVault, image: ImageManifest, progress: Progress) -> None:
+    """Turns an incremental backup into a full one of the same name, so that its holds and dependants stay valid.
+
+    Its manifest is replaced in one step, between writing the new blocks and deleting the old ones. Blocks that a crash
+    leaves behind are deleted with the backup.
+    """
+    directory = f"{IMAGES}/{image.image}/full-{secrets.token_hex(3)}"
+    try:
+        full = _write_blocks(vault, image, directory, progress)
+        confirm_written(vault, image)  # it must not return if it was deleted meanwhile
+    except RewindError:
+        with suppress(RewindError):  # keep the original error
+            vault.delete_many([name for name, _ in vault.names(directory)])
+            vault.delete_empty(directory)
+        raise
+    clear_checks(vault, [image.image])
+    vault.replace(manifest_name(image.image), encode(full))
+    confirm_written(vault, full)
+    vault.delete_many(block.name for block in image.blocks)
+
+
+def _write_blocks(vault: WritableVault, image: ImageManifest, root: str, progress: Progress) -> ImageManifest:
+    """Stores all rows of a chain below the directory `root`, and returns the manifest of a full backup of them."""
     tables, done, total = [], 0, image.rows
-    with deleting_on_failure(vault, name), recording_damage(vault, image), closing(BlockWriter(vault)) as writer:
+    with recording_damage(vault, image), closing(BlockWriter(vault)) as writer:
         for table in image.tables:
-            directory = f"{IMAGES}/{name}/{table.uuid}"
+            directory = f"{root}/{table.uuid}"
             stored: list[StoredBlock] = []
             for number, (keys, rows) in enumerate(_blocks(vault, table)):
                 stored += writer.write(f"{directory}/{number:08d}", table.table_id, keys, rows)
@@ -69,9 +104,7 @@ def _consolidate(vault: WritableVault, image: ImageManifest, progress: Progress)
             tables.append(
                 replace(table, row_bytes=size, row_hash="", blocks=blocks, is_incremental=False, previous=None)
             )
-        full = replace(image, image=name, tables=tuple(tables), format=FORMAT, depends_on=None, ancestors=())
-        ended_ms = image.began_ms + round((time.monotonic() - began_s) * 1000)
-        return store_manifest(vault, replace(full, parent=image.image, ended_ms=ended_ms)).manifest
+    return replace(image, tables=tuple(tables), format=FORMAT, depends_on=None, ancestors=())
 
 
 def _blocks(vault: Vault, table: TableImage) -> Iterator[Rows]:

@@ -1,15 +1,15 @@
 """Deletes expired base backups and archived log segments from a vault.
 
 Invariant: nothing is deleted merely because a listing omitted something. An object is deleted on the basis of a
-manifest that was read or of the timestamp in its own name, and only after a direct check for each object that would
-protect it. A manifest is deleted before its blocks, and a backup before those that it depends on, so a listed backup is
-always complete. The next run cleans up after an interrupted deletion or backup.
+manifest that was read or of the time at which its backup began, and only after a direct check for each object that
+would protect it. A manifest is deleted before its blocks, and a backup before those that it depends on, so a listed
+backup is always complete. The next run cleans up after an interrupted deletion or backup.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -21,28 +21,29 @@ from rewinddb.backup.vaults.access import VaultMissing
 from rewinddb.backup.vaults.chains import dependants
 from rewinddb.backup.vaults.history_choice import select_history
 from rewinddb.backup.vaults.manifest import ImageManifest
+from rewinddb.backup.vaults.restorable import (
+    Restorable,
+    survey,
+)
 from rewinddb.backup.vaults.retention import (
     DAY_MS,
     ExpiryPlan,
     RetentionPolicy,
-    StillRequired,
-    check_deletion,
-    check_no_dependants,
     plan_expiry,
     qualifying_images,
-    required_images,
 )
-from rewinddb.backup.vaults.sealing import UnknownKey
 from rewinddb.backup.vaults.vault import NotInVault, Vault
 from rewinddb.backup.vaults.vault_contents import (
     HOLDS,
     IMAGES,
     VaultContents,
+    finished_name,
     list_contents,
     manifest_name,
     missing_blocks,
     read_manifest,
     record_expired_index,
+    start_times,
     unfinished_images,
     with_dependants,
     wrong_row_images,
@@ -77,26 +78,31 @@ def expire(
         now_ms: the current time; capped at the end of the vault's log.
         running_since_ms: start time of the oldest running backup, if any. A backup may take days.
     """
-    contents, manifests = _list_checked(vault)
-    now_ms = _cap_at_log_end(vault, contents, now_ms)
+    contents, manifests = list_checked(vault)
+    now_ms = cap_at_log_end(vault, contents, now_ms)
     begun_before_ms = now_ms - ABANDONED_AFTER_MS
     if running_since_ms is not None:
         begun_before_ms = min(begun_before_ms, running_since_ms - 1000)  # backup names have a resolution of 1 s
     if contents.damaged:
-        raise _damage_error(vault, *contents.damaged[0])
+        manifest, reason = contents.damaged[0]
+        raise _damage_error(vault, manifest.split("/")[1], reason)
     select_history(contents)
     segments = (*contents.segments, *contents.truncated)
     plan = partial(plan_expiry, contents.images, segments, is_backup_running=running_since_ms is not None)
     expiry = plan(contents.held, policy, now_ms)
-    relied_on = _relied_on(contents.images, expiry.images, policy, now_ms)
-    for image, reason in find_damaged(vault, relied_on, progress, record_checks=not dry_run).items():
-        raise _damage_error(vault, image, reason)
+    if expiry.images or expiry.segments:
+        selections = {frozenset(image.selection) for image in contents.images if image.image in expiry.images}
+        selections |= {frozenset()} if expiry.segments else set()
+        justifying = justifying_images(contents.images, expiry.images, selections, policy, now_ms)
+        for image, reason in find_damaged(vault, justifying, progress, record_checks=not dry_run).items():
+            raise _damage_error(vault, image, reason)
+        _check_afterwards(vault, survey(vault, contents), expiry, justifying)
     if expiry.images:  # reading took time, during which backups may have been held or taken
         held = {image for image in expiry.images if vault.exists(f"{HOLDS}/{image}")}
-        expiry = plan(contents.held | held, policy, now_ms, _unlisted(vault, contents))
+        expiry = plan(contents.held | held, policy, now_ms, unlisted_images(vault, contents))
     leftovers = _leftovers(vault, contents, begun_before_ms)
     if not dry_run:
-        for image in (*_dependants_first(expiry.images, manifests), *leftovers):
+        for image in (*dependants_first(expiry.images, manifests), *leftovers):
             delete_image(vault, image)
         if expiry.gap_until > contents.expired_index:
             record_expired_index(vault, expiry.gap_until)
@@ -106,19 +112,36 @@ def expire(
     return ExpiryResult(expiry, leftovers)
 
 
-def _cap_at_log_end(vault: Vault, contents: VaultContents, now_ms: int) -> int:
+def _check_afterwards(
+    vault: Vault, before: Restorable, expiry: ExpiryPlan, justifying: Iterable[ImageManifest]
+) -> None:
+    """Raises UnfitArchive unless the vault would still restore all that the policy promises and that it does now."""
+    if before.refusal is not None:
+        raise UnfitArchive(f"Nothing is deleted from {vault.url}. {before.refusal.message}", before.refusal.hint)
+    after = before.after_deleting(expiry.images, expiry.segments)
+    for image in justifying:
+        if reason := after.obstacle(image.image):
+            raise _damage_error(vault, image.image, reason)
+    for first, last in before.lacking_in(after, expiry.promised_index):
+        raise UnfitArchive(
+            f"Nothing is deleted from {vault.url}: the log indexes {first} to {last} could no longer be restored.",
+            "Check it with `rewinddb verify`.",
+        )
+
+
+def cap_at_log_end(vault: Vault, contents: VaultContents, now_ms: int) -> int:
     """Caps `now_ms` at the end of the vault's log, because this machine's clock may be ahead."""
     return min(now_ms, listing_end_ms(vault, contents.marks, contents.segments, contents.images))
 
 
 def _damage_error(vault: Vault, image: str, reason: str) -> UnfitArchive:
     return UnfitArchive(
-        f"Nothing is deleted from {vault.url} while it has a damaged image: {image} ({reason}).",
-        "Check it with `rewinddb verify`. If it is not needed, delete it by name: `rewinddb expire --image NAME`.",
+        f"Nothing is deleted from {vault.url} while it has a damaged base backup: {image} ({reason}).",
+        f"Check it with `rewinddb verify`. If it is not needed, delete it: `rewinddb expire --image {image}`.",
     )
 
 
-def _list_checked(vault: Vault) -> tuple[VaultContents, list[ImageManifest]]:
+def list_checked(vault: Vault) -> tuple[VaultContents, list[ImageManifest]]:
     """Lists the vault, counting backups with missing blocks or wrong rows as damaged, so that they satisfy no rule.
 
     Also returns all readable manifests, damaged or not. Raises VaultMissing if the vault disappeared meanwhile.
@@ -135,7 +158,7 @@ def _list_checked(vault: Vault) -> tuple[VaultContents, list[ImageManifest]]:
     return replace(contents, images=tuple(complete), damaged=damaged), [*contents.images, *contents.orphans]
 
 
-def _unlisted(vault: Vault, contents: VaultContents) -> list[ImageManifest]:
+def unlisted_images(vault: Vault, contents: VaultContents) -> list[ImageManifest]:
     """Returns the base backups that were completed after the listing `contents`, or that it omitted."""
     names = {name.split("/")[1] for name in (*contents.sizes, *dict(vault.names(IMAGES)))} | contents.held
     names -= {image.image for image in contents.images} | {name.split("/")[1] for name, _ in contents.damaged}
@@ -146,7 +169,7 @@ def _unlisted(vault: Vault, contents: VaultContents) -> list[ImageManifest]:
     return found
 
 
-def _dependants_first(names: Collection[str], manifests: Sequence[ImageManifest]) -> list[str]:
+def dependants_first(names: Collection[str], manifests: Sequence[ImageManifest]) -> list[str]:
     """Orders base backups for deletion."""
     chosen = [image for image in manifests if image.image in names]
     roots = set(names) - {image.image for image in chosen if image.depends_on in names}
@@ -154,75 +177,22 @@ def _dependants_first(names: Collection[str], manifests: Sequence[ImageManifest]
     return [*reversed(later), *(name for name in names if name not in later)]
 
 
-def delete_images(
-    vault: WritableVault,
-    chosen: Collection[str],
+def justifying_images(
+    images: Sequence[ImageManifest],
+    expiring: Collection[str],
+    selections: Collection[frozenset[str]],
     policy: RetentionPolicy,
     now_ms: int,
-    dry_run: bool = False,
-    progress: Progress = lambda what, done, total: None,
-) -> None:
-    """Deletes the named base backups.
-
-    A damaged backup cannot be restored, so retention neither protects it nor counts it.
-
-    Raises:
-        StillRequired: retention or a hold covers a backup, one that is not named depends on it, or it does not exist.
-        UnknownKey: a backup cannot be decrypted here, and may be intact.
-    """
-    contents, manifests = _list_checked(vault)
-    check_no_dependants(chosen, manifests)
-    now_ms = _cap_at_log_end(vault, contents, now_ms)
-    damaged = {name.split("/")[1] for name, _ in contents.damaged}.intersection(chosen)
-    for image in damaged:
-        _check_damaged(vault, image, manifests)
-    required = required_images(contents.images, contents.held, policy, now_ms)
-    requested = [image for image in contents.images if image.image in chosen and image.image in required]
-    damaged |= find_damaged(vault, requested, progress, record_checks=False).keys() & chosen
-    for image in damaged & contents.held:
-        raise StillRequired(f"The image {image} cannot be deleted: it is held.", "To delete it, release the hold.")
-    others = [image for image in contents.images if image.image not in damaged]
-    uncounted: dict[str, str] = {}
-    while found := find_damaged(vault, _relied_on(others, chosen, policy, now_ms), progress, record_checks=not dry_run):
-        uncounted |= found
-        others = [image for image in others if image.image not in found]
-    try:
-        check_deletion([image for image in chosen if image not in damaged], others, contents.held, policy, now_ms)
-    except StillRequired as error:
-        error.message = " ".join(
-            [error.message, *(f"{name} does not count: {reason}" for name, reason in uncounted.items())]
-        )
-        raise
-    check_no_dependants(chosen, _unlisted(vault, contents))
-    for image in () if dry_run else _dependants_first(chosen, manifests):
-        delete_image(vault, image)
-
-
-def _relied_on(
-    images: Sequence[ImageManifest], expiring: Collection[str], policy: RetentionPolicy, now_ms: int
 ) -> list[ImageManifest]:
-    """Returns the remaining base backups that justify deleting those in `expiring`, within the same selections."""
-    parts = {frozenset(image.selection) for image in images if image.image in expiring}
+    """Returns the remaining base backups of some selections on whose strength older history is deleted."""
     remaining = [image for image in images if image.image not in expiring]
-    return [image for image in qualifying_images(remaining, policy, now_ms) if frozenset(image.selection) in parts]
-
-
-def _check_damaged(vault: Vault, image: str, manifests: Sequence[ImageManifest]) -> None:
-    """Raises UnknownKey if the backup's chain ends at a manifest that is unreadable only because its key is missing."""
-    parents = {manifest.image: manifest.depends_on for manifest in manifests}
-    while parent := parents.pop(image, None):
-        image = parent
-    try:
-        read_manifest(vault, image)
-    except UnknownKey:
-        raise
-    except (UnfitArchive, NotInVault):
-        return
+    return [image for image in qualifying_images(remaining, policy, now_ms) if frozenset(image.selection) in selections]
 
 
 def _leftovers(vault: Vault, contents: VaultContents, begun_before_ms: int) -> tuple[str, ...]:
     """Returns the base backups that have blocks but no manifest and are too old to be still running."""
-    old = [image for image in unfinished_images(contents) if _time_of(image) < begun_before_ms]
+    started = start_times(contents)
+    old = [one for one in unfinished_images(contents) if max(_time_of(one), started.get(one, 0)) < begun_before_ms]
     return tuple(image for image in old if not vault.exists(manifest_name(image)))
 
 
@@ -244,6 +214,7 @@ def _time_of(image: str) -> float:
 
 def delete_image(vault: WritableVault, image: str) -> None:
     """Deletes all objects of a base backup. After VaultUnavailable, a later `expire` removes the rest."""
+    vault.delete(finished_name(image))
     vault.delete(manifest_name(image))
     vault.delete_many([name for name, _ in vault.names(f"{IMAGES}/{image}")])
     vault.sweep(f"{IMAGES}/{image}")

@@ -17,7 +17,7 @@ from rewinddb.backup.images.blocks import read_ahead, read_block
 from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest
 from rewinddb.backup.vaults.sealing import UnknownKey
 from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import DAMAGED_FILES, IMAGES, with_dependants
+from rewinddb.backup.vaults.vault_contents import DAMAGED, DAMAGED_FILES, IMAGES, with_dependants
 from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import UnfitArchive
 
@@ -71,6 +71,13 @@ def record_damage(vault: WritableVault, images: Collection[str], mark: str = DAM
     for image in images:
         if not vault.exists(name := f"{IMAGES}/{image}/{mark}"):
             vault.put(name, b"")
+
+
+def record_segments(vault: WritableVault, marked: Collection[str], damaged: Collection[str]) -> None:
+    """Changes the set of segments that are marked as damaged."""
+    for name in sorted({*damaged} - {*marked}):
+        vault.put(f"{DAMAGED}/{name}", b"")
+    vault.delete_many(f"{DAMAGED}/{name}" for name in marked if name not in damaged)
 
 
 def damaged_ancestor(image: ImageManifest, error: Exception) -> str | None:

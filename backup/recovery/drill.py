@@ -23,6 +23,10 @@ from rewinddb.backup.vault_requests import DrillReport
 from rewinddb.backup.vaults.history_choice import select_history
 from rewinddb.backup.vaults.manifest import ImageManifest
 from rewinddb.backup.vaults.plan import LogEndsEarly, LogGap, ReplayPlan, StopPoint, plan_restore
+from rewinddb.backup.vaults.restorable import (
+    skipped_images,
+    survey,
+)
 from rewinddb.backup.vaults.vault_contents import VaultContents, list_contents
 from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -32,11 +36,13 @@ def drill(vault: WritableVault, scratch: Path, progress: Progress) -> DrillRepor
     """Raises the errors of a restore. A damaged base backup is marked in the vault."""
     began_s = time.monotonic()
     contents = select_history(list_contents(vault))
-    plan = plan_restore(contents.images, contents.segments, StopPoint(newest=True), contents.marks)
+    plan = survey(vault, contents).plan_latest()
     source = vault_history(vault, contents).source(plan)  # as in a restore, this needs the erasure list
     check_free_space(scratch, plan.image.row_bytes)
     scratch.parent.mkdir(parents=True, exist_ok=True)
     report = VerifyReport("rows")
+    for name, reason in skipped_images(contents, plan).items():
+        report.add(f"the base backup {name} was skipped as damaged: {reason}")
     try:
         with recording_damage(vault, plan.image):
             rebuilt = RawSource(vault, plan).rebuild(scratch, progress, workers=max_worker_count())
@@ -72,7 +78,8 @@ def drill(vault: WritableVault, scratch: Path, progress: Progress) -> DrillRepor
 
 def _plan_from_previous_image(contents: VaultContents, image: ImageManifest) -> ReplayPlan | None:
     """Plans a replay from the previous base backup up to `image`, to verify the log. Returns None if impossible."""
-    before = [older for older in contents.images if older.is_whole_server and older.log_index < image.log_index]
+    intact = contents.without(contents.damage).images
+    before = [older for older in intact if older.is_whole_server and older.log_index < image.log_index]
     if not before:
         return None
     try:

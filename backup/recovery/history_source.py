@@ -15,12 +15,14 @@ from rewinddb.backup.recovery.history import HistorySpan, combined_spans, is_pla
 from rewinddb.backup.recovery.local_log import LocalLogInfo, local_history
 from rewinddb.backup.recovery.restore_plan import RestorePlan, plan_from_history, plan_from_vault
 from rewinddb.backup.recovery.sources import AvailableHistory, server_vault_history, vault_history
-from rewinddb.backup.vaults.access import VaultRef
+from rewinddb.backup.vaults.access import UnusableAccess, VaultRef
 from rewinddb.backup.vaults.history_choice import common_prefix
 from rewinddb.backup.vaults.plan import NoBaseImage, StopPoint
 from rewinddb.backup.vaults.recovery_target import RecoveryTarget, parse_recovery_target
+from rewinddb.backup.vaults.url_resolution import resolve_url
 from rewinddb.backup.vaults.vault_contents import is_stored_as, list_contents, without_wrong_rows
 from rewinddb.model.clock_steps import ClockStep, SkewedRange, skewed_ranges
+from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import WINDOW_ENTRIES
 from rewinddb.model.selection import parse_name
@@ -104,13 +106,21 @@ class HistorySource(Struct, frozen=True, kw_only=True):
         target = parse_recovery_target(to, self.now_ms)
         if self.vault is None:
             return self._plan_locally(target, names)
-        vault = self.vault.open()
-        planned = plan_from_vault(vault, target, image, names, history, self.without, self.log)
+        ref = self.vault
+        notes: tuple[str, ...] = ()
+        if self.is_chosen and ref.cluster_id is None:  # given by URL
+            ref, notes = _resolve(ref, target, image, self.now_ms)
+        vault = ref.open()
+        try:
+            planned = plan_from_vault(vault, target, image, names, history, self.without, self.log)
+        except RewindError as error:
+            error.hint = " ".join([error.hint, *notes]).strip()
+            raise
         if self.log is not None and not self.is_chosen:
             check_same_history(planned.known, local_history(self.log), planned.plan.last_index)
         own, chain = self.own_images, planned.plan.image.chain
         is_own = all(one.image in own and is_stored_as(vault, one, own[one.image]) for one in chain)
-        return replace(planned, is_own=is_own)
+        return replace(planned, is_own=is_own, notes=notes)
 
     def _plan_locally(self, target: RecoveryTarget, names: Sequence[str]) -> RestorePlan:
         """Raises NoBaseImage, saying how far back the local history reaches.
@@ -133,6 +143,14 @@ class HistorySource(Struct, frozen=True, kw_only=True):
             f"This server's log begins with entry {self.log.first_index} and does not include older tables.",
             "Restore from a vault, or name single tables (DB.TABLE) that were created since.",
         )
+
+
+def _resolve(ref: VaultRef, target: RecoveryTarget, image: str | None, now_ms: int) -> tuple[VaultRef, tuple[str, ...]]:
+    try:
+        resolved = resolve_url(ref.access, target, image, now_ms)
+    except BadSetting as error:
+        raise UnusableAccess(error.message, error.hint) from error
+    return replace(ref, access=resolved.access), resolved.notes
 
 
 class HistoryRequest(WorkerRequest[ResultT, EventT, CommandT], frozen=True, kw_only=True):

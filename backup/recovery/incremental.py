@@ -16,17 +16,18 @@ from typing import Final
 from rewinddb.backup.images.capture import CaptureResult, capture, selected_tables
 from rewinddb.backup.images.capture_changes import ChangeSet
 from rewinddb.backup.images.capture_tables import Progress
-from rewinddb.backup.images.expire import delete_image
 from rewinddb.backup.images.rate_limit import RateLimit
 from rewinddb.backup.recovery.key_sorter import KeySorter
 from rewinddb.backup.recovery.local_log import LocalLog, LocalLogInfo, LogSegmentReleased
 from rewinddb.backup.recovery.log_changes import FOREIGN_PARENT, NeedsFullBackup, collect_changed_keys, entries_since
 from rewinddb.backup.vault_requests import IncrementalOptions
-from rewinddb.backup.vaults.holds import image_exists
 from rewinddb.backup.vaults.manifest import CaptureRequest, ImageManifest, TableImage
+from rewinddb.backup.vaults.restorable import (
+    NotRestorable,
+)
 from rewinddb.backup.vaults.sealing import UnknownKey, key_for
 from rewinddb.backup.vaults.vault import NotInVault, Vault
-from rewinddb.backup.vaults.vault_contents import VaultContents, known_damage, list_contents, manifest_name
+from rewinddb.backup.vaults.vault_contents import VaultContents, list_contents, manifest_name
 from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import Corrupt, UnfitArchive
 from rewinddb.model.formatting import plural
@@ -48,11 +49,8 @@ def capture_incremental(
     try:
         with TemporaryDirectory(dir=options.scratch) as scratch:
             changes = _find_changes(image, vault, request, options, Path(scratch), progress)
-            result = capture(image, vault, request, progress, changes)
-        # From now on the new manifest protects its ancestors. Until then, a newer backup could have let them expire.
-        if all(image_exists(vault, ancestor.image) for ancestor in changes.parent.chain):
-            return result, ""
-        delete_image(vault, request.image)
+            return capture(image, vault, request, progress, changes), ""
+    except NotRestorable:  # only its manifest protects its ancestors, which a newer backup may have let expire
         reason = "the previous backup was deleted meanwhile"
     except NeedsFullBackup as error:
         reason = str(error)
@@ -109,8 +107,8 @@ def _choose_parent(
         raise NeedsFullBackup(
             f"the chain has {plural(len(parent.ancestors), 'incremental backup')}, which is the limit"
         )
-    if damage := known_damage(vault, contents, parent.chain):
-        raise NeedsFullBackup(f"the previous backup is damaged: {next(iter(damage.values()))}")
+    for damaged in (one.image for one in parent.chain if one.image in contents.damage):
+        raise NeedsFullBackup(f"the previous backup is damaged: {contents.damage[damaged]}")
     name, keyring = manifest_name(parent.image), vault.keyring
     if key_for(name, vault.get_stored(name), keyring) != (keyring.current()[1] if keyring.encrypts else None):
         raise NeedsFullBackup("the vault's key has changed")  # otherwise the old key could not be retired

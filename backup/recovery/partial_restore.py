@@ -22,7 +22,7 @@ from rewinddb.backup.vaults.history_choice import history_at
 from rewinddb.backup.vaults.plan import NoBaseImage
 from rewinddb.backup.vaults.recovery_target import RecoveryTarget, plan_recovery
 from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.backup.vaults.vault_contents import list_contents, without_wrong_rows
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.users import USERS
@@ -96,7 +96,7 @@ def plan_partial_restore(
     vault: Vault, target: RecoveryTarget, history: str | None = None, without: Collection[str] = ()
 ) -> PartialRestorePlan | None:
     """Plans one restore per selection. Returns None if no backup precedes the target. Raises as `plan_restore`."""
-    contents = history_at(list_contents(vault), target, None, history).without(without)
+    contents = without_wrong_rows(history_at(list_contents(vault), target, None, history)).without(without)
     known = vault_history(vault, contents)
     found: dict[str, RestorePlan] = {}
     for selection in dict.fromkeys(image.selection for image in contents.images):

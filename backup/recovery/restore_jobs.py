@@ -73,6 +73,7 @@ class TablesFound(Event, tag="tables", frozen=True, kw_only=True):
     plan: dict[str, Any]
     lines: list[str]
     tables: list[PastTable]
+    warnings: list[str] = []
 
 
 class RowsCounted(Event, tag="counted", frozen=True):
@@ -132,7 +133,8 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
             raise NotFoundAtTarget("There were no tables at the recovery target.")
         state = scan.state
         definitions = [PastTable.of(state.catalog, table) for table in tables]
-        pipe.send(TablesFound(plan=planned.as_plain(), lines=planned.describe(), tables=definitions))
+        warnings = [*planned.notes, *planned.damage_warnings()]
+        pipe.send(TablesFound(plan=planned.as_plain(), lines=planned.describe(), tables=definitions, warnings=warnings))
         names = {table.table_id: str(table.name) for table in definitions}
         gaps = format_gaps(state.replication_gaps, names, resolve_target_time(planned, state, source.read))
         documents = (

@@ -7,30 +7,36 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from rewinddb.backup.images.integrity import damaged_ancestor
 from rewinddb.backup.recovery.combined_log import extend_with_local_log
 from rewinddb.backup.recovery.local_log import LocalLogInfo
 from rewinddb.backup.recovery.sources import AvailableHistory, RestoreSource, server_vault_history, vault_history
 from rewinddb.backup.vaults.history_choice import history_at
-from rewinddb.backup.vaults.plan import LogEndsEarly, LogGap, NoBaseImage, ReplayPlan, StopPoint, covers, plan_restore
+from rewinddb.backup.vaults.plan import NoBaseImage, ReplayPlan
 from rewinddb.backup.vaults.recovery_target import LogWalk, RecoveryTarget, find_image, plan_recovery
 from rewinddb.backup.vaults.replication_gaps import ReplicationGaps
+from rewinddb.backup.vaults.restorable import (
+    older_base,
+    skipped_images,
+)
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import IMAGES, VaultContents, list_contents, without_wrong_rows
+from rewinddb.backup.vaults.vault_contents import (
+    IMAGES,
+    VaultContents,
+    list_contents,
+    manifest_name,
+    without_wrong_rows,
+)
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.formatting import format_time
 
 _IMAGE_PATH: Final = re.compile(rf"\b{IMAGES}/([^/]+)/")
 MAX_SHOWN: Final = 8  # more segments than this are summarized in one line
-
-
-P = TypeVar("P")
-T = TypeVar("T")
 
 
 class DamagedImage(UnfitArchive):
@@ -46,12 +52,18 @@ class DamagedImage(UnfitArchive):
 
 @dataclass(frozen=True, slots=True)
 class RestorePlan:
-    """A restore plan with its target and source. `is_own` means that this cluster is known to have made the backup."""
+    """A restore plan with its target and source.
+
+    Attributes:
+        is_own: this cluster is known to have made the backup.
+        notes: those of `url_resolution`, if the plan's reader resolved the vault's URL.
+    """
 
     target: RecoveryTarget
     known: AvailableHistory
     plan: ReplayPlan
     is_own: bool = False
+    notes: tuple[str, ...] = ()
 
     @property
     def contents(self) -> VaultContents:
@@ -80,7 +92,7 @@ class RestorePlan:
             together = f"replay {count} log segments: entries {first.first_index} to {last.last_index}"
             steps = [steps[0], together, *steps[1 + count :]]
         lines = [f"recovery target: {self.target.text}", *steps]
-        lines += [f"skipped as damaged: {name} ({why})" for name, why in self.contents.damaged]
+        lines += [f"skipped as damaged: {name} ({why})" for name, why in self._skipped()]
         return lines
 
     def as_plain(self) -> dict[str, Any]:
@@ -98,8 +110,17 @@ class RestorePlan:
             "until_time": None if self.plan.until_ms is None else format_time(self.plan.until_ms),
             "log_slices": len(segments),
             "stored_bytes": self.plan.stored_bytes,
-            "damaged": [name for name, _ in self.contents.damaged],
+            "damaged": [name for name, _ in self._skipped()],
         }
+
+    def damage_warnings(self) -> list[str]:
+        """Describes the newer base backups that the plan avoids, newest first."""
+        skipped = reversed(skipped_images(self.contents, self.plan).items())
+        return [f"The base backup {image} is damaged, so an older one is used: {why}." for image, why in skipped]
+
+    def _skipped(self) -> list[tuple[str, str]]:
+        skipped = skipped_images(self.contents, self.plan)
+        return [*self.contents.damaged, *((manifest_name(image), why) for image, why in skipped.items())]
 
 
 def plan_from_vault(
@@ -153,18 +174,32 @@ def reporting_damaged_manifests(
         raise
 
 
+class Planned(Protocol):
+    """A `RestorePlan` or a `PartialRestorePlan`."""
+
+    @property
+    def base(self) -> RestorePlan: ...
+
+
+P = TypeVar("P", bound=Planned)
+T = TypeVar("T")
+
+
 def retry_with_older_image(
     plan: Callable[[Collection[str]], P], work: Callable[[P], T], on_retry: Callable[[str], None]
 ) -> tuple[P, T]:
-    """Plans and runs `work`, retrying with the previous base backup after a DamagedImage.
+    """Plans and runs `work`, again from an older base backup if it meets damage and one reaches the target.
 
-    `plan` receives the backups to exclude, and `on_retry` the reason for each retry.
+    `plan` receives the backups to exclude, and `on_retry` the reason for each one that is passed over.
     """
     without: list[str] = []
     while True:
         planned = plan(without)
+        for warning in () if without else planned.base.damage_warnings():
+            on_retry(warning)
         try:
-            return planned, work(planned)
+            with suggesting_workarounds(planned.base):
+                return planned, work(planned)
         except DamagedImage as error:
             if not error.image:
                 raise
@@ -179,8 +214,8 @@ def suggesting_workarounds(planned: RestorePlan) -> Iterator[None]:
         yield
     except (UnfitArchive, VaultUnavailable) as error:
         image = damaged_ancestor(planned.plan.image, error)
-        if image is not None and (other := _older_image(planned, image)) is not None:
-            hint = f"The base backup {other} also reaches the target: use it (--image {other})."
+        if image is not None and (other := older_base(planned.contents, planned.plan, [image])) is not None:
+            hint = f"The base backup {other.image} also reaches the target: use it (--image {other.image})."
             raise DamagedImage(error.message, hint, image) from error
         for replay in planned.plan.replays:
             if replay.segment.name in error.message:
@@ -197,21 +232,6 @@ def reporting_damaged_images() -> Iterator[None]:
         if damaged := _IMAGE_PATH.search(error.message):
             raise DamagedImage(error.message, error.hint, damaged[1]) from error
         raise
-
-
-def _older_image(planned: RestorePlan, damaged: str) -> str | None:
-    """Returns the newest other base backup that covers the same tables and reaches the plan's end without `damaged`."""
-    plan, contents = planned.plan, planned.contents.without([damaged])
-    older = [
-        image
-        for image in contents.images
-        if covers(image.selection, plan.image.selection) and image.log_index <= plan.image.log_index
-    ]
-    for image in reversed(older):
-        with suppress(LogGap, LogEndsEarly):
-            plan_restore([image], contents.segments, StopPoint(index=plan.last_index), requested=plan.image.selection)
-            return image.image
-    return None
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,10 @@ from rewinddb.backup.recovery.image_rows import ImageRows, VaultRows
 from rewinddb.backup.recovery.log_entries import LogEntry, read_entries
 from rewinddb.backup.vaults.erasure_list import read_erasures
 from rewinddb.backup.vaults.manifest import ImageManifest
-from rewinddb.backup.vaults.plan import ReadEntries, ReplayPlan, StopPoint, plan_restore
+from rewinddb.backup.vaults.plan import ReadEntries, ReplayPlan, StopPoint
+from rewinddb.backup.vaults.restorable import (
+    plan_target,
+)
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import VaultContents, list_contents
 from rewinddb.model.erasure import Erasure, ErasureList
@@ -45,8 +48,7 @@ class AvailableHistory:
 
     def plan(self, stop: StopPoint, names: Collection[str] = ()) -> ReplayPlan:
         """Returns the shortest plan that reaches `stop`. Raises the errors of `plan_restore`."""
-        contents = self.contents
-        return self.with_manifest(plan_restore(contents.images, contents.segments, stop, contents.marks, names))
+        return self.with_manifest(plan_target(self.contents, stop, names))
 
     def with_manifest(self, plan: ReplayPlan) -> ReplayPlan:
         """Returns the plan with its base backup's catalog and tables filled in."""

@@ -11,12 +11,15 @@ from pathlib import Path
 
 from rewinddb.backup.images.capture import capture
 from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.images.integrity import recording_damage
 from rewinddb.backup.recovery.raw_source import RawSource
 from rewinddb.backup.recovery.verify import check_free_space
 from rewinddb.backup.vaults.history_choice import select_history
 from rewinddb.backup.vaults.manifest import CaptureRequest, ImageManifest
-from rewinddb.backup.vaults.plan import StopPoint, plan_restore
-from rewinddb.backup.vaults.vault_contents import list_contents, without_wrong_rows
+from rewinddb.backup.vaults.restorable import (
+    survey,
+)
+from rewinddb.backup.vaults.vault_contents import list_contents, noting_start
 from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import RewindError
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -29,14 +32,14 @@ def synthesise(
 
     Raises RewindError if there is no log after the newest backup.
     """
-    contents = without_wrong_rows(select_history(list_contents(vault)))
-    plan = plan_restore(contents.images, contents.segments, StopPoint(newest=True), contents.marks)
+    plan = survey(vault, select_history(list_contents(vault))).plan_latest()
     if not plan.replays:
-        raise RewindError(f"{vault.url} has no log after its newest image, {plan.image.image}.")
+        raise RewindError(f"{vault.url} has no log after its newest base backup, {plan.image.image}.")
     check_free_space(scratch, plan.image.row_bytes)
     scratch.parent.mkdir(parents=True, exist_ok=True)
     try:
-        rebuilt = RawSource(vault, plan).rebuild(scratch, progress)
+        with recording_damage(vault, plan.image):
+            rebuilt = RawSource(vault, plan).rebuild(scratch, progress)
         request = CaptureRequest(
             name(rebuilt.time_ms, rebuilt.log_index),
             plan.image.cluster_id,
@@ -45,7 +48,7 @@ def synthesise(
             version,
             parent=plan.image.image,
         )
-        with CheckpointReader(scratch) as image:
+        with CheckpointReader(scratch) as image, noting_start(vault, request.image):
             return capture(image, vault, request, lambda what, rows, size: progress(what, rows, rebuilt.rows)).manifest
     finally:
         shutil.rmtree(scratch, ignore_errors=True)

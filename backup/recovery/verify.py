@@ -1,18 +1,18 @@
 """Verifies that a vault's base backups and archived log are complete, intact and consistent.
 
-    manifest   every manifest opens, every block and segment is listed with its size, and the log has no gap
+    manifest   the manifests and the erasure list open, every block is listed with its size, and the log has no gap
     files      also reads every object (or the k-th of n parts of them) and checks its hash and content
     rows       also rebuilds each base backup, from the previous one and the log where possible, and compares rows
 
-Damage is listed in the report, not raised, and the damaged base backups are marked in the vault. An unreachable
-vault raises an error.
+Damage is listed in the report, not raised, and marked in the vault. It is a problem if a recovery target needs the
+object, and otherwise a note. An unreachable vault raises an error.
 """
 
 from __future__ import annotations
 
 import hashlib
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
@@ -22,16 +22,17 @@ from typing import Final
 
 from rewinddb.backup.images.blocks import read_block
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.images.integrity import record_damage
+from rewinddb.backup.images.integrity import record_damage, record_segments
 from rewinddb.backup.images.table_reader import read_rows, whole_table
 from rewinddb.backup.recovery.raw_source import RawSource
 from rewinddb.backup.vault_requests import VerifySummary
 from rewinddb.backup.vaults.chains import dependants
+from rewinddb.backup.vaults.erasure_list import read_erasures
 from rewinddb.backup.vaults.history_choice import describe_fork, select_history
 from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest, SliceName, TableImage
 from rewinddb.backup.vaults.plan import ReplayPlan, StopPoint, plan_restore
 from rewinddb.backup.vaults.retention import missing_entries
-from rewinddb.backup.vaults.sealing import content_hash
+from rewinddb.backup.vaults.sealing import UnknownKey, content_hash
 from rewinddb.backup.vaults.segment_ranges import covered_segments
 from rewinddb.backup.vaults.segment_reader import SegmentReader
 from rewinddb.backup.vaults.vault import DamagedLabel, NotInVault, Vault, VaultUnavailable
@@ -48,8 +49,10 @@ from rewinddb.backup.vaults.vault_contents import (
     unfinished_images,
 )
 from rewinddb.backup.vaults.writable import WritableVault
-from rewinddb.model.errors import DiskFull, RewindError, SyncFailed, UnfitArchive
-from rewinddb.model.formatting import format_size
+from rewinddb.model.effect import Effect, Kind, decode_stored
+from rewinddb.model.erasure import ERASURE_LIST
+from rewinddb.model.errors import Corrupt, DiskFull, RewindError, SyncFailed, UnfitArchive
+from rewinddb.model.formatting import format_size, plural
 from rewinddb.model.packed_rows import encode_rows
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests
@@ -76,6 +79,8 @@ class VerifyReport:
     problems: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     damaged: set[str] = field(default_factory=set)  # names of base backups
+    segments_read: dict[str, bool] = field(default_factory=dict)  # name -> whether it is intact
+    erasures: set[str] = field(default_factory=set)  # IDs of those that the manifests and the log record
 
     def add(self, problem: str, image: str = "") -> None:
         """Records a problem. `image` is the base backup that it makes unrestorable, if any."""
@@ -124,6 +129,7 @@ def verify(
     _check_listing(vault, contents, report)
     if depth in (FILES, ROWS):
         _check_objects(vault, contents, report, progress, part)
+    _check_erasures(vault, contents, report)
     with_bad_files = set(report.damaged)
     if depth == ROWS:
         assert scratch is not None, "the depth `rows` needs a scratch directory"
@@ -137,11 +143,60 @@ def verify(
             for image in contents.images if is_conclusive[mark] else ():
                 if image.image not in report.damaged and (name := f"{IMAGES}/{image.image}/{mark}") in contents.sizes:
                     vault.delete(name)
-    except VaultUnavailable as error:  # the vault may be read-only
-        report.notes.append(f"the damaged images could not be recorded, so `expire` may still count them: {error}")
+        marked = contents.damaged_segments
+        intact = {one.name: report.segments_read.get(one.name, one.name not in marked) for one in contents.segments}
+        record_segments(vault, marked, [name for name, is_intact in intact.items() if not is_intact])
+    except VaultUnavailable as error:  # the vault may be read-only, or leased to another server
+        report.notes.append(f"the outcome could not be recorded, so damaged objects may still count: {error}")
+    _report_earlier_findings(contents, report, is_conclusive)
     for name, ancestor in list(dependants(contents.images, report.damaged)):
         report.add(dependency_problem(name, ancestor), name)
     return report
+
+
+def _report_earlier_findings(contents: VaultContents, report: VerifyReport, is_conclusive: dict[str, bool]) -> None:
+    """Reports the marks of deeper checks, which this one could neither confirm nor clear."""
+    for mark, depth in ((DAMAGED_FILES, FILES), (DAMAGED_ROWS, ROWS)):
+        for name in () if is_conclusive[mark] else (image.image for image in contents.images):
+            if f"{IMAGES}/{name}/{mark}" in contents.sizes and name not in report.damaged:
+                report.add(f"the base backup {name} failed an earlier check: `rewinddb verify --depth {depth}`", name)
+    for segment in contents.segments:
+        if segment.name in contents.damaged_segments and segment.name not in report.segments_read:
+            _add_segment(contents, report, segment, f"{segment.name} failed an earlier check: `rewinddb verify`")
+
+
+def _add_segment(contents: VaultContents, report: VerifyReport, segment: SliceName, damage: str) -> None:
+    """Reports a damaged segment: as a note if it precedes all base backups, or if others hold its entries."""
+    if len(report.problems) >= MAX_PROBLEMS:
+        return
+    first = max(segment.first_index, min((image.log_index + 1 for image in contents.images), default=0))
+    for other in contents.segments:  # in log order
+        is_intact = report.segments_read.get(other.name, other.name not in contents.damaged_segments)
+        if is_intact and other != segment and other.first_index <= first and not contents.histories:
+            first = max(first, other.last_index + 1)
+    if first <= segment.last_index:
+        report.add(damage)
+    else:
+        report.notes.append(f"{damage}; no restore needs it")
+
+
+def _check_erasures(vault: Vault, contents: VaultContents, report: VerifyReport) -> None:
+    """Checks that the erasure list is readable and complete. It is read last, since it follows the log."""
+    try:
+        listed = {erasure.id for erasure in read_erasures(vault)}
+    except UnfitArchive as error:
+        report.add(str(error))
+        return
+    recorded = report.erasures.union(*(_erasures_in(image.catalog) for image in contents.images))
+    if lacking := recorded - listed:
+        report.add(
+            f"the erasure list lacks {plural(len(lacking), 'erasure')}, so a restore would return erased rows; "
+            "a running server repairs it"
+        )
+
+
+def _erasures_in(effects: Iterable[Effect]) -> set[str]:
+    return {effect[2] for effect in effects if effect[0] == Kind.PUT_SYSTEM and effect[1] == ERASURE_LIST.name}
 
 
 # -- manifest
@@ -152,9 +207,10 @@ def _check_listing(vault: Vault, contents: VaultContents, report: VerifyReport) 
         for problem in islice(missing_blocks(vault, contents, image), MAX_PROBLEMS):
             report.add(problem, image.image)
     for name in unfinished_images(contents):
-        report.notes.append(f"the image {name} was never finished; `expire` removes it once it is old")
+        report.notes.append(f"the base backup {name} was never finished; `expire` removes it once it is old")
     for segment in contents.truncated:
-        report.add(f"{segment.name} has {segment.stored_bytes} bytes, so it does not hold what its name says")
+        damage = f"{segment.name} has {segment.stored_bytes} bytes, so it does not hold what its name says"
+        _add_segment(contents, report, segment, damage)
     known = {segment.name for segment in (*contents.segments, *contents.truncated)}
     foreign = [name for name, _ in vault.names(LOG) if name not in known]
     report.notes += [f"{name} is not an archived segment" for name in foreign]
@@ -166,16 +222,16 @@ def _check_chain(contents: VaultContents, report: VerifyReport) -> None:
     """Checks that the log has no gap after the oldest whole-server backup."""
     full = [image for image in contents.images if image.is_whole_server]
     if not contents.images:
-        report.add("there is no image, so nothing can be restored: take one with `rewinddb backup`")
+        report.add("there is no base backup, so nothing can be restored: take one with `rewinddb backup`")
     elif not full:
         report.notes.append(
-            "there is no image of the whole server: only the tables in the existing images can be restored"
+            "there is no base backup of the whole server: only the tables in the existing base backups can be restored"
         )
     if not full:
         return
     for first, last in missing_entries(contents.images, contents.segments, contents.marks, contents.expired_index):
         is_bridged = any(image.log_index >= last for image in full)
-        later = "; later images cover the time after it" if is_bridged else ""
+        later = "; later base backups cover the time after it" if is_bridged else ""
         report.add(f"the log lacks the entries {first} to {last}: points in time in between cannot be restored{later}")
 
 
@@ -192,7 +248,7 @@ def _check_objects(
                 objects.append((block.name, lambda block=block: _read_block(vault, block)))  # type: ignore[misc]
     reader = SegmentReader(vault)
     for segment in contents.segments:
-        objects.append((segment.name, partial(_read_slice, vault, reader, segment)))
+        objects.append((segment.name, partial(_read_slice, vault, reader, segment, report.erasures)))
     chosen = [(name, read) for name, read in objects if part is None or is_in_part(name, *part)]
 
     def check(item: tuple[str, Callable[[], tuple[int, int]]]) -> tuple[str, tuple[int, int] | RewindError]:
@@ -206,16 +262,24 @@ def _check_objects(
         except UnfitArchive as error:
             return name, error
 
+    segments, unreadable = {segment.name: segment for segment in contents.segments}, {}
     with ThreadPoolExecutor(READ_THREADS, thread_name_prefix="vault") as pool:
         for name, outcome in pool.map(check, chosen):
             report.objects += 1
             if isinstance(outcome, RewindError):
-                of_image = name.split("/")[1] if name.startswith(f"{IMAGES}/") else ""
-                report.add(str(outcome) if name in outcome.message else f"{name}: {outcome}", of_image)
+                damage = str(outcome) if name in outcome.message else f"{name}: {outcome}"
+                if name in segments:
+                    unreadable[name] = damage
+                else:
+                    report.add(damage, name.split("/")[1])
             else:
                 report.rows += outcome[0]
                 report.bytes += outcome[1]
+            if name in segments and not isinstance(outcome, UnknownKey):  # another machine may have that key
+                report.segments_read[name] = name not in unreadable
             progress("files", report.objects, len(chosen))
+    for name, damage in unreadable.items():
+        _add_segment(contents, report, segments[name], damage)
 
 
 def is_in_part(name: str, number: int, parts: int) -> bool:
@@ -228,12 +292,20 @@ def _read_block(vault: Vault, block: ImageBlock) -> tuple[int, int]:
     return len(rows), block.stored_bytes
 
 
-def _read_slice(vault: Vault, reader: SegmentReader, segment: SliceName) -> tuple[int, int]:
+def _read_slice(vault: Vault, reader: SegmentReader, segment: SliceName, erasures: set[str]) -> tuple[int, int]:
+    """Reads a segment, and adds the erasures in it to `erasures`."""
     try:
-        read_segment(vault, segment)
+        entries = read_segment(vault, segment).entries
     except NotInVault:
-        if reader.read_elsewhere(segment) is None:  # otherwise it was merged since the listing
+        if (merged := reader.read_elsewhere(segment)) is None:
             raise
+        entries = merged.entries
+    marker = ERASURE_LIST.name.encode()
+    for log_index, _, _, payload in entries:
+        try:
+            erasures.update(_erasures_in(decode_stored(payload).effects) if marker in payload else ())
+        except Corrupt as error:
+            raise UnfitArchive(f"Log entry {log_index} in {segment.name} is invalid: {error}") from error
     return 0, segment.stored_bytes
 
 
@@ -256,7 +328,7 @@ def _check_rows(vault: Vault, contents: VaultContents, report: VerifyReport, pro
         except (VaultUnavailable, DiskFull, SyncFailed):
             raise  # not a fault of the backup
         except RewindError as error:
-            problem = f"the image {image.image} cannot be rebuilt from {plan.image.image}: {error}"
+            problem = f"the base backup {image.image} cannot be rebuilt from {plan.image.image}: {error}"
             report.add(problem, _blamed_image(plan, image))
 
 
@@ -273,7 +345,7 @@ def rebuild_and_compare(
             # An incremental backup that the log contradicts must not become the parent of further ones.
             blamed = image.image if image.ancestors else _blamed_image(plan, image)
             for problem in compare_with_manifest(found, image, vault):
-                report.add(f"the image {image.image} from {plan.image.image}: {problem}", blamed)
+                report.add(f"the base backup {image.image} from {plan.image.image}: {problem}", blamed)
             report.rows += sum(found.counts.values())
     finally:
         shutil.rmtree(scratch, ignore_errors=True)

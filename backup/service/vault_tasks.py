@@ -97,7 +97,7 @@ class VaultTaskRunner:
         reports = [result for result in results.values() if isinstance(result, DeletionReport | HoldReport)]
         if missing := [image for image in job.row.images if not any(image in report.images for report in reports)]:
             vaults = ", ".join(job.row.vaults)
-            raise RewindError(f"There is no image {', '.join(missing)} in any of the vaults {vaults}.")
+            raise RewindError(f"There is no base backup {', '.join(missing)} in any of the vaults {vaults}.")
         for name, result in results.items():
             if isinstance(result, ImageSummary) or (isinstance(result, ConsolidationReport) and result.images):
                 self.after_new_image(name)

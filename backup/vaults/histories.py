@@ -39,7 +39,7 @@ class LogHistory:
         """Returns a one-line summary. `own` is the formatted time of its last entry."""
         newest = max((image for image in self.images), key=lambda image: image.log_index, default=None)
         has_own = newest is not None and newest.log_index > self.after_index
-        image = f", newest image {newest.image}" if newest is not None and has_own else ""
+        image = f", newest base backup {newest.image}" if newest is not None and has_own else ""
         return f"{self.history}: entries {self.after_index + 1} to {self.last_index}, until {own}{image}"
 
 

@@ -11,7 +11,7 @@ from rewinddb.model.errors import UnfitArchive
 def hold(vault: WritableVault, image: str) -> None:
     """Holds a base backup, but not the log after it. Raises UnfitArchive if the backup does not exist."""
     if not image_exists(vault, image):
-        raise UnfitArchive(f"There is no image {image} in {vault.url}.")
+        raise UnfitArchive(f"There is no base backup {image} in {vault.url}.")
     if not vault.exists(f"{HOLDS}/{image}"):
         vault.put(f"{HOLDS}/{image}", b"")
 
@@ -24,5 +24,5 @@ def image_exists(vault: Vault, image: str) -> bool:
 def release(vault: WritableVault, image: str) -> None:
     """Releases the hold on a base backup, if any. Raises UnfitArchive if the backup does not exist."""
     if not image_exists(vault, image):
-        raise UnfitArchive(f"There is no image {image} in {vault.url}.")
+        raise UnfitArchive(f"There is no base backup {image} in {vault.url}.")
     vault.delete(f"{HOLDS}/{image}")

@@ -5,15 +5,16 @@ System tables and `--json` show these structs, so their field names are public. 
 
 from __future__ import annotations
 
-from collections.abc import Collection
 from contextlib import suppress
 
 from msgspec import Struct, structs
 
 from rewinddb.backup.vaults.manifest import ImageSummary, summarize_image
-from rewinddb.backup.vaults.plan import RestorableRange, oldest_restorable_times, restorable_ranges
+from rewinddb.backup.vaults.plan import RestorableRange
+from rewinddb.backup.vaults.restorable import (
+    survey,
+)
 from rewinddb.backup.vaults.vault import DamagedLabel, Vault
-from rewinddb.backup.vaults.vault_contents import VaultContents, known_damage, list_contents
 
 
 class ListedImage(ImageSummary, frozen=True, kw_only=True):
@@ -48,6 +49,8 @@ class ListedLog(Struct, frozen=True):
 
 
 class DamagedManifest(Struct, frozen=True):
+    """A manifest, a segment or the erasure list that cannot be read."""
+
     name: str
     why: str
 
@@ -67,7 +70,8 @@ class VaultListing(Struct, frozen=True, kw_only=True):
 
 def list_vault(vault: Vault) -> VaultListing:
     """Raises VaultUnavailable."""
-    contents, label = list_contents(vault), None
+    restorable = survey(vault)
+    contents, label = restorable.contents, None
     with suppress(DamagedLabel):  # the backups may still be intact; `verify` reports the label
         label = vault.label()
     log = ListedLog(
@@ -76,8 +80,6 @@ def list_vault(vault: Vault) -> VaultListing:
         min((segment.first_index for segment in contents.segments), default=None),
         max((segment.last_index for segment in contents.segments), default=None),
     )
-    damage = known_damage(vault, contents, contents.images)
-    oldest = oldest_restorable_times(contents.without(damage).images, contents.segments)
     return VaultListing(
         url=vault.url,
         cluster_id=None if label is None else label["cluster_id"],
@@ -96,29 +98,15 @@ def list_vault(vault: Vault) -> VaultListing:
             ListedImage(
                 **structs.asdict(summarize_image(image)),
                 held=image.image in contents.held,
-                damage=damage.get(image.image),
+                damage=restorable.obstacle(image.image) or None,
             )
             for image in contents.images
         ],
-        ranges=[_extend_to_idle_mark(contents, found) for found in _ranges(contents, damage)],
-        reaches=[SelectionWindow(list(selection), since_ms) for selection, since_ms in oldest.items()],
+        ranges=restorable.ranges(),
+        reaches=[
+            SelectionWindow(list(selection), since_ms) for selection, since_ms in restorable.oldest_times().items()
+        ],
         log=log,
         stored_bytes=log.bytes + sum(image.stored_bytes for image in contents.images),
-        damaged=[DamagedManifest(name, reason) for name, reason in contents.damaged],
+        damaged=[DamagedManifest(name, reason) for name, reason in restorable.unreadable_objects()],
     )
-
-
-def _ranges(contents: VaultContents, damaged: Collection[str]) -> list[RestorableRange]:
-    """Returns the restorable ranges of all histories."""
-    logs = [(history.images, history.segments) for history in contents.histories]
-    return [
-        found
-        for images, segments in logs or [(contents.images, contents.segments)]
-        for found in restorable_ranges((image for image in images if image.image not in damaged), segments)
-    ]
-
-
-def _extend_to_idle_mark(contents: VaultContents, found: RestorableRange) -> RestorableRange:
-    """Extends a range to the latest time at which its last entry is known to have been the last."""
-    idle_times = (mark.time_ms for mark in contents.marks if mark.index == found.last_index)
-    return RestorableRange(found.first_index, found.last_index, found.first_ms, max([found.last_ms, *idle_times]))

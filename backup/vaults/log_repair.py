@@ -10,7 +10,7 @@ from rewinddb.backup.vaults.manifest import SliceName
 from rewinddb.backup.vaults.segment_listing import MAX_LATE_WRITE_MS, SegmentListing
 from rewinddb.backup.vaults.segment_ranges import gaps_between
 from rewinddb.backup.vaults.segment_writer import seal_records, store_segment
-from rewinddb.backup.vaults.vault_contents import is_truncated
+from rewinddb.backup.vaults.vault_contents import DAMAGED, is_truncated
 from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.backup.vaults.write_guard import WriteGuard
 from rewinddb.wal.log_tail import Known, LogTail
@@ -59,6 +59,7 @@ class LogRepair:
                 segment, stored = seal_records(self._vault, self._cluster_id, records, before.last_ms)
                 self._guard.verify()
                 store_segment(self._vault, segment, stored)
+                self._vault.delete(f"{DAMAGED}/{segment.name}")
                 self._listing.add(segment, stored)
                 self._listing.settled_index = 0  # its neighbors can be merged now
                 return segment

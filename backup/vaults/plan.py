@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from rewinddb.backup.vaults.manifest import ImageManifest, SliceName
+from rewinddb.backup.vaults.manifest import OWN_LOG, ImageManifest, SliceName
 from rewinddb.backup.vaults.row_filter import RowFilter
 from rewinddb.model.errors import RewindError
 
@@ -80,9 +80,11 @@ class ReplayPlan:
     def describe(self) -> list[str]:
         """Returns one line of text per step."""
         image = self.image
-        lines = [f"install image {image.image} (log index {image.log_index}, {image.rows} rows)"]
-        if image.ancestors:
-            lines[0] += f", with the images that it depends on: {', '.join(one.image for one in image.ancestors)}"
+        lines = [f"install base backup {image.image} (log index {image.log_index}, {image.rows} rows)"]
+        if image.image == OWN_LOG:
+            lines = ["start at the beginning of this server's log"]
+        elif image.ancestors:
+            lines[0] += f", with the base backups that it depends on: {', '.join(one.image for one in image.ancestors)}"
         for replay in self.replays:
             lines.append(f"replay {replay.segment.name}: entries {replay.first_index} to {replay.last_index}")
         if self.until_ms is not None:
@@ -121,7 +123,8 @@ def plan_restore(
     if known and not eligible:
         names = sorted({name for image in known for name in image.selection})
         raise NoBaseImage(
-            f"The vault holds no image of the whole server or of all requested tables, only of {', '.join(names)}.",
+            "The vault holds no base backup of the whole server or of all requested tables, only of "
+            f"{', '.join(names)}.",
             "Select only those, or back up the whole server with `rewinddb backup`.",
         )
     base = _choose_base(eligible, stop)
@@ -149,7 +152,7 @@ def _choose_base(images: Sequence[ImageManifest], stop: StopPoint) -> ImageManif
         return max(eligible, key=lambda image: (image.log_index, -len(image.ancestors)))
     if not images:
         raise NoBaseImage(
-            "The vault holds no image of the whole server or of all requested tables.",
+            "The vault holds no base backup of the whole server or of all requested tables.",
             "Take one with `rewinddb backup`.",
         )
     oldest = min(images, key=lambda image: image.log_index)

@@ -16,6 +16,9 @@ from rewinddb.backup.vaults.clock_jumps import resolve_time
 from rewinddb.backup.vaults.manifest import OWN_LOG, ImageManifest, SliceName
 from rewinddb.backup.vaults.plan import LATEST, LogGap, ReadEntries, ReplayPlan, StopPoint, plan_restore
 from rewinddb.backup.vaults.replication_gaps import ReplicationGaps
+from rewinddb.backup.vaults.restorable import (
+    plan_target,
+)
 from rewinddb.backup.vaults.vault_contents import VaultContents
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.digits import parse_digits
@@ -325,11 +328,10 @@ def plan_recovery(
     `requested` limits it to some "db" and "db.table" names. For `image:`, it defaults to that backup's selection.
     """
     stop = resolve_stop(contents, target, read)
-    images: Sequence[ImageManifest] = contents.images
     if target.image is not None:
-        images = (find_image(contents, target.image),)
-        requested = requested or images[0].selection
-    plan = plan_restore(images, contents.segments, stop, contents.marks, requested)
+        image = find_image(contents, target.image)
+        contents, requested = replace(contents, images=(image,)), requested or image.selection
+    plan = plan_target(contents, stop, requested)
     return replace(plan, image=contents.describe(plan.image))
 
 
@@ -355,7 +357,7 @@ def find_image(contents: VaultContents, name: str) -> ImageManifest:
     for damaged, reason in contents.damaged:
         if f"/{name}/" in damaged:
             raise UnfitArchive(reason)
-    raise UnfitArchive(f"There is no image {name!r}.", "`rewinddb backups` lists them.")
+    raise UnfitArchive(f"There is no base backup {name!r}.", "`rewinddb backups` lists them.")
 
 
 def last_drop(contents: VaultContents, name: TableName, read: ReadEntries, at: int | None = None) -> DroppedTable:

@@ -28,6 +28,7 @@ class RetentionPolicy:
 
     Attributes:
         keep_images: keep this many of the newest backups.
+        keep_full: keep this many of the newest full backups, and all backups after the oldest of them.
         keep_days: keep backups up to this age.
         window_days: keep what point-in-time recovery needs for this many days.
         minimum_images: always keep this many of the newest backups, even against an explicit request.
@@ -37,11 +38,12 @@ class RetentionPolicy:
     keep_days: float | None = None
     window_days: float | None = None
     minimum_images: int = 1
+    keep_full: int | None = None
 
     @property
     def is_empty(self) -> bool:
         """Whether no rule is set, in which case nothing expires."""
-        return self.keep_images is None and self.keep_days is None and self.window_days is None
+        return all(rule is None for rule in (self.keep_images, self.keep_full, self.keep_days, self.window_days))
 
 
 POLICY_FIELDS: Final = tuple(field.name for field in fields(RetentionPolicy))
@@ -54,7 +56,7 @@ def parse_policy(plain: Mapping[str, Any]) -> RetentionPolicy:
         raise BadSetting(f"A retention policy has no field `{min(unknown)}`; it may have: {', '.join(POLICY_FIELDS)}.")
     given = {name: value for name, value in plain.items() if value is not None}
     for name, value in given.items():
-        is_count = name in ("keep_images", "minimum_images")
+        is_count = name in ("keep_images", "keep_full", "minimum_images")
         is_valid = isinstance(value, int) or (isinstance(value, float) and not is_count)
         if isinstance(value, bool) or not is_valid or value < 1:
             raise BadSetting(
@@ -71,12 +73,14 @@ class ExpiryPlan:
         kept: backup name -> reason for keeping it.
         gap_until: the last log entry that may be deleted although an older backup remains as a hold or a dependency; 0
             if there is none. `missing_entries` needs it to distinguish expired entries from lost ones.
+        promised_index: the policy keeps every recovery target from this entry on.
     """
 
     images: tuple[str, ...]
     segments: tuple[SliceName, ...]
     kept: Mapping[str, str]
     gap_until: int = 0
+    promised_index: int = 0
 
 
 def plan_expiry(
@@ -107,7 +111,7 @@ def plan_expiry(
     floor = min((image.log_index for image in images if image.is_whole_server and image.image in covered), default=0)
     is_older_kept = any(image.is_whole_server and image.log_index < floor for image in images if image.image in reasons)
     expired = tuple(segment for segment in segments if segment.last_index <= floor)
-    return ExpiryPlan(expiring, expired, reasons, floor if is_older_kept else 0)
+    return ExpiryPlan(expiring, expired, reasons, floor if is_older_kept else 0, floor)
 
 
 def _possible_parents(images: Iterable[ImageManifest]) -> Iterator[ImageManifest]:
@@ -144,16 +148,13 @@ def missing_entries(
 
 
 def qualifying_images(images: Sequence[ImageManifest], policy: RetentionPolicy, now_ms: int) -> list[ImageManifest]:
-    """Returns the backups that allow older ones to expire: the newest N, and the base of the recovery window."""
-    found: list[ImageManifest] = []
+    """Returns the backups that allow older history to expire: those that a rule counts, and the oldest that is kept."""
+    covered, found = _covered_by_policy(images, policy, now_ms), []
     for newest_first in _by_selection(images):
-        number = max(policy.minimum_images, policy.keep_images or 0)
-        found += newest_first[:number]
-        if policy.window_days is not None and newest_first[0].is_whole_server:
-            begin_ms = now_ms - int(policy.window_days * DAY_MS)
-            base = next((at for at, image in enumerate(newest_first) if image.time_ms <= begin_ms), 0)
-            found += newest_first[base : base + 1] if base >= number else []
-    return found
+        found += newest_first[: max(policy.minimum_images, policy.keep_images or 0)]
+        found += [image for image in newest_first if image.depends_on is None][: policy.keep_full or 0]
+        found.append(next(image for image in reversed(newest_first) if image.image in covered))
+    return list({image.image: image for image in found}.values())
 
 
 def _by_selection(images: Iterable[ImageManifest]) -> Iterable[list[ImageManifest]]:
@@ -164,14 +165,22 @@ def _by_selection(images: Iterable[ImageManifest]) -> Iterable[list[ImageManifes
     return groups.values()
 
 
-def required_images(
+def protected_images(
     images: Sequence[ImageManifest], held: Collection[str], policy: RetentionPolicy, now_ms: int
 ) -> dict[str, str]:
-    """Returns the base backups that must be kept, with reasons."""
+    """Returns the base backups that a rule or a hold covers, with reasons."""
     reasons = _covered_by_policy(images, policy, now_ms)
     for image in images:
         if image.image in held:
             reasons.setdefault(image.image, "it is held")
+    return reasons
+
+
+def required_images(
+    images: Sequence[ImageManifest], held: Collection[str], policy: RetentionPolicy, now_ms: int
+) -> dict[str, str]:
+    """Returns the `protected_images` and those that they depend on, with reasons."""
+    reasons = protected_images(images, held, policy, now_ms)
     for image in [image for image in images if image.image in reasons]:
         for ancestor in image.ancestors:
             reasons.setdefault(ancestor.image, _needed_by(image))
@@ -179,15 +188,17 @@ def required_images(
 
 
 def _needed_by(image: ImageManifest) -> str:
-    return f"the image {image.image} depends on it"
+    return f"the base backup {image.image} depends on it"
 
 
 def _covered_by_policy(images: Sequence[ImageManifest], policy: RetentionPolicy, now_ms: int) -> dict[str, str]:
     """Returns the base backups that a rule covers, with reasons. Each selection is counted separately."""
     reasons: dict[str, str] = {}
     for newest_first in _by_selection(images):
+        newer_full = 0
         for rank, image in enumerate(newest_first):
-            reason = _retention_reason(image, rank, policy, now_ms)
+            reason = _retention_reason(image, rank, newer_full, policy, now_ms)
+            newer_full += image.depends_on is None
             if reason:
                 reasons[image.image] = reason
         if policy.window_days is not None and newest_first[0].is_whole_server:
@@ -195,11 +206,13 @@ def _covered_by_policy(images: Sequence[ImageManifest], policy: RetentionPolicy,
     return reasons
 
 
-def _retention_reason(image: ImageManifest, rank: int, policy: RetentionPolicy, now_ms: int) -> str:
+def _retention_reason(image: ImageManifest, rank: int, newer_full: int, policy: RetentionPolicy, now_ms: int) -> str:
     if rank < policy.minimum_images:
         return f"the newest {policy.minimum_images} always stay"
     if policy.keep_images is not None and rank < policy.keep_images:
         return f"the newest {policy.keep_images} are kept"
+    if policy.keep_full is not None and newer_full < policy.keep_full:
+        return f"the newest {policy.keep_full} full backups are kept, with those that follow them"
     if policy.keep_days is not None and image.time_ms >= now_ms - policy.keep_days * DAY_MS:
         return f"it is not older than {policy.keep_days:g} days"
     return ""
@@ -221,9 +234,10 @@ def check_no_dependants(chosen: Collection[str], images: Iterable[ImageManifest]
     if found := list(dependants(images, chosen)):
         needed = found[0][1]
         names = ", ".join(image for image, root in found if root == needed)
+        options = " ".join(f"--image {name}" for name in (*chosen, *(image for image, _ in found)))
         raise StillRequired(
-            f"The image {needed} cannot be deleted, because others depend on it: {names}.",
-            "Delete them together with it. To keep the newest state, run `rewinddb consolidate` first.",
+            f"The base backup {needed} cannot be deleted, because others depend on it: {names}.",
+            f"They are damaged, or were taken just now. To delete them too: `rewinddb expire {options}`.",
         )
 
 
@@ -236,12 +250,12 @@ def check_deletion(
 ) -> None:
     """Raises StillRequired if a base backup in `chosen` must be kept or does not exist."""
     known = {image.image for image in images}
-    reasons = required_images(images, held, policy, now_ms)
+    reasons = protected_images(images, held, policy, now_ms)
     for image in chosen:
         if image not in known:
-            raise StillRequired(f"There is no image {image} in the vault.")
+            raise StillRequired(f"There is no base backup {image} in the vault.")
         if image in reasons:
             raise StillRequired(
-                f"The image {image} cannot be deleted: {reasons[image]}.",
+                f"The base backup {image} cannot be deleted: {reasons[image]}.",
                 "To delete it, change the vault's retention policy or release the hold.",
             )

@@ -1,16 +1,19 @@
 """Object-level access to a vault (a backup repository) in a directory, S3, Google Cloud, Azure, SFTP or another store.
 
-Invariant: an object appears under its final name only when it is complete, and is never modified. Names are relative to
-the vault's root and use "/":
+Invariant: an object appears under its final name only when it is complete, and is never modified. The one exception
+is a manifest, which `images/consolidation` may replace by one of the same rows. Names are relative to the vault's root
+and use "/":
 
     vault.json                                    the label: which cluster owns the vault; not encrypted
     images/<image>/manifest                       written last; a base backup without one is incomplete
     images/<image>/<table uuid>/<number>          blocks of rows
+    images/<image>/finished, begun-<time>         it had a manifest; it is being written since that time
     log/<first index>-<last index>-<times>        archived log segments
     marks/<index>-<time>                          the last log entry at that time
     erasures/<random>                             the erasure list
     holds/<image>                                 base backups that must not expire
     expired/<index>                               the log after held backups was deleted up to this index
+    damaged/log/<segment>                         segments that failed a check
     checks/<image>                                base backups that have been read in full once
 """
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -24,16 +24,21 @@ from rewinddb.backup.vaults.vault import NotInVault, Vault
 from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.os_calls import wall_seconds
 
 IMAGES = "images"
 LOG = "log"
 HOLDS = "holds"
 MARKS = "marks"
 EXPIRED = "expired"
+DAMAGED = "damaged"  # holds an empty object under the name of each segment that failed a check
+FINISHED = "finished"  # an empty object written after a manifest and deleted before it, so that its loss shows
+BEGUN = "begun-"  # likewise, with the time in hex, while a backup is written that is named after an earlier time
 DAMAGED_FILES = "damaged-files"  # an empty object beside a manifest: one of the backup's blocks failed a check
 DAMAGED_ROWS = "damaged-rows"  # likewise: its blocks are intact, but do not yield the right rows
 
 _IS_INDEX = re.compile(r"[0-9a-f]{16}\Z")
+_BEGUN = re.compile(rf"{IMAGES}/([^/]+)/{BEGUN}([0-9a-f]{{12}})\Z")
 
 
 def _identity(image: ImageManifest) -> ImageManifest:
@@ -42,11 +47,13 @@ def _identity(image: ImageManifest) -> ImageManifest:
 
 @dataclass(frozen=True, slots=True)
 class VaultContents:
-    """One listing of a vault.
+    """One listing of a vault. `restorable` says what it promises.
 
     Attributes:
         images: the base backups whose chain is complete, linked (see `chains`).
-        damaged: (name, reason) of each manifest that is unreadable or in `orphans`.
+        damaged: (name, reason) of each manifest that is unreadable, lost or in `orphans`.
+        damage: name -> reason, for those of `images` that lack blocks, failed a check, or depend on such a one.
+        damaged_segments: names of the segments that failed a check.
         orphans: incremental backups that depend on one that is missing or unreadable.
         truncated: segments whose objects are too small to be valid.
         sizes: object name -> size, for all blocks and manifests.
@@ -65,6 +72,8 @@ class VaultContents:
     clock_steps: tuple[ClockStep, ...] = ()  # in addition to those recorded in base backups (see `clock_jumps`)
     has_all_clock_steps: bool = False  # whether the known clock steps are complete
     orphans: tuple[ImageManifest, ...] = ()
+    damage: Mapping[str, str] = field(default_factory=dict)
+    damaged_segments: frozenset[str] = frozenset()
     describe: Callable[[ImageManifest], ImageManifest] = _identity
     """Fills in a manifest's catalog and tables, which the listing of a server's checkpoints omits."""
 
@@ -80,23 +89,33 @@ def list_contents(vault: Vault) -> VaultContents:
     The order of the reads matters because of concurrent writes. Marks are read before the log, so they never point past
     its end. The expiry index is read after it, so it accounts for any deleted segments.
     """
-    sizes = dict(vault.names(IMAGES))
-    images, orphans, damaged = _read_chains(vault, sizes)
+    backups = _read_backups(vault, dict(vault.names(IMAGES)))
     marks = list_marks(vault)
     found = list_segments(vault)
     segments = tuple(segment for segment in found if not is_truncated(segment))
-    return VaultContents(
-        tuple(images),
-        segments,
-        frozenset(name.split("/")[1] for name, _ in vault.names(HOLDS)),
-        marks,
-        tuple(damaged),
-        tuple(segment for segment in found if is_truncated(segment)),
-        sizes,
-        expired_index(vault),
-        find_histories(images, segments, partial(read_segment, vault)),
-        orphans=tuple(orphans),
+    return replace(
+        backups,
+        segments=segments,
+        held=frozenset(name.split("/")[1] for name, _ in vault.names(HOLDS)),
+        marks=marks,
+        truncated=tuple(segment for segment in found if is_truncated(segment)),
+        expired_index=expired_index(vault),
+        histories=find_histories(backups.images, segments, partial(read_segment, vault)),
+        damaged_segments=frozenset(name.removeprefix(f"{DAMAGED}/") for name, _ in vault.names(DAMAGED)),
     )
+
+
+def list_chain(vault: Vault, image: ImageManifest) -> VaultContents:
+    """Like `list_contents`, but lists only one base backup and those that it depends on."""
+    return _read_backups(
+        vault, {name: size for one in image.chain for name, size in vault.names(f"{IMAGES}/{one.image}")}
+    )
+
+
+def _read_backups(vault: Vault, sizes: Mapping[str, int]) -> VaultContents:
+    images, orphans, damaged = _read_chains(vault, sizes)
+    contents = VaultContents(tuple(images), (), frozenset(), (), tuple(damaged), sizes=sizes, orphans=tuple(orphans))
+    return replace(contents, damage=_known_damage(vault, contents))
 
 
 def _read_chains(
@@ -105,13 +124,15 @@ def _read_chains(
     """Reads the manifests among `names`. Returns the `images`, `orphans` and `damaged` of `VaultContents`."""
     manifests: dict[str, ImageManifest] = {}
     errors: dict[str, UnfitArchive] = {}
-    waiting = [name.split("/")[1] for name in names if name.endswith("/manifest")]
+    waiting = list(dict.fromkeys(name.split("/")[1] for name in names if name.endswith(("/manifest", f"/{FINISHED}"))))
     seen = set(waiting)
     for image in waiting:  # grows during the loop
         try:
             manifests[image] = manifest = read_manifest(vault, image)
         except NotInVault:
-            continue  # deleted since it was listed
+            if finished_name(image) in names and vault.exists(finished_name(image)):
+                errors[image] = UnfitArchive(f"The manifest {manifest_name(image)} is missing.")
+            continue  # otherwise it was deleted since it was listed
         except UnfitArchive as error:
             errors[image] = error
             continue
@@ -134,7 +155,7 @@ def _read_chains(
 
 
 def dependency_problem(image: str, ancestor: str, state: str = "damaged") -> str:
-    return f"the image {image} depends on {ancestor}, which is {state}"
+    return f"the base backup {image} depends on {ancestor}, which is {state}"
 
 
 def with_dependants(images: Iterable[ImageManifest], damage: Mapping[str, str]) -> dict[str, str]:
@@ -142,15 +163,15 @@ def with_dependants(images: Iterable[ImageManifest], damage: Mapping[str, str]) 
     return {**damage, **{image: dependency_problem(image, root) for image, root in dependants(images, damage)}}
 
 
-def known_damage(vault: Vault, contents: VaultContents, images: Collection[ImageManifest]) -> dict[str, str]:
-    """Returns those of `images` that a listing shows to be unrestorable, with reasons. Reads no blocks."""
+def _known_damage(vault: Vault, contents: VaultContents) -> dict[str, str]:
+    """Returns `VaultContents.damage`. Reads no blocks."""
     damage = {}
-    for image in images:
+    for image in contents.images:
         if missing := next(missing_blocks(vault, contents, image), None):
             damage[image.image] = missing
         elif any(f"{IMAGES}/{image.image}/{mark}" in contents.sizes for mark in (DAMAGED_FILES, DAMAGED_ROWS)):
             damage[image.image] = _failed_check(image)
-    return with_dependants(images, damage)
+    return with_dependants(contents.images, damage)
 
 
 def wrong_row_images(contents: VaultContents) -> dict[str, str]:
@@ -170,7 +191,7 @@ def without_wrong_rows(contents: VaultContents) -> VaultContents:
 
 
 def _failed_check(image: ImageManifest) -> str:
-    return f"the image {image.image} failed a check; `rewinddb verify` reports the details"
+    return f"the base backup {image.image} failed a check; `rewinddb verify` reports the details"
 
 
 def missing_blocks(vault: Vault, contents: VaultContents, image: ImageManifest) -> Iterator[str]:
@@ -179,7 +200,7 @@ def missing_blocks(vault: Vault, contents: VaultContents, image: ImageManifest) 
         size = contents.sizes.get(block.name)
         if size is None:
             if not vault.exists(block.name):  # listings are not atomic: the block may have been added during this one
-                yield f"{block.name} is missing, which the image {image.image} needs"
+                yield f"{block.name} is missing, which the base backup {image.image} needs"
         elif size != block.stored_bytes:
             yield f"{block.name} has {size} bytes; its manifest says {block.stored_bytes}"
 
@@ -187,7 +208,21 @@ def missing_blocks(vault: Vault, contents: VaultContents, image: ImageManifest) 
 def unfinished_images(contents: VaultContents) -> list[str]:
     """Returns the base backups that have blocks but no manifest, because they are running or were interrupted."""
     begun = {name.split("/")[1] for name in contents.sizes if name.count("/") > 1}
-    return sorted(image for image in begun if manifest_name(image) not in contents.sizes)
+    return sorted(image for image in begun if not {manifest_name(image), finished_name(image)} & contents.sizes.keys())
+
+
+@contextmanager
+def noting_start(vault: WritableVault, image: str) -> Iterator[None]:
+    """Records when the writing of a base backup began, so that `expire` does not take it for an abandoned one."""
+    vault.put(name := f"{IMAGES}/{image}/{BEGUN}{int(1000 * wall_seconds()):012x}", b"")
+    yield
+    vault.delete(name)
+
+
+def start_times(contents: VaultContents) -> dict[str, int]:
+    """Returns the latest time that `noting_start` has recorded, by base backup."""
+    found = filter(None, map(_BEGUN.match, contents.sizes))
+    return dict(sorted((one[1], int(one[2], 16)) for one in found))
 
 
 def list_marks(vault: Vault) -> tuple[IdleMark, ...]:
@@ -257,11 +292,15 @@ def manifest_name(image: str) -> str:
     return f"{IMAGES}/{image}/manifest"
 
 
+def finished_name(image: str) -> str:
+    return f"{IMAGES}/{image}/{FINISHED}"
+
+
 def read_manifest(vault: Vault, image: str) -> ImageManifest:
     name = manifest_name(image)
     manifest = decode(vault.get(name), name)
     if manifest.image != image:
-        raise UnfitArchive(f"The manifest {name} belongs to the image {manifest.image}.")
+        raise UnfitArchive(f"The manifest {name} belongs to the base backup {manifest.image}.")
     return manifest
 
 

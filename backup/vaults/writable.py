@@ -51,6 +51,12 @@ class WritableVault(Vault):
 
         self._write(f"write {name}", put)
 
+    def replace(self, name: str, content: bytes) -> None:
+        """Seals an object, puts it in the place of the existing one atomically, and reads it back."""
+        stored = seal(name, content, self.keyring, self.level).stored
+        self._write(f"replace {name}", lambda store: store.write(self._path(name), stored, True))
+        self.read_back(name, stored)
+
     def sync(self, directory: str) -> None:
         """Makes the objects in a directory durable."""
         self._write(f"sync {directory}", lambda store: store.sync(self._path(directory)))

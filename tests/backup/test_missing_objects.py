@@ -10,7 +10,8 @@ import pytest
 from fsspec.implementations.local import LocalFileSystem
 from msgspec import to_builtins
 
-from rewinddb.backup.images.expire import delete_images, expire
+from rewinddb.backup.images.expire import expire
+from rewinddb.backup.images.named_deletion import delete_images
 from rewinddb.backup.recovery.verify import FILES, verify
 from rewinddb.backup.stores.fsspec_store import FsspecStore
 from rewinddb.backup.vaults.access import VaultMissing

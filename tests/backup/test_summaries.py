@@ -54,7 +54,7 @@ def vault(tmp_path: Path) -> Vault:
 
 def bytes_in(vault: Vault, folder: str) -> int:
     """Returns the stored size, without manifests."""
-    return sum(size for name, size in vault.names(folder) if not name.endswith("/manifest"))
+    return sum(size for name, size in vault.names(folder) if not name.endswith(("/manifest", "/finished")))
 
 
 def test_vault_listing(vault: Vault) -> None:
@@ -113,7 +113,7 @@ def test_restore_plan(vault: Vault, tmp_path: Path) -> None:
     }
     assert [line.partition(" (The")[0] for line in planned.describe()] == [
         "recovery target: 1970-01-01T00:00:07.500Z",
-        "install image image-4 (log index 4, 2 rows)",
+        "install base backup image-4 (log index 4, 2 rows)",
         *(f"replay {one.name}: entries {max(one.first_index, 5)} to {one.last_index}" for one in segments),
         "stop before the first entry that is later than the target time",
         "skipped as damaged: images/torn/manifest",
@@ -123,7 +123,8 @@ def test_restore_plan(vault: Vault, tmp_path: Path) -> None:
 
 def test_verification_and_drill_reports(vault: Vault, tmp_path: Path) -> None:
     stored = bytes_in(vault, "images") + bytes_in(vault, "log")
-    objects = len([name for folder in ("images", "log") for name, _ in vault.names(folder) if "manifest" not in name])
+    names = [name for folder in ("images", "log") for name, _ in vault.names(folder)]
+    objects = sum(not name.endswith(("/manifest", "/finished")) for name in names)
     summary = {
         "images": 2,
         "slices": len(list_contents(vault).segments),

@@ -314,6 +314,7 @@ def test_reports_list_everything_that_was_copied_or_deleted():
         "slices": 0,
         "leftovers": [],
         "kept": {},
+        "consolidated": [],
         "dry_run": False,
     }
     abandoned, running = image_name(DAY_MS, 1), image_name(3 * DAY_MS, 2)

@@ -193,7 +193,7 @@ class HistoryReader:
         """Lists the named vault. Returns None if there is none."""
         for vault in self._documents.all(VAULTS).values():
             if vault.name == name:
-                return self._launcher.start(ListVault(vault=VaultRef(vault.access))).done
+                return self._launcher.start(ListVault(vault=vault.ref)).done
         return None
 
     # -- sources

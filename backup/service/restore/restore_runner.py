@@ -183,7 +183,11 @@ class RestoreRunner:
                 moment=format_time(read.time_ms) if read.time_ms else None,
                 plan=found.plan,
                 restored=[str(target.name) for target in targets],
-                warnings=[*warnings, *constraint_warnings(self._data.catalog, targets, row.keys is not None)],
+                warnings=[
+                    *warnings,
+                    *found.warnings,
+                    *constraint_warnings(self._data.catalog, targets, row.keys is not None),
+                ],
                 not_in_step=read.not_in_step or UNSET,
                 phase=None,
             )

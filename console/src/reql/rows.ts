@@ -57,11 +57,6 @@ export interface BackupJob {
   tables_done?: string[];
 }
 
-export interface Bound {
-  value: unknown;
-  is_closed: boolean;
-}
-
 export interface BranchDiff {
   databases: Renaming[];
   tables: TableChanges[];
@@ -266,10 +261,9 @@ export interface IndexDefinition {
 export interface IndexSuggestion {
   db: string;
   table: string;
-  field: string;
-  equals: unknown;
-  low: Bound | null;
-  high: Bound | null;
+  path: string[];
+  low: string;
+  high: string;
 }
 
 export interface Inventory {

@@ -217,5 +217,5 @@ def test_full_backup_is_preferred(world, tmp_path, monkeypatch):
 
 def test_vault_without_a_backup_is_an_error(world):
     world.add_vault()
-    with pytest.raises(NoBaseImage, match="no image"):
+    with pytest.raises(NoBaseImage, match="no base backup"):
         plan_full_restore(OfflineVault(world.url("main")), parse_recovery_target("latest", 0), None, None, ())

@@ -353,9 +353,10 @@ def test_blocks_are_synced_before_the_manifest(small, monkeypatch):
 
     class Watched(OfflineVault):
         def put_stored(self, name, stored, sync_directory=True):
-            assert sync_directory == name.endswith("/manifest") and not (sync_directory and unsettled)
+            assert sync_directory == name.endswith(("/manifest", "/finished")) and not (sync_directory and unsettled)
             super().put_stored(name, stored, sync_directory)
-            unsettled.add(name.rpartition("/")[0])
+            if not sync_directory:
+                unsettled.add(name.rpartition("/")[0])
 
         def sync(self, folder):
             unsettled.remove(folder)

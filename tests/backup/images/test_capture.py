@@ -139,7 +139,11 @@ def test_damage_anywhere_is_detected(server: Server, tmp_path: Path) -> None:
     vault = OfflineVault(f"file://{tmp_path}/vault")
     server.image(vault, "full")
     rng = random.Random(3)
-    files = [path for path in (tmp_path / "vault").rglob("*") if path.is_file() and path.name != "vault.json"]
+    files = [
+        path
+        for path in (tmp_path / "vault").rglob("*")
+        if path.is_file() and path.name not in ("vault.json", "finished")
+    ]
     for path in files:
         whole = path.read_bytes()
         for place in rng.sample(range(len(whole)), min(40, len(whole))):

@@ -3,28 +3,30 @@
 from __future__ import annotations
 
 import random
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import count
 
 import pytest
 
 from rewinddb.backup.images.consolidation import consolidate
-from rewinddb.backup.images.expire import delete_images, expire
+from rewinddb.backup.images.expire import expire
+from rewinddb.backup.images.named_deletion import delete_images
 from rewinddb.backup.recovery.drill import drill
 from rewinddb.backup.recovery.rebuild import rebuild
 from rewinddb.backup.recovery.restore_plan import plan_from_vault, retry_with_older_image, suggesting_workarounds
 from rewinddb.backup.recovery.synthesis import synthesise
 from rewinddb.backup.recovery.verify import FILES, MANIFEST, ROWS, verify
-from rewinddb.backup.vaults import holds
+from rewinddb.backup.vaults import holds, vault_contents
 from rewinddb.backup.vaults.copying import copy_vault
 from rewinddb.backup.vaults.inventory import list_vault
 from rewinddb.backup.vaults.manifest import encode, image_name
-from rewinddb.backup.vaults.plan import StopPoint, plan_restore
+from rewinddb.backup.vaults.plan import IdleMark, StopPoint, plan_restore
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.restorable import NotRestorable
 from rewinddb.backup.vaults.retention import RetentionPolicy, StillRequired
 from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import list_contents, manifest_name
+from rewinddb.backup.vaults.vault_contents import finished_name, list_contents, manifest_name, mark_name
 from rewinddb.model.errors import UnfitArchive
 from tests.backup.chain_history import ChainHistory
 from tests.backup.faults import READS, Killed, make_faulty
@@ -69,7 +71,7 @@ def test_retention_keeps_ancestors_but_not_their_log(vault, history):
     taken = take(history, vault, "FIFII")
     result = expire(vault, KEEP_ONE, NOW_MS).expiry
     assert (list(result.images), names(vault)) == (taken[:2], taken[2:])
-    assert result.kept[taken[2]] == f"the image {taken[4]} depends on it"
+    assert result.kept[taken[2]] == f"the base backup {taken[4]} depends on it"
     assert list_contents(vault).segments == () and verify(vault, FILES, no_progress).problems == []
     listed = [(one.kind, one.depends_on) for one in list_vault(vault).images]
     assert listed == [("full", None), ("incremental", taken[2]), ("incremental", taken[3])]
@@ -87,11 +89,98 @@ def test_hold_keeps_ancestors_and_not_dependants(vault, history):
     assert names(vault) == taken[3:]
 
 
-@pytest.mark.parametrize("damaged", [None, "block", "manifest"])
-def test_backup_is_deleted_by_name_only_with_its_dependants(vault, history, damaged):
+@pytest.mark.parametrize("chosen", [(0,), (1,), (0, 1), (0, 2)])
+def test_dependants_are_consolidated_under_their_names_before_a_deletion(vault, history, chosen):
+    taken = take(history, vault, "FIIII")
+    holds.hold(vault, taken[3])
+    gone, before = [taken[at] for at in chosen], objects(vault)
+    consolidated = [taken[at + 1] for at in chosen if at + 1 not in chosen]
+    assert delete_images(vault, gone, KEEP_ONE, NOW_MS, dry_run=True) == consolidated and objects(vault) == before
+    assert delete_images(vault, gone, KEEP_ONE, NOW_MS) == consolidated
+    contents = list_contents(vault)
+    assert (names(vault), contents.held) == ([name for name in taken if name not in gone], {taken[3]})
+    for image in contents.images:
+        history.check_image(vault, image)
+    blocks = {name for name in contents.sizes if not name.endswith(("/manifest", "/finished"))}
+    assert blocks == {block.name for image in contents.images for block in image.blocks}
+    assert history.back_up(vault).depends_on == taken[4]
+
+
+def test_crash_while_a_parent_is_deleted_loses_no_other_backup(vault, history):
+    taken, before = take(history, vault, "FII"), objects(vault)
+    for step in count():
+        vault.delete_many(objects(vault))
+        for name, stored in before.items():
+            vault.put_stored(name, stored)
+        with suppress(Killed):
+            delete_images(crash_at(vault, step), taken[:1], KEEP_ONE, NOW_MS)
+            break
+        assert names(vault)[-2:] == taken[1:] and verify(vault, FILES, no_progress).problems == []
+    assert step > 5 and names(vault) == taken[1:]
+
+
+@pytest.mark.parametrize(("keep_full", "first"), [(1, 5), (2, 2), (3, 0), (4, 0)])
+def test_retention_by_full_backups_keeps_whole_chains_with_their_log(vault, history, keep_full, first):
+    taken = take(history, vault, "FIFIIFI")
+    first_index = list_contents(vault).images[first].log_index
+    expire(vault, RetentionPolicy(keep_full=keep_full), NOW_MS)
+    [span] = list_vault(vault).ranges
+    assert (names(vault), span.first_index, span.last_index) == (taken[first:], first_index, history.last_index)
+
+
+@pytest.mark.parametrize("is_marked", [False, True])
+def test_log_does_not_expire_on_the_strength_of_a_damaged_incremental_backup(vault, history, is_marked):
+    taken = take(history, vault, "FI")
+    corrupt_object(vault, first_block(vault, taken[1]))
+    if is_marked:
+        verify(vault, FILES, no_progress)
+    segments = list_contents(vault).segments
+    with pytest.raises(UnfitArchive, match=f"expire --image {taken[1]}"):
+        expire(vault, KEEP_ONE, NOW_MS)
+    assert list_contents(vault).segments == segments
+    assert plan_from_vault(vault, parse_recovery_target("latest", 0)).plan.image.image == taken[0]
+
+
+@pytest.mark.parametrize("writer", ["consolidate", "synthesise", "copy"])
+def test_old_state_that_is_being_written_is_not_abandoned(vault, history, tmp_path, monkeypatch, writer):
+    take(history, vault, "FI")
+    history.change([1])
+    history.ship(vault)
+    target = OfflineVault("memory://copy") if writer == "copy" else vault
+    monkeypatch.setattr(vault_contents, "wall_seconds", lambda: NOW_MS / 1000)
+    target.put(mark_name(IdleMark(history.last_index, NOW_MS)), b"")
+    put_stored, found = target.put_stored, []
+
+    def put_and_expire(name, *rest, **options):
+        put_stored(name, *rest, **options)
+        found.append(expire(OfflineVault(target.url), RetentionPolicy(), NOW_MS).leftovers)
+
+    target.put_stored = put_and_expire
+    {
+        "consolidate": lambda: consolidate(vault, no_progress),
+        "synthesise": lambda: synthesise(vault, tmp_path / "scratch", image_name, "test", no_progress),
+        "copy": lambda: copy_vault(vault, target, no_progress),
+    }[writer]()
+    assert set(found) == {()} and verify(target, FILES, no_progress).problems == []
+
+
+def test_consolidation_fails_if_its_blocks_are_deleted_meanwhile(vault, history):
+    taken, sync = take(history, vault, "FI"), vault.sync
+
+    def sync_and_lose(directory):
+        sync(directory)
+        vault.delete(f"{directory}/00000000")
+
+    vault.sync = sync_and_lose
+    with pytest.raises(NotRestorable):
+        consolidate(vault, no_progress)
+    assert names(vault) == taken
+
+
+@pytest.mark.parametrize("damaged", ["block", "manifest"])
+def test_damaged_backup_is_deleted_by_name_only_with_its_dependants(vault, history, damaged):
     taken = take(history, vault, "FIIF")
-    if damaged:
-        corrupt_object(vault, first_block(vault, taken[0]) if damaged == "block" else manifest_name(taken[0]))
+    corrupt_object(vault, first_block(vault, taken[0]) if damaged == "block" else manifest_name(taken[0]))
     before = objects(vault)
     with pytest.raises(StillRequired, match=f"others depend on it: {taken[2]}"):
         delete_images(vault, taken[:2], KEEP_ONE, NOW_MS)
@@ -103,7 +192,7 @@ def test_backup_is_deleted_by_name_only_with_its_dependants(vault, history, dama
 def test_backup_that_finishes_during_expiry_keeps_its_parent(vault, history):
     taken = take(history, vault, "FIF")
     stored = vault.get_stored(name := manifest_name(taken[1]))
-    vault.delete(name)
+    vault.delete_many([finished_name(taken[1]), name])
     expire(vault, KEEP_ONE, 0, progress=lambda *_: vault.put_stored(name, stored))
     assert names(vault) == taken
 
@@ -181,7 +270,7 @@ def test_damage_marks_all_dependants_until_it_is_repaired(vault, history, tmp_pa
     verify(vault, MANIFEST, no_progress)
     damage = [image.damage for image in list_vault(vault).images]
     assert damage[0] is None and damage[1]
-    assert damage[2:] == [f"the image {name} depends on {taken[1]}, which is damaged" for name in taken[2:]]
+    assert damage[2:] == [f"the base backup {name} depends on {taken[1]}, which is damaged" for name in taken[2:]]
     replace_stored(vault, block, stored)
     assert verify(vault, FILES, no_progress).problems == []
     assert not any(image.damage for image in list_vault(vault).images)
@@ -252,8 +341,8 @@ def test_copy_onto_a_damaged_parent_is_reported(vault, history, damaged):
         target.delete(first_block(vault, taken[0]))
     else:
         corrupt_object(target, manifest_name(taken[0]))
-    [problem] = copy_vault(vault, target, no_progress).problems
-    assert problem.startswith(f"{taken[1]} cannot be restored from memory://copy")
+    problems = copy_vault(vault, target, no_progress).problems
+    assert [problem.partition(" cannot be restored from memory://copy")[0] for problem in problems] == taken
 
 
 def test_consolidation_frees_the_chain_and_can_be_continued(vault, history, tmp_path):

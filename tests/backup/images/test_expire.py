@@ -10,8 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from rewinddb.backup.images.capture import capture
-from rewinddb.backup.images.expire import ABANDONED_AFTER_MS, delete_image, delete_images, expire
+from rewinddb.backup.images.expire import ABANDONED_AFTER_MS, delete_image, expire
 from rewinddb.backup.images.integrity import clear_checks, find_damaged
+from rewinddb.backup.images.named_deletion import delete_images
 from rewinddb.backup.recovery.verify import verify
 from rewinddb.backup.vaults.copying import copy_vault
 from rewinddb.backup.vaults.history_choice import AmbiguousHistory
@@ -124,7 +125,7 @@ def test_required_backup_cannot_be_deleted_by_name():
         check_deletion(["i150"], DAILY, (), RetentionPolicy(window_days=6), NOW_MS)
     with pytest.raises(StillRequired, match="held"):
         check_deletion(["i20"], DAILY, ["i20"], RetentionPolicy(), NOW_MS)
-    with pytest.raises(StillRequired, match="no image"):
+    with pytest.raises(StillRequired, match="no base backup"):
         check_deletion(["i21"], DAILY, (), RetentionPolicy(), NOW_MS)
     check_deletion(["i10", "i20"], DAILY, (), RetentionPolicy(window_days=6), NOW_MS)
 
@@ -294,18 +295,16 @@ def test_only_restorable_images_count_as_kept(tmp_path, rows, damage, is_verifie
     names = [image.image for image in list_contents(vault).images]
     DAMAGES[damage](folder, names[3], names[:3])
     if is_verified:
-        assert bool(verify(vault, "files", nothing).problems) == (damage != "a manifest missing")
+        assert verify(vault, "files", nothing).problems
     for _ in range(2):
         for is_dry in (True, False):
-            with suppress(UnfitArchive):  # without a manifest it is no image, and does not count either
+            with pytest.raises(UnfitArchive, match="Nothing is deleted"):
                 expire(vault, RetentionPolicy(keep_images=1), 1, is_dry)
-                assert damage == "a manifest missing"
         assert {image.image for image in list_contents(vault).images} >= {names[2]}
     with pytest.raises(StillRequired, match="newest 1"):
         delete_images(vault, [names[2]], RetentionPolicy(minimum_images=1), 1)
-    if damage != "a manifest missing":
-        delete_images(vault, [names[3]], RetentionPolicy(minimum_images=1), 1)
-        assert [image.image for image in list_contents(vault).images] == names[:3]
+    delete_images(vault, [names[3]], RetentionPolicy(minimum_images=1), 1)
+    assert [image.image for image in list_contents(vault).images] == names[:3]
     expire(vault, RetentionPolicy(keep_images=1), 1)
     assert [image.image for image in list_contents(vault).images] == [names[2]]
 
@@ -325,7 +324,7 @@ def test_checked_image_counts_until_verify_finds_damage(tmp_path, rows):
     assert sorted(name for name, _ in vault.names("checks")) == [f"checks/{image}" for image in names[2:]]
     other_bit(folder, names[3], names)
     assert len(verify(vault, "files", nothing).problems) == 1
-    with pytest.raises(UnfitArchive, match=f"damaged image: {names[3]}.*does not have the hash"):
+    with pytest.raises(UnfitArchive, match=f"damaged base backup: {names[3]}.*does not have the hash"):
         expire(vault, RetentionPolicy(keep_images=1), 1)
     assert [image.image for image in list_contents(vault).images] == names[2:]
 
@@ -345,11 +344,13 @@ def test_base_of_the_window_must_be_intact(tmp_path, rows):
 
 def test_empty_segment_is_reported_and_expires_with_its_neighbors(tmp_path, rows):
     vault = filled(f"file://{tmp_path}/vault", rows)
-    for piece in (list_contents(vault).segments[0], list_contents(vault).segments[-1]):
+    first, *_, last = list_contents(vault).segments
+    for piece in (first, last):
         for size in (0, 30):
             (tmp_path / "vault" / piece.name).write_bytes(bytes(size))
-            problems = verify(vault, "manifest", nothing).problems
-            assert any(f"{piece.name} has {size} bytes" in problem for problem in problems)
+            report = verify(vault, "manifest", nothing)
+            found = report.notes if piece == first else report.problems  # the first precedes all backups
+            assert any(f"{piece.name} has {size} bytes" in text for text in found)
     expire(vault, RetentionPolicy(keep_images=1), 1)
     assert vault.names("log") == []
 
@@ -449,11 +450,11 @@ def test_refusal_names_each_damaged_newer_image(small):
     for name in ("i20", "i30"):
         corrupt_object(small, f"images/{name}/t/0")
     with pytest.raises(
-        StillRequired, match=r"^The image i10 cannot be deleted.* i30 does not count: .* i20 does not count: "
+        StillRequired, match=r"^The base backup i10 cannot be deleted.* i30 does not count: .* i20 does not count: "
     ):
         delete_images(small, ["i10"], RetentionPolicy(), 1)
     hold(small, "i30")
-    with pytest.raises(StillRequired, match=r"^The image i30 cannot be deleted: it is held"):
+    with pytest.raises(StillRequired, match=r"^The base backup i30 cannot be deleted: it is held"):
         delete_images(small, ["i20", "i30"], RetentionPolicy(), 1)
     assert images_in(small) == [10, 15, 20, 25, 30]
     release(small, "i30")

@@ -55,7 +55,7 @@ def test_only_later_history_is_left(backups: Backups) -> None:
 def test_nothing_is_deleted_despite_hold_or_damaged_backup(backups: Backups) -> None:
     vault, _, (old, kept, newer) = backups
     hold(vault, old)
-    corrupt_object(vault, next(name for name, _ in vault.names(f"images/{kept}") if "manifest" not in name))
+    corrupt_object(vault, next(name for name, _ in vault.names(f"images/{kept}") if name.count("/") > 2))
     before = {*vault.names("images"), *vault.names("log")}
     with pytest.raises(UnfitArchive, match="damaged"):
         purge_before(vault, kept, no_progress)

@@ -166,7 +166,7 @@ def test_plans_are_described_together(vault: Vault, shop: History) -> None:
     assert parts.base.plan.image.image == first
     assert parts.stored_bytes == sum(planned.plan.stored_bytes for planned in parts.planned)
     text = "\n".join(parts.describe())
-    assert f"image {newest} " in text and f"image {first} " in text
+    assert f"base backup {newest} " in text and f"base backup {first} " in text
     plain = parts.as_plain()
     assert [plan["image"] for plan in (plain, *plain["parts"])] == [newest, newest, first]
     without = plan_full_restore(vault, LATEST, None, None, {newest})
@@ -176,7 +176,7 @@ def test_plans_are_described_together(vault: Vault, shop: History) -> None:
 
 def test_partial_plan_is_only_a_fallback(vault: Vault, shop: History) -> None:
     before = parse_recovery_target(f"index:{shop.last_index - 1}", 0)
-    with pytest.raises(NoBaseImage, match="no image"):
+    with pytest.raises(NoBaseImage, match="no base backup"):
         plan_full_restore(vault, LATEST, None, None, ())
     part = shop.image(vault, "shop.orders")
     shop.ship(vault)

@@ -72,13 +72,18 @@ def test_damaged_segment_suggests_preceding_index(past: ScriptedHistory) -> None
 
 def test_damage_outside_images_is_not_retried(past: ScriptedHistory) -> None:
     plans = []
+    past.image(1)
 
-    def work(planned: None) -> None:
+    def plan_latest(without):
+        plans.append(without)
+        return plan(past)
+
+    def work(planned) -> None:
         assert len(plans) == 1
         raise DamagedImage("Nobody knows of which.")
 
     with pytest.raises(DamagedImage):
-        retry_with_older_image(plans.append, work, ignore_progress)
+        retry_with_older_image(plan_latest, work, ignore_progress)
     for message, image in (("images/a/t1/0 is gone.", "a"), ("log/0001 is gone.", None)):
         with pytest.raises(RewindError) as caught, reporting_damaged_images():
             raise VaultUnavailable(message, "Look.")
@@ -91,7 +96,7 @@ def test_many_segments_are_summarized(past: ScriptedHistory) -> None:
     last, stop = MAX_SHOWN + 2, "stop before the first entry that is later than the target time"
     assert len(plan(past, f"index:{last}").describe()) == 2 + MAX_SHOWN
     assert plan(past, second(last + 1)).describe()[1:] == [
-        "install image image-2 (log index 2, 1 rows)",
+        "install base backup image-2 (log index 2, 1 rows)",
         f"replay {MAX_SHOWN + 1} log segments: entries 3 to {last + 1}",
         stop,
     ]

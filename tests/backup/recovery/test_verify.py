@@ -28,7 +28,7 @@ from rewinddb.backup.vaults.inventory import list_vault
 from rewinddb.backup.vaults.manifest import CaptureRequest, encode, image_name
 from rewinddb.backup.vaults.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.sealing import FIRST_VERSION, MAGIC, NO_KEY, Keyring, digest, new_key
-from rewinddb.backup.vaults.vault import NotInVault, VaultUnavailable
+from rewinddb.backup.vaults.vault import VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.backup.vaults.writers import OfflineTool
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW
@@ -207,10 +207,10 @@ def test_log_without_an_image_is_not_restorable(tmp_path, history):
     history.steps(25)
     vault = OfflineVault(f"file://{tmp_path}/new")
     history.ship(vault)
-    assert ["there is no image" in problem for problem in problems(vault, MANIFEST, tmp_path)] == [True]
+    assert ["there is no base backup" in problem for problem in problems(vault, MANIFEST, tmp_path)] == [True]
     history.image(vault, next(iter(history.model.databases.values())))
     report = verify(vault, MANIFEST, nothing)
-    assert report.problems == [] and "no image of the whole server" in report.notes[0]
+    assert report.problems == [] and "no base backup of the whole server" in report.notes[0]
     history.steps(1)
     history.image(vault)
     assert verify(vault, MANIFEST, nothing).notes == []
@@ -244,7 +244,7 @@ def test_synthetic_backup_from_an_image_and_the_log(vault, tmp_path, history):
             found = {key: row for part in image.blocks(table_id) for key, row in zip(part.keys, part.rows, strict=True)}
             assert found == table.rows
     assert alone.entries == 0
-    with pytest.raises(RewindError, match="no log after its newest image"):
+    with pytest.raises(RewindError, match="no log after its newest base backup"):
         synthesise(vault, tmp_path / "scratch", image_name, "test", nothing)
 
 
@@ -329,8 +329,9 @@ def test_damage_is_not_copied(vault, tmp_path, keyring):
     piece = list_contents(vault).segments[0]
     path = tmp_path / "vault" / piece.name
     path.write_bytes(path.read_bytes()[:-3] + b"abc")
-    with pytest.raises(UnfitArchive):
-        copy_vault(vault, OfflineVault(f"memory://{tmp_path}/copy", keyring=keyring), nothing)
+    copy = OfflineVault(f"memory://{tmp_path}/copy", keyring=keyring)
+    [problem] = copy_vault(vault, copy, nothing).problems
+    assert piece.name in problem and not copy.exists(piece.name)
 
 
 def test_uncopyable_image_is_reported_and_others_are_copied(vault, tmp_path, keyring):
@@ -496,7 +497,7 @@ def test_leftovers_of_a_killed_backup_are_noted(vault):
     begun = "20241003T000000Z-5-abcdef"
     vault.put(f"images/{begun}/t/00000000", b"x")
     assert (
-        f"the image {begun} was never finished; `expire` removes it once it is old"
+        f"the base backup {begun} was never finished; `expire` removes it once it is old"
         in verify(vault, MANIFEST, nothing).notes
     )
 
@@ -588,7 +589,7 @@ def test_read_only_vault_can_be_verified(vault, tmp_path):
     report = verify(ReadOnly(vault.url, keyring=vault.keyring), FILES, nothing)
     assert len(report.problems) == 1
     [note] = report.notes
-    assert "`expire` may still count them: It may only be read." in note
+    assert "may still count: It may only be read." in note
 
 
 def test_drill_compares_the_newest_image_if_no_log_follows(tmp_path, history):
@@ -622,15 +623,14 @@ def test_segment_removed_during_a_copy_fails_it(vault, tmp_path, keyring):
                 self.delete(name)
             return super().get_stored(name, expected)
 
-    with pytest.raises(NotInVault, match=lost):
-        copy_vault(
-            Losing(vault.url, keyring=keyring), OfflineVault(f"memory://{tmp_path}/copy", keyring=keyring), nothing
-        )
+    copy = OfflineVault(f"memory://{tmp_path}/copy", keyring=keyring)
+    [problem] = copy_vault(Losing(vault.url, keyring=keyring), copy, nothing).problems
+    assert problem.startswith(f"{lost} is not copied")
 
 
 def test_hold_needs_an_existing_image(vault):
     for change in (hold, release):
-        with pytest.raises(UnfitArchive, match="There is no image nothing"):
+        with pytest.raises(UnfitArchive, match="There is no base backup nothing"):
             change(vault, "nothing")
 
 

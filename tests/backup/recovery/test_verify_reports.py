@@ -63,7 +63,7 @@ def test_gap_report_says_whether_a_later_image_bridges_it(past: ScriptedHistory)
     for index, selection, more in (
         (3, [], ""),
         (5, ["shop.notes"], ""),
-        (4, [], "; later images cover the time after it"),
+        (4, [], "; later base backups cover the time after it"),
     ):
         past.image(index, *selection)
         assert verify(past.vault, MANIFEST, ignore_progress).problems == [hole + more]
@@ -117,7 +117,7 @@ def test_image_is_blamed_only_if_it_fails_on_its_own(past: ScriptedHistory, scra
     (scratch / "of a killed one").touch()
     report = verify(past.vault, ROWS, ignore_progress, scratch)
     assert report.problems == [
-        f"the image {name} from {base}: table shop.orders has 1 rows for 1, or other contents"
+        f"the base backup {name} from {base}: table shop.orders has 1 rows for 1, or other contents"
         for name, base in ("aa", "ba", "cb", "dd")
     ]
     assert (report.damaged, list(scratch.parent.iterdir())) == ({"a", "d"}, [])

@@ -6,7 +6,6 @@ from rewinddb.backup.vaults.access import VaultMissing
 from rewinddb.backup.vaults.copying import CopyResult, copy_vault
 from rewinddb.backup.vaults.holds import hold
 from rewinddb.backup.vaults.plan import IdleMark
-from rewinddb.backup.vaults.vault import NotInVault
 from rewinddb.backup.vaults.vault_contents import expired_index, list_contents, mark_name, record_expired_index
 from rewinddb.model.errors import UnfitArchive
 from tests.backup.faults import at_operation, make_faulty
@@ -62,12 +61,17 @@ def test_named_images_are_copied_with_the_log(source, target):
     assert ([image.image for image in contents.images], contents.segments) == (["i4"], list_contents(source).segments)
 
 
-@pytest.mark.parametrize("name", ["images/i2/t/1", "images/i4/t/0", segment_name(5, 6).name, "holds/i2"])
-def test_damaged_object_is_not_copied(source, target, name):
+@pytest.mark.parametrize("name", ["images/i2/t/1", "images/i4/t/0", segment_name(5, 6).name])
+def test_damaged_object_is_reported_and_the_rest_is_copied(source, target, name):
     corrupt_object(source, name)
-    with pytest.raises(UnfitArchive, match="damaged"):
-        copy_vault(source, target, no_progress)
-    assert not target.exists(name) and not target.exists(name.partition("/t/")[0] + "/manifest")
+    [problem] = copy_vault(source, target, no_progress).problems
+    assert name in problem and "damaged" in problem
+    assert objects(target).keys() == {one for one in objects(source) if not one.startswith(name.partition("/t/")[0])}
+
+
+def test_truncated_segment_in_the_target_is_replaced(source, target):
+    target.put_stored(segment_name(5, 6).name, b"")
+    assert copy_vault(source, target, no_progress).problems == () and objects(target) == objects(source)
 
 
 def test_each_object_is_read_back(source, target):
@@ -93,8 +97,8 @@ def test_copy_fails_if_the_target_disappears(source, target):
 
 @pytest.mark.parametrize("name", [segment_name(5, 6).name, "images/i4/t/1"])
 def test_copy_fails_if_a_required_object_disappears(source, target, name):
-    with pytest.raises(NotInVault):
-        copy_vault(source, target, lambda *step: source.delete(name))
+    [problem] = copy_vault(source, target, lambda *step: source.delete(name)).problems
+    assert f"does not have {name}" in problem
 
 
 def test_conflicting_block_fails_the_copy(source, target):

@@ -104,7 +104,10 @@ def test_each_history_has_its_own_entries_and_images(vault, mixed):
 def test_target_after_the_fork_needs_a_history(vault, mixed, moment):
     with pytest.raises(AmbiguousHistory, match="--history") as raised:
         plan_from_vault(vault, parse_recovery_target(moment, 0))
-    for reported in ("entries 13 to 21, until 1970-01-01T00:00:21.002Z, newest image original", "newest image copy"):
+    for reported in (
+        "entries 13 to 21, until 1970-01-01T00:00:21.002Z, newest base backup original",
+        "newest base backup copy",
+    ):
         assert reported in str(raised.value)
 
 
@@ -363,9 +366,11 @@ def test_contents_are_restricted_to_one_history_or_the_common_prefix(forked):
     assert common_prefix(forked) == replace(one, images=one.images[:1], segments=one.segments[:2], marks=one.marks[:1])
     assert common_prefix(one) == select_history(one) == one
     assert short.describe("then") == f"{short.history}: entries 5 to 6, until then"
-    assert long.describe("then") == f"{long.history}: entries 5 to 9, until then, newest image i9"
+    assert long.describe("then") == f"{long.history}: entries 5 to 9, until then, newest base backup i9"
     assert replace(long, images=()).describe("then").endswith("until then")
-    with pytest.raises(AmbiguousHistory, match=r"After entry 4 of the log there are 2 histories: .*image i9\. Choose"):
+    with pytest.raises(
+        AmbiguousHistory, match=r"After entry 4 of the log there are 2 histories: .*base backup i9\. Choose"
+    ):
         select_history(forked, "neither")
 
 

@@ -29,7 +29,7 @@ def test_locations_never_nest():
         ([archive(B, A, 200, 300, has_backup=False)], A),
         ([archive(B, A, 200, 300, has_backup=False), archive(C, B, 400, 500)], C),
         ([archive(B, A, 200, 300, has_backup=False), archive(C, A, 400, 500)], C),
-        ([archive(B, "", 50, 900)], A),  # a copy for staging that outlived the original
+        ([archive(B, "", 10, 150)], A),  # a copy for staging that has outlived the original by a little
         ([archive(B, "", 50, 900), archive(C, A, 200, 300)], C),
     ],
 )
@@ -43,6 +43,7 @@ def test_the_chain_of_successors_is_followed(others, expected):
         [archive(B, A, 200, 300), archive(C, A, 400, 500)],
         [archive(B, A, 50, 300)],  # the first one went on
         [archive(B, "", 200, 300)],  # restored by hand, or a copy
+        [archive(B, "", 90, 900)],  # restored by hand, shortly before the first one was stopped
     ],
 )
 def test_ambiguous_lineage_is_refused(others):

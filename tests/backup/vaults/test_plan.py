@@ -151,7 +151,7 @@ def test_partial_backup_serves_selections_that_it_covers(
     images, segments = [image(1), image(2, *selection)], [SliceName(2, 3, 2000, 3000)]
     assert plan_restore(images, segments, StopPoint(newest=True), requested=requested).image == images[is_covered]
     if not is_covered:
-        with pytest.raises(NoBaseImage, match=f"^The vault holds no image .* only of {selection[0]}"):
+        with pytest.raises(NoBaseImage, match=f"^The vault holds no base backup .* only of {selection[0]}"):
             plan_restore(images[1:], segments, StopPoint(newest=True), requested=requested)
 
 

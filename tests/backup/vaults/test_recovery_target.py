@@ -237,7 +237,7 @@ def test_invalid_effects_are_rejected() -> None:
 def test_image_is_found_by_name() -> None:
     contents, _ = shelf_of([image("a", 1), image("b", 8)], {})
     assert resolve_stop(contents, parse_recovery_target("image:b", 0), reader({})) == StopPoint(index=8)
-    with pytest.raises(UnfitArchive, match=r"^There is no image 'c'"):
+    with pytest.raises(UnfitArchive, match=r"^There is no base backup 'c'"):
         resolve_stop(contents, parse_recovery_target("image:c", 0), reader({}))
     with pytest.raises(UnfitArchive, match=r"^torn$"):
         resolve_stop(contents, parse_recovery_target("image:torn", 0), reader({}))

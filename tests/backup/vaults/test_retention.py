@@ -40,8 +40,12 @@ def by_the_words(images, held, policy):
         )
         if why := next((why for applies, why in reasons if applies), None):
             kept[image.image] = why
-        if reasons[0][0] or reasons[1][0] or (is_in_window and days >= window):
+        if reasons[0][0] or reasons[1][0]:
             relied_on.add(image.image)
+    covered = [image for image in images if kept.get(image.image, "it is held") != "it is held"]
+    for image in covered:
+        alike = [other for other in covered if set(other.selection) == set(image.selection)]
+        relied_on.add(min(alike, key=lambda other: (other.log_index, other.image)).image)
     return kept, relied_on
 
 
@@ -66,7 +70,8 @@ def test_plan_matches_the_documented_policy():
         floor = min(based, default=0)
         has_gap = any(image.is_whole_server and image.image in held and image.log_index < floor for image in images)
         gone = tuple(image.image for image in images if image.image not in kept)
-        expected = ExpiryPlan(gone, tuple(one for one in segments if one.last_index <= floor), kept, floor * has_gap)
+        expired = tuple(one for one in segments if one.last_index <= floor)
+        expected = ExpiryPlan(gone, expired, kept, floor * has_gap, floor)
         if policy == RetentionPolicy(minimum_images=policy.minimum_images):
             expected = ExpiryPlan((), (), {image.image: "no retention is set" for image in images})
         assert plan_expiry(images, segments, held, policy, NOW_MS) == expected

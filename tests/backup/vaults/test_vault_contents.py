@@ -58,7 +58,7 @@ def test_copied_directory_is_not_a_separate_image(vault, tmp_path):
     assert contents.images == (image,)
     damaged = dict(contents.damaged)
     assert "was stored under another name" in damaged.pop("images/copy/manifest")
-    assert f"belongs to the image {image.image}" in damaged.pop("images/resealed/manifest")
+    assert f"belongs to the base backup {image.image}" in damaged.pop("images/resealed/manifest")
     assert not damaged
 
 
@@ -128,7 +128,7 @@ def test_missing_or_resized_blocks_are_reported():
     vault.delete(first.name)
     replace_stored(vault, second.name, b"cut")
     assert list(missing_blocks(vault, list_contents(vault), image)) == [
-        f"{first.name} is missing, which the image i5 needs",
+        f"{first.name} is missing, which the base backup i5 needs",
         f"{second.name} has 3 bytes; its manifest says {second.stored_bytes}",
     ]
 

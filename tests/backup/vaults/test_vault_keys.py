@@ -36,7 +36,7 @@ from rewinddb.model.errors import BadSetting, UnfitArchive
 from tests.backup.random_history import CLUSTER
 from tests.backup.recovery.test_verify import history  # noqa: F401  (a fixture)
 from tests.backup.test_vault_jobs import Pipe
-from tests.backup.vault_kit import OfflineVault
+from tests.backup.vault_kit import OfflineVault, objects
 
 
 def no_progress(*_):
@@ -172,7 +172,7 @@ def test_copy_needs_the_key_at_the_target(filled, tmp_path):
         target = OfflineVault(f"file://{tmp_path}/far{len(keys)}", keyring=Keyring(keys))
         with pytest.raises(UnknownKey):
             copy_vault(filled, target, no_progress)
-        assert [path.name for path in (tmp_path / f"far{len(keys)}").rglob("*")] == ["vault.json"]
+        assert all("/begun-" in name for name in objects(target))
     target = OfflineVault(f"file://{tmp_path}/same", keyring=filled.keyring)
     copy_vault(filled, target, no_progress)
     assert verify(target, "files", no_progress).problems == []

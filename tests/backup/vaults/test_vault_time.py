@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from rewinddb.backup.images.expire import delete_images, expire
+from rewinddb.backup.images.expire import expire
+from rewinddb.backup.images.named_deletion import delete_images
 from rewinddb.backup.vaults.manifest import ArchivedSegment, ImageManifest, SliceName, encode, encode_segment
 from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.retention import DAY_MS, RetentionPolicy, StillRequired

@@ -1,0 +1,42 @@
+"""Completes the backup commands that a message suggests, so that they reach the same server or vault when pasted."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+from typing import Final
+
+import click
+from click.core import ParameterSource
+
+from rewinddb.cli.click_classes import SERVER, VAULT, SectionOption
+
+_ON_VAULT: Final = ("backups", "verify", "drill", "consolidate", "expire", "hold")  # these accept --vault URL
+_SUGGESTED: Final = re.compile(rf"`rewinddb ({'|'.join(_ON_VAULT)}|backup|vault (?:list|resume))( [^`]*)?`")
+
+
+def complete_commands(message: str) -> str:
+    """Adds the options with which the current command was given its server and vault."""
+    context = click.get_current_context(silent=True)
+    if context is None:
+        return message
+    server, vault = list(_given_options(context, SERVER)), list(_given_options(context, VAULT))
+
+    def complete(found: re.Match[str]) -> str:
+        if "--vault " in found[0]:
+            return found[0]
+        options = [*server, *vault] if found[1] in _ON_VAULT else server
+        return f"{found[0][:-1]} {shlex.join(options)}`" if options else found[0]
+
+    return _SUGGESTED.sub(complete, message)
+
+
+def _given_options(context: click.Context, section: str) -> Iterator[str]:
+    for option in context.command.params:
+        name = str(option.name)
+        is_given = context.get_parameter_source(name) == ParameterSource.COMMANDLINE
+        if is_given and isinstance(option, SectionOption) and option.section == section:
+            yield "--driver-port" if name == "server_port" else option.opts[-1]  # `at` has another name for it
+            if not option.is_flag:
+                yield str(context.params[name])
