@@ -215,6 +215,9 @@ def suggesting_workarounds(planned: RestorePlan) -> Iterator[None]:
     except (UnfitArchive, VaultUnavailable) as error:
         image = damaged_ancestor(planned.plan.image, error)
         if image is not None and (other := older_base(planned.contents, planned.plan, [image])) is not None:
+            if planned.target.image is not None:  # the target itself would disappear in a retry
+                error.hint = f"An older base backup reaches the same state: `--to index:{planned.plan.last_index}`."
+                raise
             hint = f"The base backup {other.image} also reaches the target: use it (--image {other.image})."
             raise DamagedImage(error.message, hint, image) from error
         for replay in planned.plan.replays:

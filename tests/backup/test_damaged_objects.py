@@ -125,6 +125,12 @@ def original(tmp_path_factory):
     return Original(tmp_path_factory.mktemp("history"))
 
 
+def test_damaged_backup_that_is_the_target_is_reported_with_a_way_to_its_state(original):
+    vault, image = original.harmed("block 1", "flipped"), original.images[1]
+    with pytest.raises(RewindError, match=f"damaged.*--to index:{image.log_index}"):
+        restore(vault, f"image:{image.image}")
+
+
 @pytest.mark.parametrize("harm", HARMS)
 @pytest.mark.parametrize("kind", KINDS)
 def test_commands_agree_on_what_is_left(original, kind, harm):

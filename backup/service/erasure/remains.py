@@ -56,6 +56,8 @@ def in_vault(vault: VaultDocument, listing: VaultListing | None, now_ms: int) ->
     ends_ms = [] if policy.window_days is None else [now_ms + policy.window_days * DAY_MS]
     ends_ms += [image.time_ms + policy.keep_days * DAY_MS for image in images if policy.keep_days is not None]
     newer = plural(max(policy.minimum_images, policy.keep_images or 0), "newer backup")
+    if policy.keep_full is not None:
+        newer += f" and {plural(policy.keep_full, 'full backup')}"
     yield Remainder(
         where=where,
         what=what,
