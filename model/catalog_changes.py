@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from rewinddb.model.catalog import Catalog, Database, Table
+from rewinddb.model.documents import is_job
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.origin import external_change, is_catalog_mark
 from rewinddb.model.scratch_databases import is_scratch
@@ -91,6 +92,8 @@ def _describe_document(catalog: Catalog, effect: Effect) -> CatalogChange | None
         return None
     before = catalog.documents(collection).get(key)
     change = DROPPED if effect[0] == Kind.DELETE_SYSTEM else CREATED if before is None else CHANGED
+    if change == CHANGED and is_job(effect[3]) and collection != "undos":
+        return None  # a job records its state beside its effect. That of an undo is the only sign that it ran
     named = (before or {}) if change == DROPPED else effect[3]
     name = named.get("name")
     return CatalogChange(change, collection, name if isinstance(name, str) and name else key)

@@ -107,6 +107,11 @@ def _merge(stored: Any, old: Any, new: Any) -> Any:
     return new
 
 
+def is_job(stored: Row) -> bool:
+    """Whether a system document is a job (`server/jobs/queue`), of whichever kind."""
+    return stored.keys() >= {"id", "name", "state", "requested", "requested_by"}
+
+
 def put_effect(collection: str, key: str, document: Row) -> Effect:
     return (int(Kind.PUT_SYSTEM), collection, key, document)
 

@@ -20,7 +20,7 @@ from twisted.python.failure import Failure
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.documents import Collection, Document, Number, Row, replace
+from rewinddb.model.documents import Collection, Document, Number, Row, is_job, replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import NotLeader, RewindError
 from rewinddb.server.jobs.documents import LogEvent, SystemDocuments, Timestamp
@@ -36,8 +36,6 @@ ACTIVE: Final = (QUEUED, RUNNING)
 FEED_INTERVAL_S: Final = 0.2  # minimum time between changefeed notifications about a job's progress
 MAX_ATTEMPTS: Final = 3  # for scheduled and resumable jobs, which may themselves be what crashes the server
 MAX_FINISHED_JOBS: Final = 500  # per table
-
-_JOB_FIELDS: Final = frozenset(("id", "name", "state", "requested", "requested_by"))
 
 STEPPED_DOWN: Final = "The job was interrupted: this server is no longer the leader."
 INTERRUPTED: Final = "The job was interrupted: the leader stopped or stepped down."
@@ -85,11 +83,7 @@ JobT = TypeVar("JobT", bound=JobDocument)
 
 def job_collections(catalog: Catalog) -> list[str]:
     """Returns the collections that hold jobs, also of kinds that only another version knows."""
-    return [
-        name
-        for name, rows in catalog.system.items()
-        if rows and all(row.keys() >= _JOB_FIELDS for row in rows.values())
-    ]
+    return [name for name, rows in catalog.system.items() if rows and all(map(is_job, rows.values()))]
 
 
 class JobDeleted(RewindError):
@@ -304,14 +298,6 @@ class JobQueue(Generic[JobT]):
     def final_effects(self, row: JobT, catalog: Catalog, may_retry: bool = False) -> Iterator[Effect]:
         """Yields the effects that report a job's outcome, and that store it if the job still has its row."""
         yield from self.documents.log_event(*self._describe(row))
-        # Jobs dated in the future come from a clock that was ahead, and are deleted first.
-        now_s = self.documents.now_ms() / 1000
-        finished = [
-            old for old in self.collection.all(catalog).values() if old.state not in ACTIVE and old.id != row.id
-        ]
-        finished.sort(key=lambda old: (old.requested.epoch_time <= now_s, old.requested.epoch_time))
-        for old in finished[: max(len(finished) + 1 - MAX_FINISHED_JOBS, 0)]:
-            yield self.collection.delete(old.id)
         if not self.has_row(row, catalog):
             return
         yield self.collection.put(catalog, row.id, row)
@@ -430,6 +416,7 @@ class JobQueue(Generic[JobT]):
                     committed = stored if stored is not None and self.has_row(row, catalog) else row
                     row = replace(row, error=committed.describe_failure(row.error))
                 yield from self.final_effects(row, catalog, may_retry)
+            yield from self._trim(row.id, catalog)
             (log.info if row.state == SUCCESSFUL else log.error)("%s", self._describe(row).message)
 
         try:
@@ -439,6 +426,16 @@ class JobQueue(Generic[JobT]):
             self._notify(row.id, error, None)
         else:
             self._notify(row.id, None, row)
+
+    def _trim(self, newest_id: str, catalog: Catalog) -> Iterator[Effect]:
+        """Deletes the oldest finished jobs, and before them any that a clock which was ahead dated in the future."""
+        now_s = self.documents.now_ms() / 1000
+        finished = [
+            old for old in self.collection.all(catalog).values() if old.state not in ACTIVE and old.id != newest_id
+        ]
+        finished.sort(key=lambda old: (old.requested.epoch_time <= now_s, old.requested.epoch_time))
+        for old in finished[: max(len(finished) + 1 - MAX_FINISHED_JOBS, 0)]:
+            yield self.collection.delete(old.id)
 
     async def _requeue(self, row: JobT) -> None:
         """Queues a job again that a leader change interrupted, with the progress that it has committed."""

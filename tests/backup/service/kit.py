@@ -9,10 +9,10 @@ from twisted.internet.task import Clock
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, VaultDocument
 from rewinddb.backup.vaults.inventory import ListedImage, VaultListing
-from rewinddb.model.documents import replace
+from rewinddb.model.documents import Collection, replace
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.launcher import WorkerFailed
-from rewinddb.server.jobs.queue import SUCCESSFUL, Job
+from rewinddb.server.jobs.queue import SUCCESSFUL, Job, JobQueue
 from rewinddb.server.jobs.sleeper import Sleeper
 from tests.server.jobs.kit import LateLog
 
@@ -81,7 +81,9 @@ class ScriptedServer(LateLog):
         self.put(BACKUPS, backup_job(name, **{**finished, **fields}))
 
     def running_job(self, document):
-        return Job(document, SimpleNamespace(seconds=self.clock.seconds, wake_feeds=list), 0.0)
+        collection = Collection("jobs", type(document))
+        queue = JobQueue(collection, self.documents, seconds=self.clock.seconds, work=None, describe=None)
+        return Job(document, queue, 0.0)
 
 
 def backup_job(name="b", **fields):

@@ -4,6 +4,7 @@ import pytest
 from twisted.internet.defer import Deferred
 
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.catalog_changes import describe_change
 from rewinddb.model.documents import Collection, put_effect, replace, to_datum
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.server.jobs import queue as queue_module
@@ -259,6 +260,18 @@ def test_success_committed_with_the_effect_is_final_and_logged_once(server, then
             server.delete("a")
         server.finish(RewindError("the leader stepped down") if then == "raises" else None)
     assert (server.states(), server.events()) == ({} if then == "is deleted" else {"a": SUCCESSFUL}, [SUCCESSFUL])
+
+
+def test_job_state_is_not_listed_among_the_changes_of_its_query(server, monkeypatch):
+    monkeypatch.setattr(queue_module, "MAX_FINISHED_JOBS", 1)
+    server.add("old", SUCCESSFUL)
+    server.add("a")
+    server.tick()
+    effects = server.queue.running.finish(server.queue.running.row, server.catalog)
+    assert {describe_change(server.catalog, effect) for effect in effects} == {None}
+    server.apply(*effects)
+    server.finish()
+    assert server.states() == {"a": SUCCESSFUL}
 
 
 def test_success_that_the_log_refused_is_a_failure(server):
