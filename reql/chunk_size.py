@@ -27,14 +27,20 @@ def fitting_rows(count: int, size: int) -> int:
 class ChunkSize:
     """The number of rows that go through a stream's operations at once."""
 
-    __slots__ = ("_row_s", "rows")
+    __slots__ = ("_row_s", "_waited_s", "rows")
 
     def __init__(self, rows: int = MAX_ROWS) -> None:
         self.rows = rows
         self._row_s = 0.0  # recent time per row
+        self._waited_s = 0.0
+
+    def note_wait(self, waited_s: float) -> None:
+        """Excludes a scan's wait for the disk from the time of this chunk, since smaller chunks would wait more."""
+        self._waited_s = waited_s
 
     def adapt(self, took_s: float, response_s: float, max_rows: int = MAX_ROWS) -> None:
         """Adjusts the size, up to `max_rows`, after a chunk took `took_s`. `response_s` is the batch time limit."""
+        took_s, self._waited_s = took_s - self._waited_s, 0.0
         target_s = response_s / CHUNKS_PER_BATCH
         rows = self.rows if took_s <= target_s else min(self.rows, FIRST_ROWS)  # the chunk may have been smaller
         self._row_s = row_s = max(took_s / rows, self._row_s / 2)

@@ -40,6 +40,7 @@ def loads_dense(part: bytes | msgspec.Raw, maybe_yield: Callable[[], object], de
     first = bytes(text[:1])
     if not is_dense(len(text), container_count(bytes(text))) or depth >= MAX_DEPTH or first not in (b"[", b"{"):
         return orjson.loads(text)
+    maybe_yield()
     try:
         members: Any = _split_array(text) if first == b"[" else _split_object(text)
     except UNDECODABLE:

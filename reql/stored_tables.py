@@ -238,7 +238,9 @@ class RangeScan(Stream):
         """Waits until the next chunk is cached, if the disk is slow."""
         if self.may_wait:
             index_id, keys = self.scan_id[1], (self._low, self._high)
+            began_s = env.world.seconds()
             self.source.prefetch(env, index_id, keys, self._limit, self.is_reverse, with_rows and index_id != 0)
+            self.chunk_size.note_wait(env.world.seconds() - began_s)
 
     def _advance(self, count: int, last: bytes) -> None:
         """Advances past `count` rows, the last of which had the key `last`."""
@@ -505,7 +507,9 @@ class IndexLookup(Stream):
             chunk = ScanChunk(self.index.index_id, [(self._low, self._high)], min(self._limit, max_rows))
         else:
             chunk = ScanChunk(self.index.index_id, self._ranges[: -PREFETCHED_RANGES - 1 : -1], target_rows)
+        began_s = env.world.seconds()
         prefetch_scan(env, self.source.table, chunk, with_rows=True)
+        self.chunk_size.note_wait(env.world.seconds() - began_s)
         return len(chunk.ranges)
 
     def source_count(self, env: Env) -> int | None:

@@ -75,14 +75,11 @@ class HeapTrimmer:
         used = self._used_bytes()
         if abs(used - self._bytes_after_release) >= CHANGED_BYTES:
             self._min_cpu_s = 0.0
+        is_due = cpu_time_s - cpu_at_release_s >= self._min_cpu_s and now_s >= self._paused_until_s
         if cpu_time_s - cpu_before_s >= IDLE_UTILIZATION * (now_s - sampled_s):
             if used - self._bytes_after_release >= BUSY_GROWTH_BYTES and now_s - released_s >= BUSY_INTERVAL_S:
                 self._trim(used)
-        elif (
-            cpu_time_s - cpu_at_release_s >= self._min_cpu_s
-            and now_s >= self._paused_until_s
-            and not self._is_postponed()
-        ):
+        elif is_due and not self._is_postponed():
             gc.collect()
             self._trim(used)
 

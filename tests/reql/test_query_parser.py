@@ -10,7 +10,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from rewinddb.model.errors import ReqlClientError, ReqlResourceLimitError
-from rewinddb.reql import query_parser
+from rewinddb.reql import dense_json, query_parser
 from rewinddb.reql.query_parser import LARGE_QUERY_BYTES, loads_large, parse_query
 
 JSON = st.recursive(
@@ -74,6 +74,26 @@ def test_invalid_json_fails_as_in_orjson(before, bad, after, is_key):
         b"[1,[56,[[%b],[2,[1]]]]]" % items,
     ):
         assert outcome(loads_large, text) == outcome(orjson.loads, text)
+
+
+@given(st.lists(JSON, max_size=6), st.one_of(st.just(b"1"), BAD_ITEMS), st.sampled_from([None, 1]))
+def test_dense_parse_matches_orjson(values, item, indent):
+    members = json.dumps(values, indent=indent, ensure_ascii=False).encode()
+    text = b'[1,{"a":%b,"":[%b,{"b":%b}]}]' % (members, members, item)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(dense_json, "MAX_STEP_BYTES", 8)
+        patch.setattr(dense_json.COLLECTOR, "step", lambda: None)
+        assert outcome(lambda text: dense_json.loads_dense(text, lambda: None), text) == outcome(orjson.loads, text)
+
+
+def test_query_of_many_terms_is_parsed_in_small_steps_whatever_its_shape(monkeypatch):
+    sums = [2, [[24, [number, 1]] for number in range(query_parser.MANY_CONTAINERS // 2)]]
+    query = [1, [43, [[38, [[2, []], [69, [[2, [1]], {"sums": sums}]]]]]], {}]
+    sizes, real = [], orjson.loads
+    monkeypatch.setattr(dense_json.COLLECTOR, "step", lambda: None)
+    monkeypatch.setattr(orjson, "loads", lambda text: sizes.append(len(text)) or real(text))
+    assert parse_query(orjson.dumps(query)) == query
+    assert max(sizes) < 2 * dense_json.MAX_STEP_BYTES
 
 
 def safe(value):

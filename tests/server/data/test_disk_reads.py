@@ -204,6 +204,15 @@ def test_reverse_scan_reads_little_on_the_serving_thread(cold):
     assert read_bytes() - before < ROWS * 1000 // 10
 
 
+def test_waits_for_the_disk_do_not_shrink_the_chunks_of_a_scan(cold, monkeypatch):
+    server, waits = cold(), []
+    start = server.machine.engine.prefetcher.start
+    monkeypatch.setattr(server.machine.engine.prefetcher, "start", lambda *load: waits.append(start(*load)))
+    monkeypatch.setattr(server.world, "seconds", lambda: 0.05 * len(waits))
+    assert server.run(table.between(300, 600)["id"]) == list(range(300, 600))
+    assert len(waits) <= 4
+
+
 def test_cached_query_does_not_wait_for_an_uncached_one(cold):
     server = cold()
     server.run(table.get(300))
