@@ -78,6 +78,7 @@ conformance-readers: .venv/.tools .venv/.compiled  ## the recorded answers, serv
 explore: .venv/.tools  ## random tests with new examples, many more of them
 	HYPOTHESIS_PROFILE=explore $(BIN)/pytest $(TESTS) --timeout 1200
 	HYPOTHESIS_PROFILE=explore $(BIN)/pytest integration/stateful $(REAL) --dist load
+	$(BIN)/python -m integration.chaos --seeds 20 --rounds 3 --jobs 2
 
 crash: .venv/.tools  ## the long crash test
 	$(BIN)/pytest integration/test_crash.py $(REAL) --dist load --rounds 200

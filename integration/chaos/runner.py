@@ -71,7 +71,7 @@ def _run(history, cluster, rounds, kinds):
         faults = Faults(history, cluster, "faults")
         actors = [founder, faults, *_start_actors(history, cluster)]
         faults.run_rounds(rounds, kinds)
-        history.note("the faults are over")
+        history.note(f"the faults are over; yet to succeed: {history.missing()}")
         history.end_faults()
         _wait_for_every_action(history)
         history.join()

@@ -254,13 +254,16 @@ def index_status_row(table: CatalogTable, index: Index, progress: float | None =
     return out
 
 
-def _selected_indexes(table: Table, names: tuple[str, ...]) -> list[tuple[CatalogTable, Index]]:
-    source: Any = table.source
-    indexes = source.table.indexes if isinstance(source, StoredTable) else {}
+def _selected_indexes(env: Env, table: Table, names: tuple[str, ...]) -> list[tuple[CatalogTable, Index]]:
+    """Looks the table up again, since it may have been dropped while the query waited."""
+    source, current = table.source, None
+    if isinstance(source, StoredTable):
+        current = _require_table(env.data.catalog, table, source.table.table_id)
+    indexes = {} if current is None else current.indexes
     for name in sorted(set(names)):
         if name not in indexes:
             raise ReqlOpFailedError(f"Index `{name}` was not found on table `{display_name(table)}`.")
-    return [(source.table, indexes[name]) for name in sorted(indexes) if not names or name in names]
+    return [(current, indexes[name]) for name in sorted(indexes) if current and (not names or name in names)]
 
 
 @term(
@@ -272,7 +275,7 @@ def _selected_indexes(table: Table, names: tuple[str, ...]) -> list[tuple[Catalo
     traits=NEEDS_MAIN_PROCESS | READS_NO_ROWS,
 )
 def index_status(env: Env, table: Table, *names: str) -> list[Any]:
-    return [index_status_row(*one, _progress(env, *one)) for one in _selected_indexes(table, names)]
+    return [index_status_row(*one, _progress(env, *one)) for one in _selected_indexes(env, table, names)]
 
 
 @term(Term.INDEX_WAIT, "sindex_wait", "1..*", takes=(as_table, as_string), determinism=NEVER, traits=ADMINISTERS)
@@ -280,7 +283,7 @@ def index_wait(env: Env, table: Table, *names: str) -> list[Any]:
     """Waits until the indexes can be read."""
     pause_s = FIRST_POLL_S
     while True:
-        chosen = _selected_indexes(table, names)
+        chosen = _selected_indexes(env, table, names)
         if all(_progress(env, *one) is None for one in chosen):
             return [index_status_row(*one) for one in chosen]
         env.world.pause(env, pause_s)

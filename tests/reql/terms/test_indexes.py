@@ -3,6 +3,9 @@
 import pytest
 from rethinkdb import r
 
+from rewinddb.model.effect import Kind
+from rewinddb.model.errors import ReqlOpFailedError
+
 
 def test_renamed_index_is_usable_immediately(run, table):
     table("t", [{"id": 1, "a": 5}, {"id": 2, "a": 6}])
@@ -17,9 +20,19 @@ def test_renamed_index_is_usable_immediately(run, table):
 def test_index_wait_polls_with_backoff(world, table, monkeypatch, takes_s):
     table("t", [{"id": 1, "a": 5}])
     world.run(r.table("t").index_create("a"))
-    monkeypatch.setattr(world.machine.store, "index_ready", lambda index_id: sum(pauses) >= takes_s)
+    monkeypatch.setattr(world.data, "index_ready", lambda index_id: sum(pauses) >= takes_s)
     pauses = []
     monkeypatch.setattr(world, "pause", lambda env, seconds: pauses.append(seconds))
     world.run(r.table("t").index_wait())
     assert sum(pauses) - takes_s <= max(0.005, min(0.25 * takes_s, 0.25))
     assert len(pauses) <= 30 + takes_s * 5
+
+
+def test_index_wait_fails_if_its_table_is_dropped(world, table, monkeypatch):
+    table("t", [{"id": 1, "a": 5}])
+    world.run(r.table("t").index_create("a"))
+    drops = [(Kind.DROP_TABLE, world.machine.catalog.databases["test"].tables["t"].table_id)]
+    monkeypatch.setattr(world.data, "index_ready", lambda index_id: False)
+    monkeypatch.setattr(world, "pause", lambda env, seconds: world.apply(drops.pop()))
+    with pytest.raises(ReqlOpFailedError, match="does not exist"):
+        world.run(r.table("t").index_wait())
