@@ -6,7 +6,7 @@ import pytest
 from rethinkdb import r
 
 from integration.backup_kit import SYSTEM, until
-from integration.console_kit import capture, paste, run
+from integration.console_kit import capture, run
 
 NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
 
@@ -136,20 +136,24 @@ def test_chart_starts_with_the_servers_history(conn, people, page):
 
 
 def test_slow_scan_suggests_an_index(conn, people, page):
+    people.update({"home": {"floor": r.row["age"]}}).run(conn)
+    people.index_create("age", r.row["age"] + 1).run(conn)
     browser = page("explore")
     slow = "r.range(4e6).map(n => n.mod(7)).sum()"
-    paste(browser, f"[r.table('people').filter(p => p('age').gt(25).and(p('age').le(30))).count(), {slow}]")
-    browser.press("\ue009", "Enter")
-    create, lookup = browser.until(".advice pre", "indexCreate").splitlines()
-    assert create == 'r.db("test").table("people").indexCreate("age")'
+    run(browser, f"[r.table('people').filter(p => p('age').gt(25).and(p('age').le(30))).count(), {slow}]")
+    create = browser.until(".advice pre", "indexCreate")
     capture(browser, "index-advice")
+    run(browser, create)
+    until(lambda: people.index_list().contains("age_2").run(conn))
+    people.index_wait().run(conn)
+    assert people.get_all(26, index="age_2")["id"].sum().run(conn) == 6
+
+    run(browser, f"[r.table('people').filter({{home: {{floor: 26}}}}).count(), {slow}]")
+    browser.until(".advice", r"home\.floor")
     browser.click("text=Create the index")
-    browser.until_gone("text=Create the index")
-    people.index_wait("age").run(conn)
-    paste(browser, f"{lookup}('age').coerceTo('array').sum()")
-    browser.press("\ue009", "Enter")
-    browser.until(".grid .line", f"^{sum(range(26, 31))}$")
-    assert not browser.exists(".advice")
+    browser.until_gone(".advice")
+    people.index_wait().run(conn)
+    assert people.get_all(26, index="home_floor")["id"].sum().run(conn) == 6
 
 
 def test_field_is_searched_although_an_index_has_its_name(conn, people, page):

@@ -28,7 +28,7 @@ def test_rows_are_erased_after_a_preview_and_a_confirmation(conn, people, page):
     browser = page("data/test/people/settings")
     browser.click("text=Erase rows …")
     browser.fill("[name=keys]", '1\n2\n\n"3"')
-    browser.until(".preview", r'test\.people\s+1 current row[\s\S]*"3"')
+    browser.until(".preview", r'1 current row\s+1\s+1 version\s+2\s+1 version, no current row\s+"3"\s+no versions')
     browser.click(".preview summary")
     capture(browser, "erase-preview")
     assert is_disabled(browser)

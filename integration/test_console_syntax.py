@@ -5,7 +5,9 @@ import json
 import pytest
 from rethinkdb import r
 
+from integration.backup_kit import until
 from integration.console_kit import run
+from integration.test_hints import check_index_hints
 
 ORDERS = [{"id": 77, "customer_id": 5}, {"id": 1, "customer_id": 77}, {"id": 2, "customer_id": 77}]
 
@@ -78,3 +80,27 @@ def test_ambiguous_queries_are_refused_before_anything_is_written(conn, orders, 
         run(browser, f'r.table("orders").{text}')
         browser.until("[role=alert]", shown)
     assert orders.count().run(conn) == len(ORDERS)
+
+
+def test_hints_of_the_query_history_work_when_pasted(conn, page):
+    def run_hints(changes):
+        browser = page("time/writes")
+        hints = [change["bring_back"] for change in changes]
+        until(lambda: set(hints) <= set(browser.text("#main").splitlines()))
+        browser = page("explore")
+        run(browser, ";\n".join(hints))
+        assert "one value" in browser.until(".results, [role=alert]")
+
+    check_index_hints(conn, run_hints)
+
+
+def test_example_queries_work(conn, page):
+    for _ in ("without a table", "with the one that an example has created"):
+        browser = page("explore")
+        browser.until(".hints", "people")
+        if r.table_list().run(conn):
+            browser.until(".hints", "limit")
+        for example in browser.js("return [...document.querySelectorAll('.hints button')].map(one => one.innerText)"):
+            browser = page("explore")
+            run(browser, example)
+            browser.until(".results")

@@ -71,6 +71,8 @@ interface DialogProps {
   children: ComponentChildren;
   isWide?: boolean;
   action?: string;
+  /** The label of the button that closes the dialog. */
+  dismissal?: string;
   isDestructive?: boolean;
   isReady?: boolean;
   /** The main button's action. The dialog closes on success, and shows the error on failure. If the action returns
@@ -83,6 +85,7 @@ export function Dialog({
   onClose,
   children,
   action,
+  dismissal = action ? 'Cancel' : 'Close',
   onAction,
   isDestructive,
   isReady = true,
@@ -144,7 +147,7 @@ export function Dialog({
         ) : (
           <footer>
             <button type="button" class="button" onClick={onClose}>
-              {action ? 'Cancel' : 'Close'}
+              {dismissal}
             </button>
             {action && (
               <button class={`button ${isDestructive ? 'danger' : 'main'}`} disabled={!isReady || isBusy}>

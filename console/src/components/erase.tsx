@@ -20,6 +20,18 @@ function keyOf(line: string): unknown {
   }
 }
 
+function describeKey(job: ErasureJob, at: number): string {
+  const versions = job.versions?.[at]; // a leader of an earlier version does not count them
+  const absence = job.not_there.includes(at) ? 'no current row' : '';
+  if (versions === undefined) return absence;
+  if (versions) return [plural(versions, 'version'), absence].filter(Boolean).join(', ');
+  return job.erased_before.includes(at)
+    ? 'no versions since it was last erased'
+    : 'no versions: check the key and its type';
+}
+
+const foundNothing = ({ versions }: ErasureJob): boolean => versions?.length > 0 && !versions.some(Boolean);
+
 function Outcome({ job, keys }: { job: ErasureJob; keys: unknown[] }) {
   const lost = job.lost_since && ` from ${formatTime(msOf(job.lost_since))} until now`;
   return (
@@ -34,26 +46,34 @@ function Outcome({ job, keys }: { job: ErasureJob; keys: unknown[] }) {
           <li key={at}>
             <strong class="grow wraps">
               {one.table}
-              {one.is_copy && ' (a copy)'}
+              {one.is_copy ? ' (a copy)' : one.is_source && ' (a source)'}
             </strong>
             {one.is_dropped ? 'dropped' : plural(one.rows, 'current row')}
           </li>
         ))}
       </ul>
-      {job.not_there.length > 0 && (
-        <p class="wraps">
-          Without a current row: <code>{job.not_there.map(at => JSON.stringify(keys[at])).join(', ')}</code>
-        </p>
-      )}
-      {job.purge ? (
+      <dl class="facts keys" tabIndex={0}>
+        {keys.map((key, at) => [
+          <dt key={at}>
+            <code class="wraps">{JSON.stringify(key)}</code>
+          </dt>,
+          <dd key={`${at}=`} class={job.versions?.[at] === 0 ? 'bad' : ''}>
+            {describeKey(job, at)}
+          </dd>,
+        ])}
+      </dl>
+      {job.purge && (
         <p class="bad">
           {job.dry_run
             ? `The purge deletes the history of all tables and branches. The recovery window${lost ?? ''} will be lost.`
-            : `The bytes are removed. The recovery window${lost ?? ''} is gone.`}
+            : `The bytes are removed from this cluster. The recovery window${lost ?? ''} is gone.`}
         </p>
-      ) : (
-        <details>
-          <summary>The bytes remain on disk, where no query returns them</summary>
+      )}
+      {job.remains.length > 0 && (
+        <details open={job.purge}>
+          <summary>
+            {job.purge ? 'A purge does not reach these' : 'The bytes remain on disk, where no query returns them'}
+          </summary>
           <ul>
             {job.remains.map(({ where, what, until, not_before: earliest }) => (
               <li key={where + what}>
@@ -108,7 +128,9 @@ export function EraseDialog({ table, keys: given, onClose }: Props) {
     return (
       <Dialog
         key="job"
-        title={done ? `Erased ${plural(done.key_count, 'key')}` : 'Erasing'}
+        title={
+          !done ? 'Erasing' : foundNothing(done) ? 'Found nothing to erase' : `Erased ${plural(done.key_count, 'key')}`
+        }
         onClose={() => onClose(true)}
       >
         {done ? (
@@ -131,9 +153,7 @@ export function EraseDialog({ table, keys: given, onClose }: Props) {
       }}
     >
       <p>This deletes the rows with all their earlier versions. No undo or restore returns them.</p>
-      {given ? (
-        <code class="wraps">{given.map(key => JSON.stringify(key)).join(', ')}</code>
-      ) : (
+      {!given && (
         <Field label="Primary keys" hint={'One per line. 42 is a number, and "42" is a string.'}>
           <textarea name="keys" autoFocus rows={3} value={text} onInput={event => setText(event.currentTarget.value)} />
         </Field>

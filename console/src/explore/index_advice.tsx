@@ -1,24 +1,14 @@
 // Suggests an index after a slow table scan. The server analyzes the query, as it does for the slow-query log.
-import { useState } from 'preact/hooks';
-import { notify, notifyError } from '../components/controls';
+import { CreateIndex } from '../components/create_index';
 import { send } from '../reql/connection';
 import type { IndexSuggestion } from '../reql/rows';
-import { type Raw, r } from '../reql/terms';
-import type { DatabaseName } from '../state/catalog';
+import type { Raw } from '../reql/terms';
+import { primaryKeyOf } from '../state/catalog';
 import { useQuery } from '../state/query';
 import { viewedTime } from '../state/route';
-import { fetchNow } from '../state/session';
+import { definitionOf, loadIndexes } from '../table/index_status';
 
 const SLOW_MS = 100;
-
-const literal = (value: Raw): string => (typeof value === 'object' ? '…' : JSON.stringify(value));
-
-function lookupOf({ field, equals, low, high }: IndexSuggestion): string {
-  const index = `index: ${JSON.stringify(field)}`;
-  if (!low && !high) return `getAll(${literal(equals)}, {${index}})`;
-  const options = [index, low?.is_closed === false && 'leftBound: "open"', high?.is_closed && 'rightBound: "closed"'];
-  return `between(${low ? literal(low.value) : 'r.minval'}, ${high ? literal(high.value) : 'r.maxval'}, {${options.filter(Boolean).join(', ')}})`;
-}
 
 /** The query in the wire format if the server needed long for it, or else undefined. */
 export function ifSlow(term: Raw, db: Raw, profile: unknown): string | undefined {
@@ -29,52 +19,45 @@ export function ifSlow(term: Raw, db: Raw, profile: unknown): string | undefined
   return ms >= SLOW_MS ? JSON.stringify([1, term, { db }]) : undefined;
 }
 
-export function IndexAdvice({
-  query,
-  databases,
-  onCreated,
-}: {
-  query: string;
-  databases: DatabaseName[];
-  onCreated: () => void;
-}) {
-  const { value } = useQuery(
-    async signal => {
-      const response = await send('/ajax/reql/suggest-index', { method: 'POST', body: query, signal });
-      return response.ok ? ((await response.json()) as IndexSuggestion | null) : null;
-    },
-    [query],
+/** Returns null if no index would help, or if it exists: `filter` then uses it. */
+async function adviceFor(query: string, signal: AbortSignal) {
+  const response = await send('/ajax/reql/suggest-index', { method: 'POST', body: query, signal });
+  const found = response.ok ? ((await response.json()) as IndexSuggestion | null) : null;
+  if (found === null) return null;
+  const { db, table, path } = found;
+  const [indexes, primaryKey] = await Promise.all([loadIndexes(db, table, signal), primaryKeyOf(db, table, signal)]);
+  const field = path.join('.');
+  if (field === primaryKey || indexes.some(one => !one.multi && definitionOf(one) === field)) return null;
+  const taken = new Set([primaryKey, ...indexes.map(one => one.index)]);
+  let index = path.join('_');
+  for (let number = 2; taken.has(index); number += 1) index = `${path.join('_')}_${number}`;
+  return { db, table, index, field: path };
+}
+
+export function IndexAdvice({ query, onCreated }: { query: string; onCreated: () => void }) {
+  const { value: advice, reload } = useQuery(signal => adviceFor(query, signal), [query]);
+  if (!advice) return null;
+  const [db, table, index, ...path] = [advice.db, advice.table, advice.index, ...advice.field].map(name =>
+    JSON.stringify(name),
   );
-  const [isBusy, setBusy] = useState(false);
-  if (!value) return null;
-  const { db, table, field } = value;
-  const known = databases.find(one => one.name === db)?.tables.find(one => one.name === table);
-  const hasIndex = known?.primaryKey === field || known?.indexes.includes(field);
-  const source = `r.db(${JSON.stringify(db)}).table(${JSON.stringify(table)})`;
-  const create = (): void => {
-    setBusy(true);
-    fetchNow(r.db(db).table(table).indexCreate(field))
-      .then(() => {
-        notify(`Building the index ${field}.`);
-        onCreated();
-      }, notifyError)
-      .finally(() => setBusy(false));
-  };
+  const definition = path.join() === index ? '' : `, r.row(${path.join(')(')})`;
   return (
     <div class="note advice" role="note" aria-label="Index suggestion">
       <div class="grow stack tight">
         <p>
-          This query scans {db}.{table}. {hasIndex ? 'The' : 'An'} index on <code>{field}</code> would avoid that:
+          This query scans {advice.db}.{advice.table}. It can use an index on <code>{advice.field.join('.')}</code>{' '}
+          instead:
         </p>
-        <pre class="wraps">
-          {hasIndex ? '' : `${source}.indexCreate(${JSON.stringify(field)})\n`}
-          {source}.{lookupOf(value)}
-        </pre>
+        <pre class="wraps">{`r.db(${db}).table(${table}).indexCreate(${index}${definition})`}</pre>
       </div>
-      {!hasIndex && viewedTime.value === null && (
-        <button class="button" disabled={isBusy} onClick={create}>
-          Create the index
-        </button>
+      {viewedTime.value === null && (
+        <CreateIndex
+          advice={advice}
+          onCreated={() => {
+            reload();
+            onCreated();
+          }}
+        />
       )}
     </div>
   );

@@ -205,9 +205,7 @@ export default function Explore() {
         />
       )}
       <ErrorMessage error={error} />
-      {result?.slowQuery && !runner.isStale && (
-        <IndexAdvice query={result.slowQuery} databases={databases} onCreated={known.reload} />
-      )}
+      {result?.slowQuery && !runner.isStale && <IndexAdvice query={result.slowQuery} onCreated={known.reload} />}
       {!result && !error && !isBusy && (
         <Hints
           tables={databases.find(one => one.name === database)?.tables.map(one => one.name) ?? []}

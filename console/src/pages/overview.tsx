@@ -17,7 +17,7 @@ import { Card, Isolated } from '../components/isolated';
 import { type Term, r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { href } from '../state/route';
-import { everyS, canReadSystem, serverStatus, statusError } from '../state/server';
+import { everyS, canReadSystem, issues, serverStatus, statusError } from '../state/server';
 import { fetchNow, session } from '../state/session';
 
 export default function Overview() {
@@ -27,7 +27,7 @@ export default function Overview() {
       everyS.value = 8;
     };
   }, []);
-  const { value, error } = useQuery(
+  const { value, error, reload } = useQuery(
     signal =>
       fetchNow<{ tables: TableStats[]; events: Event[]; members: Member[]; history: RateHistory | null; now: number }>(
         r.expr({
@@ -55,6 +55,9 @@ export default function Overview() {
     [],
     10,
   );
+  useEffect(() => {
+    if (value) reload(); // so that the cards do not contradict a new issue
+  }, [issues.value.length]);
   if (canReadSystem.value === false) {
     return (
       <div class="page">

@@ -185,6 +185,8 @@ export interface ErasedTable {
   is_copy: boolean;
   is_dropped: boolean;
   rows: number;
+  is_source: boolean;
+  versions: number;
 }
 
 export interface ErasureJob {
@@ -212,7 +214,9 @@ export interface ErasureJob {
   requested_from: string;
   phase: string | null;
   tables: ErasedTable[];
+  versions: number[];
   not_there: number[];
+  erased_before: number[];
   remains: Remainder[];
   lost_since: Timestamp | null;
   warnings: string[];

@@ -24,11 +24,12 @@ export const loadIndexes = (db: string, table: string, signal: AbortSignal): Pro
     signal,
   );
 
-/** Extracts the field or function from the server's description of an index. */
+/** Extracts the field, such as a.b, or the function from the server's description of an index. */
 export function definitionOf({ query }: IndexStatus): string {
   const written = query.replace(/^indexCreate\('.*?', /, '').replace(/(, \{[\w\s:,]*\})?\)$/, '');
   const [, name, body] = /^function\((\w+)\) \{ return ([^]*); \}$/.exec(written) ?? [];
   if (name === undefined || body === undefined) return written;
-  const [, field] = new RegExp(`^(?:${name}|r\\.row)(?:\\.getField)?\\("([^"]+)"\\)$`).exec(body) ?? [];
-  return field ?? (body.includes('r.row') ? body : `${name} => ${body}`.replace(new RegExp(`\\b${name}\\b`, 'g'), 'row'));
+  const text = body.replace(new RegExp(`\\b${name}\\b|\\br\\.row\\b`, 'g'), 'row');
+  const isField = /^row(\s*(\.getField)?\("[^"\\]+"\))+$/.test(text);
+  return isField ? [...text.matchAll(/"([^"]+)"/g)].map(([, field]) => field).join('.') : `row => ${text}`;
 }
