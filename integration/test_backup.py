@@ -208,7 +208,7 @@ def test_named_images_are_found_in_any_vault(filled, tmp_path):
     }
     done(conn, "backup_tasks", task="release", images=[only["image"]])
     _, error = job(conn, "backup_tasks", task="hold", images=["nothing"])
-    assert "There is no image nothing in any of the vaults main, second" in error
+    assert "There is no base backup nothing in any of the vaults main, second" in error
     done(conn, "backup_tasks", task="delete", images=[only["image"]])
     until(lambda: [image["image"] for image in vault(conn)["inventory"]["images"]] == [both["image"]])
 
@@ -387,7 +387,7 @@ def test_released_log_breaks_the_vault_until_the_next_backup(start, tmp_path):
     shipped(conn)
     done(conn, "backup_tasks", task="drill")
     _, error = job(conn, "backup_tasks", task="verify", depth="manifest")
-    assert "cannot be restored; later images cover" in error
+    assert "cannot be restored; later base backups cover" in error
 
 
 def test_secrets_do_not_leak(start, tmp_path, monkeypatch):

@@ -44,11 +44,15 @@ def test_chain_survives_a_crash_and_is_restored_consolidated_and_expired(start, 
         conn, "restores", to=f"image:{second['image']}", vault="main", tables=["test.t"], **{"as": {"test.t": "test.u"}}
     )
     assert rows(conn, r.table("u")) == rows(conn)
-    assert second["image"] in command("expire", "--image", first["image"], expect=1).stderr
+    preview = command("expire", "--image", first["image"], "--dry-run").stdout
+    assert f"would consolidate base backup {second['image']}" in preview
     SYSTEM.table("vaults").update({"retention": {"keep_images": 1}}).run(conn)
     command("consolidate")
     until(lambda: [(image["kind"], image["parent"]) for image in listed()] == [("full", second["image"])])
     assert r.backup().run(conn)["images"][0]["kind"] == "incremental"
+    parent, child = (image["image"] for image in listed())
+    command("expire", "--image", parent)
+    assert [(image["image"], image["kind"]) for image in listed()] == [(child, "full")]
     command("verify", "--depth", "rows")
     assert r.backup(full=True).run(conn)["images"][0]["kind"] == "full"
     assert json.loads(command("backup", "--full", "--json").stdout)["images"][0]["kind"] == "full"
