@@ -3,72 +3,18 @@
 import json
 from base64 import b64encode
 
-import boto3
 import pytest
-from moto.server import ThreadedMotoServer
 from rethinkdb import r
 
-import rewinddb
 from integration.backup_kit import SYSTEM, add_vault, done, shipped, until, vault
+from integration.store_kit import BUCKET, s3, sftp, use_a_vault  # noqa: F401
 from rewinddb.backup.vaults.sealing import key_id, new_key
-from tests.backup.sftp_server import PASSWORD, SftpServer
+from tests.backup.sftp_server import PASSWORD
 
 pytestmark = pytest.mark.timeout(400)  # each child process imports the store's client again
 
-BUCKET = "backups"
 
-
-@pytest.fixture(scope="module")
-def s3():
-    """Starts an S3 server and returns its options."""
-    server = ThreadedMotoServer("127.0.0.1", 0)
-    server.start()
-    host, port = server.get_host_and_port()
-    options = {"key": "hunter-key", "secret": "hunter-secret", "endpoint_url": f"http://{host}:{port}"}
-    client = boto3.client(
-        "s3",
-        endpoint_url=options["endpoint_url"],
-        aws_access_key_id=options["key"],
-        aws_secret_access_key=options["secret"],
-        region_name="us-east-1",
-    )
-    client.create_bucket(Bucket=BUCKET)
-    yield options, client
-    server.stop()
-
-
-@pytest.fixture(scope="module")
-def sftp():
-    server = SftpServer()
-    yield server
-    server.stop()
-
-
-def use_a_vault(conn):
-    """Exercises every operation on a vault once."""
-    r.table_create("t").run(conn)
-    table = r.table("t")
-    table.insert([{"id": number, "text": "x" * 300} for number in range(2000)]).run(conn)
-    r.db("test").backup().run(conn)
-    done(conn)
-    table.filter(r.row["id"] < 500).delete().run(conn)
-    done(conn)
-    table.insert({"id": "last"}).run(conn)
-    shipped(conn)
-    done(conn, "backup_tasks", task="verify", depth="rows")
-    [drill] = done(conn, "backup_tasks", task="drill")["result"].values()
-    assert drill["rows"] == 1501
-    done(conn, "backup_tasks", task="consolidate")
-    SYSTEM.table("vaults").update({"retention": {"keep_images": 1}}).run(conn)
-    done(conn, "backup_tasks", task="expire")
-    until(lambda: len(vault(conn)["inventory"]["images"]) == 2)  # of the whole server, and of the database
-    r.table_drop("t").run(conn)
-    r.db("test").restore().run(conn)
-    assert table.count().run(conn) in (1500, 2000)
-    assert rewinddb is not None
-
-
-def test_vault_on_s3(start, tmp_path, s3):
+def test_vault_on_s3(start, tmp_path, s3):  # noqa: F811
     options, client = s3
     file = tmp_path / "options.json"
     file.write_text(json.dumps(options))
@@ -82,7 +28,7 @@ def test_vault_on_s3(start, tmp_path, s3):
     assert not any(b"hunter" in client.get_object(Bucket=BUCKET, Key=entry["Key"])["Body"].read() for entry in objects)
 
 
-def test_vault_on_s3_with_credentials_from_the_environment(start, tmp_path, s3, monkeypatch):
+def test_vault_on_s3_with_credentials_from_the_environment(start, tmp_path, s3, monkeypatch):  # noqa: F811
     options, _ = s3
     monkeypatch.setenv("REWIND_TEST_SECRET", options["secret"])
     server = start()
@@ -102,7 +48,7 @@ def test_vault_on_s3_with_credentials_from_the_environment(start, tmp_path, s3, 
     until(lambda: "REWIND_NOT_SET" in (vault(conn, "unset")["error"] or ""))
 
 
-def test_vault_on_sftp(start, tmp_path, sftp):
+def test_vault_on_sftp(start, tmp_path, sftp):  # noqa: F811
     """Meanwhile the connection is lost and the password is changed."""
     file, known_hosts = tmp_path / "options.json", tmp_path / "known_hosts"
     known_hosts.write_text("")

@@ -4,6 +4,7 @@ The directory in which its commands run holds a user's own `model.py`, `server.p
 may ever be imported.
 """
 
+import json
 import os
 import re
 import subprocess
@@ -16,8 +17,12 @@ import pytest
 from packaging.requirements import Requirement
 
 from integration import ROOT
+from integration.backup_kit import add_vault
+from integration.store_kit import BUCKET, azure, gcs, s3, sftp, use_a_vault  # noqa: F401
 from rewinddb.app.server_process import ServerProcess
+from tests.backup.sftp_server import PASSWORD
 
+EXTRAS = ("s3", "sftp", "gcs", "azure")
 PROGRAM = """
 import sys
 {first}
@@ -67,7 +72,8 @@ def test_sdist_has_the_files_that_readme_links(wheel, tmp_path):
 
 def lowest_versions():
     """The lowest version of each library that pyproject.toml allows, as pip's constraints."""
-    lines = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    lines = project["dependencies"] + [line for extra in EXTRAS for line in project["optional-dependencies"][extra]]
     return "\n".join(re.sub(r"\[.*?\]", "", line).replace(">=", "==") for line in lines)
 
 
@@ -83,19 +89,59 @@ def test_dependencies_have_arm64_wheels():
     assert "s2geometry" not in names
 
 
-@pytest.fixture(params=["the newest versions", "the lowest versions"])
-def installed(request, tmp_path):
-    """An environment with RewindDB from a wheel, or from a git URL with the oldest libraries that it allows."""
-    run(sys.executable, "-m", "venv", "--without-pip", tmp_path / "env", cwd=tmp_path)
-    pip = (sys.executable, "-m", "pip", "--python", tmp_path / "env" / "bin" / "python", "install", "-q")
-    if request.param == "the newest versions":  # those of the environment that runs the tests, which is recreated in CI
-        run(*pip, "--no-deps", request.getfixturevalue("wheel"), cwd=tmp_path)
-        home = next((tmp_path / "env" / "lib").glob("*/site-packages"))
-        (home / "libraries.pth").write_text("\n".join(path for path in sys.path if path.endswith("site-packages")))
-    else:
-        (tmp_path / "lowest.txt").write_text(lowest_versions())
-        run(*pip, "-c", tmp_path / "lowest.txt", f"git+file://{ROOT}", cwd=tmp_path)
-    return tmp_path / "env" / "bin"
+def create_environment(directory):
+    """Creates a virtual environment, and returns the command that installs into it."""
+    run(sys.executable, "-m", "venv", "--without-pip", directory / "env", cwd=directory)
+    return sys.executable, "-m", "pip", "--python", directory / "env" / "bin" / "python", "install", "-q"
+
+
+@pytest.fixture(scope="module")
+def newest(tmp_path_factory, wheel):
+    """RewindDB from a wheel, with the libraries of the environment that runs the tests."""
+    directory = tmp_path_factory.mktemp("newest")
+    run(*create_environment(directory), "--no-deps", wheel, cwd=directory)
+    home = next((directory / "env" / "lib").glob("*/site-packages"))
+    (home / "libraries.pth").write_text("\n".join(path for path in sys.path if path.endswith("site-packages")))
+    return directory / "env" / "bin"
+
+
+@pytest.fixture(scope="module")
+def lowest(tmp_path_factory):
+    """RewindDB and its extras from a git URL, with the oldest libraries that they allow."""
+    directory = tmp_path_factory.mktemp("lowest")
+    (directory / "lowest.txt").write_text(lowest_versions())
+    package = f"rewinddb[{','.join(EXTRAS)}] @ git+file://{ROOT}"
+    run(*create_environment(directory), "-c", directory / "lowest.txt", package, cwd=directory)
+    return directory / "env" / "bin"
+
+
+@pytest.fixture(params=["newest", "lowest"])
+def installed(request):
+    return request.getfixturevalue(request.param)
+
+
+@pytest.mark.timeout(900)  # libraries are fetched
+@pytest.mark.parametrize("kind", ["directory", *EXTRAS])
+def test_vault_works_with_the_lowest_versions(request, start, lowest, tmp_path, kind):
+    url, options = f"file://{tmp_path}/vault", {}
+    if kind == "s3":
+        url, (options, _) = f"s3://{BUCKET}/vault", request.getfixturevalue(kind)
+    elif kind == "sftp":
+        url, options = request.getfixturevalue(kind).url(tmp_path / "far"), {"password": PASSWORD, "known_hosts": None}
+    elif kind == "gcs":
+        url, options = f"gs://{BUCKET}/vault", request.getfixturevalue(kind)
+    elif kind == "azure":
+        url, options = f"abfs://{BUCKET}/vault", request.getfixturevalue(kind)
+        create = f"import adlfs; adlfs.AzureBlobFileSystem(**{options}).mkdir({BUCKET!r})"
+        run(lowest / "python", "-c", create, cwd=tmp_path)
+    (tmp_path / "options.json").write_text(json.dumps(options))
+    server = start(command=(str(lowest / "rewinddb"),), cwd=tmp_path)
+    conn = server.connect()
+    add_vault(conn, url, options_file=str(tmp_path / "options.json"))
+    use_a_vault(conn)
+    for words in (["backups"], ["vault", "check"]):
+        run(lowest / "rewinddb", *words, "-c", f"127.0.0.1:{server.port}", cwd=tmp_path)
+    assert "Traceback" not in server.output
 
 
 @pytest.mark.timeout(600)  # libraries are fetched
