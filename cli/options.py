@@ -127,7 +127,7 @@ def pop_connection_params(flags: dict[str, Any]) -> ConnectionParams:
             raise click.UsageError(f"Invalid 'host:port' format: {connect}")
         host = host.strip("[]") or "localhost"
     password_file = flags.pop("password_file")
-    password = re.sub(r"[\r\n]\s*\Z", "", read_text(password_file)) if password_file else None
+    password = read_password(password_file) if password_file else None
     user = flags.pop("user")
     if flags.pop("ask_password") and password is None:
         password = click.prompt(f"Password for `{user}`", hide_input=True, err=True)
@@ -145,6 +145,11 @@ def same_server(*words: object) -> str:
             options += [param.opts[0]] if value is True else [param.opts[0], str(value)]
     end = words.index("--") if "--" in words else len(words)
     return shlex.join(["rewinddb", *map(str, words[:end]), *options, *map(str, words[end:])])
+
+
+def read_password(file: str) -> str:
+    """Returns the text of a file without its final line break."""
+    return re.sub(r"[\r\n]\s*\Z", "", read_text(file))
 
 
 def pop_load_options(flags: dict[str, Any]) -> dict[str, Any]:

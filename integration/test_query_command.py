@@ -1,0 +1,159 @@
+"""`rewinddb query` and `rewinddb shell` against a real server."""
+
+import json
+import os
+import pty
+import select
+import signal
+import subprocess
+import time
+
+import pytest
+from rethinkdb import r
+
+from integration import DEADLINE_S
+from integration.backup_kit import SYSTEM, until
+from integration.cli import run_cli
+from rewinddb.app.server_process import COMMAND
+
+ROWS = [{"id": 1, "name": "=Ann", "at": r.epoch_time(1.5)}, {"id": 2, "tags": ["a", "b\n"]}]
+ENDLESS = "r.range(10**10).filter(lambda n: n < 0).count()"
+
+
+@pytest.fixture
+def shop(server):
+    with server.connect() as conn:
+        r.db_create("shell").run(conn)
+        conn.use("shell")
+        r.table_create("people").run(conn)
+        r.table("people").insert(ROWS).run(conn)
+        yield conn
+        r.db_drop("shell").run(conn)
+
+
+def words(server, command, *flags):
+    return [command, "-c", f"127.0.0.1:{server.port}", "--db", "shell", *flags]
+
+
+def query(server, *flags, expect=0):
+    result = run_cli(*words(server, "query", *flags), expect=expect)
+    return result.stderr if expect else result.stdout
+
+
+def endless_jobs(conn):
+    return SYSTEM.table("jobs").filter(r.row["info"]["query"].default("").match("^r.range")).count().run(conn)
+
+
+def test_formats(server, shop):
+    text = 'r.table("people").order_by(index="id")'
+    rows = [{**ROWS[0], "at": "1970-01-01T00:00:01.500Z"}, ROWS[1]]
+    assert json.loads(query(server, "--json", text)) == rows
+    assert list(map(json.loads, query(server, "--format", "ndjson", text).splitlines())) == rows
+    assert query(server, "--format", "csv", text).splitlines() == [
+        "id,at,name,tags",
+        "1,1970-01-01T00:00:01.500Z,=Ann,",
+        '2,,,"[""a"",""b\\n""]"',
+    ]
+    assert ",'=Ann," in query(server, "--spreadsheet", text)
+    assert [line.split() for line in query(server, text).splitlines()] == [
+        ["id", "at", "name", "tags"],
+        ["1", rows[0]["at"], "=Ann"],
+        ["2", '["a",', '"b\\n"]'],
+        ["(2", "rows)"],
+    ]
+    assert query(server, 'r.table("people").count()') == query(server, 'r.table("people").count().run(conn)') == "2\n"
+    groups = json.loads(query(server, "--json", 'r.table("people").group("id").count()'))
+    assert groups == [{"group": 1, "reduction": 1}, {"group": 2, "reduction": 1}]
+
+
+def test_csv_has_the_fields_of_late_rows(server, shop):
+    text = 'r.range(1000).map(lambda n: r.branch(n == 999, {"b": n}, {"a": n}))'
+    lines = query(server, "--format", "csv", text).splitlines()
+    assert (lines[0], lines[-1], len(lines)) == ("a,b", ",999", 1001)
+
+
+@pytest.mark.parametrize(
+    ("text", "code", "message"),
+    [
+        ('r.table("peple")', 1, "does not exist"),
+        ('r.table("people").insert({"id": 1})', 1, "Duplicate primary key"),
+        ('r.table("people").get_all(1, {index: "a"})', 1, "Python driver's syntax"),
+        ('r.table("people").filter(x => x)', 2, "not valid Python"),
+        ('r.table("people").delete(); 1', 2, "would not run"),
+        ('r.range(100000).map(lambda n: r.branch(n < 90000, n, r.error("late")))', 1, "late"),
+    ],
+)
+def test_failure_sets_the_exit_code(server, shop, text, code, message):
+    assert message in query(server, "-q", text, expect=code)
+    assert r.table("people").count().run(shop) == 2
+
+
+def test_past_and_branch_leave_the_present_alone(server, shop):
+    past = f"index:{SYSTEM.table('recovery_targets').get('latest')['log_index'].run(shop)}"
+    SYSTEM.table("branches").insert({"name": "shell"}).run(shop)
+    r.table("people").get(2).delete().run(shop)
+    assert query(server, "--at", past, 'r.table("people").count()') == "2\n"
+    query(server, "--at", past, 'r.table("people").delete().run()', expect=1)
+    assert json.loads(query(server, "--branch", "shell", "--json", 'r.table("people").delete()'))["deleted"] == 2
+    assert "shel" in query(server, "--branch", "shel", "1", expect=1)
+    assert r.table("people").count().run(shop) == 1
+    SYSTEM.table("branches").get("shell").delete().run(shop)
+
+
+def test_interrupt_cancels_the_query(server, shop):
+    with subprocess.Popen([*COMMAND, *words(server, "query", ENDLESS)], stderr=subprocess.PIPE) as process:
+        until(lambda: endless_jobs(shop))
+        process.send_signal(signal.SIGINT)
+        assert process.wait(DEADLINE_S) == 1
+    until(lambda: not endless_jobs(shop))
+
+
+def test_script_stops_at_its_first_error(server, shop):
+    script = 't = r.table("people")\nt.insert(\n  {"id": 3})["inserted"]\nt.nope()\nt.delete()\n'
+    done = subprocess.run([*COMMAND, *words(server, "shell")], input=script, capture_output=True, text=True)
+    assert (done.returncode, done.stdout) == (1, "1\n")
+    assert r.table("people").count().run(shop) == 3
+
+
+class Terminal:
+    def __init__(self, command, home):
+        self._fd, child = pty.openpty()
+        environment = {**os.environ, "HOME": str(home), "TERM": "dumb"}
+        self.process = subprocess.Popen(command, stdin=child, stdout=child, stderr=child, env=environment)
+        os.close(child)
+        self._unread = ""
+
+    def type(self, keys, expected):
+        """Sends keys, and reads the output up to `expected`."""
+        os.write(self._fd, keys.encode())
+        deadline = time.monotonic() + DEADLINE_S
+        while expected not in self._unread:
+            assert select.select([self._fd], [], [], max(deadline - time.monotonic(), 0))[0], self._unread
+            self._unread += os.read(self._fd, 4096).decode()
+        self._unread = self._unread.partition(expected)[2]
+
+    def quit(self):
+        os.write(self._fd, b"\\q\n")
+        assert self.process.wait(DEADLINE_S) == 0
+        os.close(self._fd)
+
+
+def test_shell_completes_cancels_and_remembers(server, shop, tmp_path):
+    terminal = Terminal([*COMMAND, *words(server, "shell")], tmp_path)
+    terminal.type("", "shell> ")
+    terminal.type('r.table("peo\t).cou\t()\n', "\n2\r\nshell> ")  # readline adds the closing quote
+    terminal.type(f"{ENDLESS}\n", "count()")
+    until(lambda: endless_jobs(shop))
+    terminal.process.send_signal(signal.SIGINT)
+    terminal.type("", "Cancelled.\r\nshell> ")
+    until(lambda: not endless_jobs(shop))
+    terminal.type('r.expr({"password": "hunter"}).count()\n', "\n1\r\nshell> ")
+    terminal.quit()
+    history = tmp_path / ".rewinddb_history"
+    assert history.read_text().splitlines() == ['r.table("people").count()', ENDLESS, "\\q"]
+    assert history.stat().st_mode & 0o077 == 0
+
+    terminal = Terminal([*COMMAND, *words(server, "shell")], tmp_path)
+    terminal.type("", "shell> ")
+    terminal.type("\x10\x10\x10\n", "\n2\r\nshell> ")  # Ctrl-P recalls a line
+    terminal.quit()
