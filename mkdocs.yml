@@ -25,6 +25,10 @@ nav:
       - Installation: docs/install.md
       - Quick start: docs/quick-start.md
       - JavaScript and TypeScript: docs/javascript.md
+  - Develop:
+      - Query and shell: docs/shell.md
+      - Query statistics: docs/query-statistics.md
+      - Testing your application: docs/testing.md
   - Concepts:
       - Architecture: docs/architecture.md
       - Guarantees: docs/guarantees.md

@@ -58,6 +58,7 @@ from rewinddb.proxy.query_guard import MemoryUsage as QueryMemory
 from rewinddb.proxy.server_state import ServerState
 from rewinddb.reql.evaluator import ReqlEvaluator
 from rewinddb.reql.feeds.hub import FeedHub
+from rewinddb.reql.query_stats import QueryStats
 from rewinddb.server import VERSION
 from rewinddb.server.alerts.startup import start_alerting
 from rewinddb.server.cluster.catalog_confirmation import LeaderConfirmation
@@ -295,6 +296,7 @@ class Assembly:
         self.javascript = JavascriptEngines(reactor.callFromThread) if settings.reql.js_enabled else None
         self.http_client = build_http_client(settings, reactor)
         self.threads = WorkThreads(reactor.callFromThread)
+        self.query_stats = QueryStats(self.settings.reql.query_stats_bytes, lambda: self.machine.catalog)
         world = self._create_world()
         scans = None
         if self.publisher is not None:
@@ -342,6 +344,7 @@ class Assembly:
             defaults=defaults_of(self.settings),
             lineage=self.directory.identity.cluster_id,
             now_s=self.log_time.now_s,
+            query_stats=self.query_stats,
             disk=self.disk,
             threads=self.threads,
             http=self.http_client,
@@ -411,6 +414,7 @@ class Assembly:
             listener=lambda: self.listener,
             on_log_record=self.recent_log.logged,
             traffic=self.traffic.traffic,
+            query_stats=self.query_stats,
             shrink_cache=self._shrink_cache,
             loop=self._loop,
         )
@@ -506,6 +510,8 @@ class Assembly:
             queries=[self.clients, self.evaluator, *in_readers],
             connections=[self.clients.users, *in_readers],
             traffic=self.traffic,
+            query_stats=self.query_stats,
+            collect_stats=in_readers[0].collect_stats if in_readers else lambda: None,
             recent_log=self.recent_log,
             local_issues=self._local_issues,
             processes=lambda: process_rows(os.getpid(), self.clients, self.memory, self.node.applied_index, readers),

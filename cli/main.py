@@ -42,6 +42,11 @@ SECTIONS: dict[str, dict[str, Subcommand]] = {
         "log": Subcommand("main", "log", "Show or verify the write-ahead log in a data directory."),
         "version": Subcommand("main", "version", "Print the version."),
     },
+    "Queries": {
+        "query": Subcommand("query", "query", "Run one query and print its result."),
+        "shell": Subcommand("query", "shell", "Run queries interactively."),
+        "queries": Subcommand("queries", "queries", "Show statistics for each shape of query."),
+    },
     "Backup": {
         "vault": Subcommand("vault", "vault", "Manage vaults, where backups and the log are stored."),
         "backup": Subcommand("backup", "backup", "Take a base backup."),

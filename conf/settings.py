@@ -169,6 +169,7 @@ class Reql:
     http_max_bytes: int = integer(64 * MIB, 1024, 1 * GIB)
     js_enabled: bool = True
     filter_uses_indexes: bool = True
+    query_stats_bytes: int = integer(1 * MIB, 0, 16 * MIB)
 
 
 @dataclass(frozen=True, slots=True)

@@ -178,6 +178,8 @@ reql:
   js_enabled: true
   # false: filter always scans the table, even if an index could find its rows (docs/filters.md).
   filter_uses_indexes: true
+  # Memory of each process for the statistics per shape of query (docs/query-statistics.md). 0: keep none.
+  query_stats_bytes: 1048576
 
 # Settings for all vaults. The vaults and schedules themselves are rows of system tables (docs/backup.md).
 backup:

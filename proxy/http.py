@@ -42,12 +42,12 @@ from rewinddb.proxy.frames import is_noreply
 from rewinddb.proxy.http_reql import HttpConnections, not_open_frame, split_request
 from rewinddb.proxy.http_responses import as_http_error, error_response, fail_request, finish_request
 from rewinddb.proxy.http_session import SESSION_PATH, TOKEN_HEADER, SessionResource, session_key
-from rewinddb.proxy.index_suggestion import suggest_index
 from rewinddb.proxy.pages import HttpContent, StaticFile, load_static_files
 from rewinddb.proxy.probes import STARTING, answer_probe, is_probe
 from rewinddb.proxy.request_origin import RequestOrigin, header, is_loopback
 from rewinddb.proxy.server_state import ServerState
 from rewinddb.proxy.web_login import HttpError, RequestCredentials, WebLogin
+from rewinddb.reql.index_suggestion import suggest_index
 from rewinddb.reql.permissions import ADMIN
 
 log = logging.getLogger("rewinddb.proxy")

@@ -14,9 +14,9 @@ from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlError
-from rewinddb.proxy.index_suggestion import IndexSuggestion, suggest_index
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the term registry)
 from rewinddb.reql.ids import Term
+from rewinddb.reql.index_suggestion import IndexSuggestion, python_string, suggest_index
 from rewinddb.reql.permissions import SYSTEM_DB
 from rewinddb.reql.query_parser import parse_query
 from rewinddb.reql.query_text import query_text, redact
@@ -96,17 +96,13 @@ class QueryLog:
             return ""
         if found is None or self._catalog is None or not all(name in logged for name in found.path):
             return ""
-        database = self._catalog.databases.get(found.db)
-        table = None if database is None else database.tables.get(found.table)
+        table = found.find_table(self._catalog)
         if table is None:
             return ""
-        source = f"r.db({json.dumps(found.db)}).table({json.dumps(found.table)})"
-        index, create = found.existing_index(table), ""
+        source, index, create = found.table_text, found.existing_index(table), ""
         if index is None:
             index = found.unused_name(table)
-            function = "" if (index,) == found.path else ", r.row" + "".join(f"[{_string(one)}]" for one in found.path)
-            name = _string(index)
-            create = f"run {source}.index_create({name}{function}) and {source}.index_wait({name}), and "
+            create = f"run {found.creation_text(index)} and {source}.index_wait({python_string(index)}), and "
         return f"; to avoid the table scan, {create}use {source}.{_lookup_text(found, index)}"
 
     def text(self, body: bytes) -> str:
@@ -124,7 +120,7 @@ class QueryLog:
 
 def _lookup_text(found: IndexSuggestion, index: str) -> str:
     """The term that uses a suggested index, with its values redacted."""
-    option = f"index={_string(index)}"
+    option = f"index={python_string(index)}"
     if not found.low and not found.high:
         return f"get_all(..., {option})"
     arguments = ["..." if found.low else "r.minval", "..." if found.high else "r.maxval", option]
@@ -133,11 +129,6 @@ def _lookup_text(found: IndexSuggestion, index: str) -> str:
     if found.high == "closed":
         arguments.append('right_bound="closed"')
     return f"between({', '.join(arguments)})"
-
-
-def _string(text: str) -> str:
-    """A Python literal of printable ASCII. JSON would split a character beyond 16 bits into two."""
-    return json.dumps(text) if text.isascii() else ascii(text)
 
 
 def _literal(value: Any) -> str:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
 from contextlib import ExitStack
-from typing import Any, Final, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog import Table as CatalogTable
@@ -21,6 +21,9 @@ from rewinddb.reql.permissions import ADMIN, PermissionsCache
 from rewinddb.reql.profile import Trace
 from rewinddb.reql.responses import DoneCallback, Fibers, Response
 from rewinddb.reql.traffic import TableCounters
+
+if TYPE_CHECKING:
+    from rewinddb.reql.query_stats import QueryStats
 
 T = TypeVar("T")
 
@@ -236,6 +239,7 @@ class World(Protocol):
     array_limit: int  # default for queries
     durability: str  # default for tables and writes
     runs_write_hooks: bool
+    query_stats: QueryStats
     plans_filters: bool  # whether `filter` may use an index
 
     def traffic(self, table_id: int) -> TableCounters:

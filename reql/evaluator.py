@@ -29,15 +29,26 @@ from rewinddb.reql.feeds.row_feeds import is_shareable, projection_of
 from rewinddb.reql.get_templates import GetTemplates
 from rewinddb.reql.historical_permissions import HistoricalPermissions
 from rewinddb.reql.ids import Term
+from rewinddb.reql.index_suggestion import default_db_name
 from rewinddb.reql.nodes import Node, convert_at_path
 from rewinddb.reql.noreply_order import NoreplyOrder, connection_of
-from rewinddb.reql.parallel_scan import ScanStrategy, read_all
+from rewinddb.reql.parallel_scan import PartScan, ScanStrategy, read_all
 from rewinddb.reql.point_get import compile_point_get
 from rewinddb.reql.profile import STREAM, TimedData, Trace, describe, is_profile_requested
 from rewinddb.reql.query_parser import LARGE_QUERY_BYTES, parse_query
+from rewinddb.reql.query_stats import Call, response_counts, rows_in
 from rewinddb.reql.query_text import ShapeTexts
 from rewinddb.reql.registry import ROOT_TERMS, has_trait
-from rewinddb.reql.responses import ARRAY, ATOM, PARTIAL, SEQUENCE, DeferredResponse, QueryContext, Response
+from rewinddb.reql.responses import (
+    ARRAY,
+    ATOM,
+    PARTIAL,
+    SEQUENCE,
+    DeferredResponse,
+    Interrupted,
+    QueryContext,
+    Response,
+)
 from rewinddb.reql.row_sources import Stream, array_texts, as_stream, is_sequence, to_list
 from rewinddb.reql.shapes import MAX_SHAPES, ShapeKey, lift
 from rewinddb.reql.short_reads import NeedsFiber, read_inline, tables_if_short
@@ -98,9 +109,10 @@ SINGLE_ROW_WRITE_PREFIXES: Final = (
 class StreamCursor:
     """The rest of a stream between responses. Rows that did not fit into a response wait in `_left`."""
 
-    __slots__ = ("_env", "_left", "_limits", "_stream")
+    __slots__ = ("_env", "_left", "_limits", "_stream", "call")
 
     def __init__(self, env: Env, stream: Stream) -> None:
+        self.call: Call | None = None  # records the later batches
         self._env = env
         self._stream = stream
         self._limits = batch_limits(env)
@@ -112,7 +124,16 @@ class StreamCursor:
         return self._batch(self._limits.first())
 
     def next_batch(self) -> Response:
-        return self._env.respond(self._batch, self._limits.later())
+        call = self.call
+        assert call is not None
+        call.resume()
+        try:
+            response = self._env.respond(self._batch, self._limits.later())
+        except (ReqlError, Interrupted):
+            call.record_error()
+            raise
+        call.record(*response_counts(response))
+        return response
 
     def close(self) -> None:
         self._stream.close()
@@ -139,6 +160,7 @@ class CompiledQuery:
         short_reads: The tables that it reads, if it may run without a fiber (see `short_reads`).
         writes: Whether it changes anything.
         texts: Its description for the log.
+        stats_texts: Its description for the statistics; None if it is not recorded.
         may_be_slow_per_row: A single row may be expensive.
         ends_with_write: Its root is its only write, so no work follows the last commit, and no second attempt.
         follows_noreply: It is a write that waits for its connection's `noreply` writes. A write to a system table does
@@ -162,6 +184,7 @@ class CompiledQuery:
         "root",
         "short_reads",
         "slot_count",
+        "stats_texts",
         "texts",
         "write",
         "writes",
@@ -177,7 +200,6 @@ class CompiledQuery:
         self.options = {name: node for name, node in given.items() if name not in ("db", "query_label")}
         self.is_atomic = compiler.is_atomic
         has_options = bool(self.options) or self.is_atomic
-        self.point_get = None if has_options else compile_point_get(root)
         self.slot_count = compiler.slot_count
         self.large_tree = compiler.large_tree
         is_large = self.large_tree is not None  # then the tree is not walked again, since the walk cannot yield
@@ -186,9 +208,14 @@ class CompiledQuery:
         self.is_profiled = compiler.is_profiled
         self.has_projection = is_shareable(root)  # of a changefeed
         self.writes = compiler.write_count > 0
-        self.texts = ShapeTexts(
-            root.raw, given["query_label"].constant if "query_label" in given else None, self.is_atomic
-        )
+        label = given["query_label"].constant if "query_label" in given else None
+        self.texts = ShapeTexts(root.raw, label, self.is_atomic)
+        self.stats_texts = None
+        if not compiler.names_system_db:
+            shown = [root.term, [None]] if is_large else root.raw
+            db = default_db_name(given["db"].raw if "db" in given else None) or ""
+            self.stats_texts = ShapeTexts(shown, label, self.is_atomic, default_db=db, shows_indexes=True)
+        self.point_get = None if has_options else compile_point_get(root, self.stats_texts)
         self.ends_with_write = has_trait(root.term, WRITES_ROWS) and compiler.write_count == 1 and not self.is_atomic
         self.follows_noreply = self.writes and not compiler.names_system_db
         self.may_wait_forever = compiler.may_wait_forever
@@ -226,7 +253,7 @@ class ReqlEvaluator:
         if shape.follows_noreply and (self._order.queues or self._order.unapplied):
             self._order.wait_for_earlier(connection_of(context), context.fibers)
             self._show_noreply_writes(shape, context)
-        return self._run(shape, parameters, context, parts)
+        return self._run(body, shape, parameters, context, parts)
 
     def _run_noreply(
         self, body: bytes, context: QueryContext, parts: ScanStrategy | None
@@ -241,7 +268,7 @@ class ReqlEvaluator:
                 self._show_noreply_writes(shape, context)
             if not shape.follows_noreply or shape.may_wait_forever:
                 order.leave(turn)
-            answer = self._run(shape, parameters, context, parts)
+            answer = self._run(body, shape, parameters, context, parts)
         finally:
             order.leave(turn)
         if isinstance(answer, DeferredResponse):
@@ -282,24 +309,31 @@ class ReqlEvaluator:
         shape, parameters = parsed
         if shape.point_get is not None:
             return shape.point_get(self._world, context.user, parameters)
+        world = self._world
         result: bytes | DeferredResponse | None = None
         if shape.short_reads is not None:
             try:
                 result = read_inline(
                     shape.root,
                     shape.short_reads,
-                    self._world,
+                    world,
                     context.user,
                     parameters,
                     shape.slot_count,
                     shape.has_functions,
+                    Call(world.query_stats, world.seconds, context.user, shape.stats_texts, parameters),
                 )
             except NeedsFiber:
                 shape.short_reads = None
         elif shape.write is not None and not (self._order.queues and connection_of(context) in self._order.queues):
             text = shape.texts.of(parameters)
             query = (context.queries or self._queries_of(context)).get(text) or self._add_query(context, text)
-            result = write_inline(shape.write, self._world, query, parameters, shape.slot_count)
+            call = Call(world.query_stats, world.seconds, context.user, shape.stats_texts, parameters)
+            result = write_inline(shape.write, world, query, parameters, shape.slot_count)
+            if isinstance(result, DeferredResponse):
+                result.begin = partial(call.record_when_done, result.begin, shape.root.term != Term.INSERT, "", 1)
+            elif result is not None:
+                call.record(1, "", 1)
         if result is None:
             self._tried_inline = (body, parsed)
         return result
@@ -380,6 +414,30 @@ class ReqlEvaluator:
 
     def _run(
         self,
+        body: bytes,
+        shape: CompiledQuery,
+        parameters: list[Any],
+        context: QueryContext,
+        parts: ScanStrategy | None,
+    ) -> Response | DeferredResponse:
+        """Runs a query and records it. A part of a scan is recorded by the process that has requested it."""
+        world, texts = self._world, None if parts.__class__ is PartScan else shape.stats_texts
+        call = Call(world.query_stats, world.seconds, context.user, texts, parameters, body)
+        try:
+            answer = self._execute(shape, parameters, context, parts)
+        except (ReqlError, Interrupted):
+            call.record_error()
+            raise
+        if isinstance(answer, DeferredResponse):
+            answer.begin = partial(call.record_when_done, answer.begin, *response_counts(answer.answer))
+        else:
+            call.record(*response_counts(answer))
+            if isinstance(answer.cursor, StreamCursor):
+                answer.cursor.call = call
+        return answer
+
+    def _execute(
+        self,
         shape: CompiledQuery,
         parameters: list[Any],
         context: QueryContext,
@@ -416,7 +474,7 @@ class ReqlEvaluator:
         self, shape: CompiledQuery, parameters: list[Any], context: QueryContext
     ) -> Response | DeferredResponse:
         """Its scans are not divided, because other processes cannot read its snapshot."""
-        execute = partial(self._run, shape, parameters, context, None)
+        execute = partial(self._execute, shape, parameters, context, None)
         answer, commit = self._world.data.run_atomically(execute, shape.writes)
         assert isinstance(answer, Response)
         if commit is not None:
@@ -479,16 +537,17 @@ class ReqlEvaluator:
     def answer(self, env: Env, value: Any, returns_empty_batches: bool = False) -> Response:
         """The response for a term's value (query_cache_t::ref_t::run and serve)."""
         if value.__class__ in DATUM_TYPES or value is d.MINVAL or value is d.MAXVAL:
-            return Response(ATOM, [d.dumps(value)])
+            return _atom(d.dumps(value), rows_in(value))
         if value.__class__ is SingleSelection:
-            return Response(ATOM, [value.text()])
+            text = value.text()
+            return _atom(text, text != b"null")
         if isinstance(value, Stream) and value.grouped:
             value = to_list(env, value)
         if value.__class__ is Grouped:
             convert_at_path(
                 check_array_size, env, max(2, len(value.groups)) if value.groups else 0, ()
             )  # a group is a pair
-            return Response(ATOM, [d.dumps(grouped_datum(value))])
+            return _atom(d.dumps(grouped_datum(value)), len(value.groups))
         if not is_sequence(value):
             raise ReqlQueryLogicError(
                 f"Query result must be of type DATUM, GROUPED_DATA, or STREAM (got {type_label(value)}).", ()
@@ -503,6 +562,12 @@ class ReqlEvaluator:
         if env.feeds:
             return FeedCursor(env, stream, returns_empty_batches).first_batch()
         return StreamCursor(env, stream).first_batch()
+
+
+def _atom(text: bytes, rows: int) -> Response:
+    response = Response(ATOM, [text])
+    response.atom_rows = rows
+    return response
 
 
 def grouped_datum(grouped: Grouped) -> dict[str, Any]:

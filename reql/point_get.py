@@ -19,6 +19,8 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.no_fibers import ATOMIC
 from rewinddb.reql.nodes import Node, Parameter
 from rewinddb.reql.permissions import require_table
+from rewinddb.reql.query_stats import TIMED_GETS, Call, Entry
+from rewinddb.reql.query_text import ShapeTexts
 from rewinddb.reql.responses import DeferredRead, QueryAborted
 from rewinddb.reql.stored_tables import StoredTable, has_constant_name
 from rewinddb.reql.traffic import TableCounters
@@ -32,8 +34,8 @@ It appends the encoded key to the literals, which are cached with the query's te
 _PLAIN_KEYS: Final = (str, int, float)
 
 
-def compile_point_get(root: Node) -> PointGet | None:
-    """Returns the fast path for a compiled query, if it is a point get."""
+def compile_point_get(root: Node, texts: ShapeTexts | None) -> PointGet | None:
+    """Returns the fast path for a compiled query, if it is a point get. `texts` name it in the statistics."""
     if root.term != Term.GET or root.optargs or len(root.arguments) != 2:
         return None
     target, key_node = root.arguments
@@ -43,20 +45,20 @@ def compile_point_get(root: Node) -> PointGet | None:
     catalog: Any = None  # the rest was resolved in this catalog, at `revision`
     traffic: Any = None
     revision = table_id = 0
-    readers: set[str] = set()  # users verified to have read permission in that revision
+    readers: dict[str, Entry] = {}  # the statistics of users verified to have read permission in that revision
 
     def point_get(world: World, user: str, parameters: list[Any]) -> bytes | DeferredRead | None:
         nonlocal catalog, revision, traffic, table_id
         data = world.data
         if not data.can_read(data.newest_soft[0]):
             return None
-        if catalog is not data.catalog or revision != catalog.revision or user not in readers:
+        if catalog is not data.catalog or revision != catalog.revision or (stats := readers.get(user)) is None:
             source = _source(find, world, user)
             if source is None:
                 return None
             if catalog is not data.catalog or revision != catalog.revision:
                 readers.clear()
-            readers.add(user)
+            readers[user] = stats = world.query_stats.entry(user, texts, parameters)
             catalog, revision = data.catalog, data.catalog.revision
             traffic, table_id = source.traffic, source.table.table_id
         try:
@@ -66,25 +68,36 @@ def compile_point_get(root: Node) -> PointGet | None:
                     return None
                 parameters.append(key := primary_key_bytes(parameters[at]))
             if world.disk.is_slow and (load := world.disk.plan_get(table_id, key)) is not None:
-                return read_after(load, partial(_get_loaded, data, revision, traffic, table_id, key))
-            row = data.get(table_id, key)
+                call = Call(world.query_stats, world.seconds, user, texts, parameters)
+                return read_after(load, partial(_get_loaded, data, revision, traffic, table_id, key, call))
+            if stats.gets & TIMED_GETS:
+                row = data.get(table_id, key)
+            else:
+                if stats.is_dropped:
+                    readers[user] = stats = world.query_stats.entry(user, texts, parameters)
+                row = stats.time_get(world.seconds, data.get, table_id, key)
         except (ReqlError, RewindError):
             return None  # the general path raises it again, with its backtrace
         traffic.read += 1
-        return row or b"null"
+        stats.gets += 1
+        return row or stats.count_miss()
 
     return point_get
 
 
-def _get_loaded(data: Data, revision: int, traffic: TableCounters, table_id: int, key: bytes) -> bytes | None:
+def _get_loaded(
+    data: Data, revision: int, traffic: TableCounters, table_id: int, key: bytes, call: Call
+) -> bytes | None:
     """Ends a point get that has waited. Meanwhile, the table, the user's permission or the lease may have gone."""
     try:
         row = data.get(table_id, key)
     except ReqlOpFailedError as error:  # a restart could find another table under the name
+        call.record_error()
         raise QueryAborted(error) from None
     if revision != data.catalog.revision or not data.can_read(data.newest_soft[0]):
         return None
     traffic.read += 1
+    call.record(1, "", row is not None)
     return row or b"null"
 
 

@@ -60,17 +60,23 @@ class ShapeTexts:
         raw: The shape's term.
         label: The run option `query_label`, used as a prefix.
         is_atomic: Adds the prefix `atomic`.
+        default_db: The run option `db`, which is not printed.
+        shows_indexes: Also prints the option `index` of each term.
     """
 
-    __slots__ = ("_known", "_label", "_picked", "_raw")
+    __slots__ = ("_known", "_label", "_picked", "_raw", "_shows_indexes", "default_db")
 
-    def __init__(self, raw: Any, label: Any = None, is_atomic: bool = False) -> None:
+    def __init__(
+        self, raw: Any, label: Any = None, is_atomic: bool = False, *, default_db: str = "", shows_indexes: bool = False
+    ) -> None:
         """Raises ReqlCompileError for a label that is not allowed."""
         if label is not None and not (label.__class__ is str and _LABEL.fullmatch(label)):
             raise ReqlCompileError(
                 "`query_label` must be a constant of 1 to 60 letters, digits, spaces and `_-/#`.", ()
             )
         self._raw = raw
+        self._shows_indexes = shows_indexes
+        self.default_db = default_db
         self._label = ("" if label is None else f"{label}: ") + ("atomic " if is_atomic else "")
         self._known: dict[Any, str] = {}
         self._picked: list[int] | None = None  # the parameters whose field names are shown
@@ -98,7 +104,7 @@ class ShapeTexts:
     def _add(self, fields: Any, parameters: Sequence[Any]) -> str:
         text = ""
         with suppress(LookupError, TypeError):
-            text = _shortened(self._label + query_text(self._raw, redact, parameters))
+            text = _shortened(self._label + _Printer(redact, parameters, self._shows_indexes).term(self._raw, 0, False))
         if len(self._known) >= MAX_CACHED_TEXTS:
             self._known.clear()
         self._known[fields] = text
@@ -124,8 +130,9 @@ def _shortened(text: str) -> str:
 class _Printer:
     """Formats raw terms. `picked` collects the indexes of parameters whose field names were shown."""
 
-    def __init__(self, show: FormatValue, parameters: Sequence[Any]) -> None:
+    def __init__(self, show: FormatValue, parameters: Sequence[Any], shows_indexes: bool = False) -> None:
         self._show = show
+        self._shows_indexes = shows_indexes
         self._parameters = parameters
         self.picked: list[int] = []
         self._write_count = 0
@@ -150,9 +157,16 @@ class _Printer:
             return f"x => {self.term(arguments[1], depth + 1, picks)}"
         if raw[0] in (Term.VAR, Term.IMPLICIT_VAR):
             return "x"
-        return self._call(raw[0], arguments, depth)
+        options = raw[2] if self._shows_indexes and len(raw) > 2 and raw[0] != Term.MAKE_OBJ else None
+        return self._call(raw[0], arguments, depth, options.get("index") if isinstance(options, dict) else None)
 
-    def _call(self, id: int, arguments: list[Any], depth: int) -> str:
+    def _index(self, raw: Any) -> str:
+        """Formats the option `index`: a name, or for `order_by` a name with its direction."""
+        if raw.__class__ is list and raw and raw[0] in (Term.ASC, Term.DESC):
+            return f"r.{_NAMES[raw[0]]}({self._index(raw[1][0])})"
+        return json.dumps(raw[:MAX_NAME]) if raw.__class__ is str else "..."
+
+    def _call(self, id: int, arguments: list[Any], depth: int, index: Any) -> str:
         picks = has_trait(id, PICKS_FIELDS)
         self._write_count += has_trait(id, WRITES_ROWS)
         texts = [
@@ -166,6 +180,8 @@ class _Printer:
                 if has_trait(id, RETURNS_PARTS)
                 else json.dumps(arguments[-1][:MAX_NAME])
             )
+        if index is not None:
+            texts.append(f"{{index: {self._index(index)}}}")
         if id == Term.FUNCALL and len(texts) > 1:
             return f"{texts[1]}.do({', '.join((*texts[2:], texts[0]))})"
         is_chained = bool(arguments) and arguments[0].__class__ is list and id != Term.BRANCH

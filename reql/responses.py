@@ -97,11 +97,12 @@ class Response:
         notes: The numbers for `n`; empty for atoms.
         profile: The JSON text for `p`.
         body: The complete response as JSON, if already known. It overrides `items`.
+        atom_rows: The number of rows that an atom counts as.
         rows_read: The stored rows that the query has read up to this response.
         index_used: The name of the last index through which it found rows; empty if there is none.
     """
 
-    __slots__ = ("body", "cursor", "index_used", "items", "kind", "notes", "profile", "rows_read")
+    __slots__ = ("atom_rows", "body", "cursor", "index_used", "items", "kind", "notes", "profile", "rows_read")
 
     def __init__(
         self,
@@ -119,6 +120,7 @@ class Response:
         self.cursor = cursor
         self.body = body
         self.rows_read = 0
+        self.atom_rows = 1
         self.index_used = ""
 
     def __repr__(self) -> str:

@@ -18,6 +18,7 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.no_fibers import NoFiber
 from rewinddb.reql.nodes import Node
 from rewinddb.reql.prefetch import NeedsDisk
+from rewinddb.reql.query_stats import Call, rows_in
 from rewinddb.reql.registry import has_trait
 from rewinddb.reql.responses import DeferredRead, QueryAborted
 from rewinddb.reql.stored_tables import has_constant_name
@@ -75,6 +76,7 @@ def read_inline(
     parameters: list[Any],
     slot_count: int,
     checks_text_size: bool,
+    call: Call,
 ) -> bytes | DeferredRead | None:
     """Runs a short query and returns its result as JSON, or None to fall back to the general path.
 
@@ -84,10 +86,10 @@ def read_inline(
     env.params = parameters
     env.read_prepared = True
     env.checks_text_size = checks_text_size
-    return _run(root, tables, env, 0)
+    return _run(root, tables, env, call, 0)
 
 
-def _run(root: Node, tables: list[Node], env: Env, wait_count: int) -> bytes | DeferredRead | None:
+def _run(root: Node, tables: list[Node], env: Env, call: Call, wait_count: int) -> bytes | DeferredRead | None:
     data = env.data
     if not data.can_read(data.newest_soft[0]):
         return None
@@ -104,22 +106,25 @@ def _run(root: Node, tables: list[Node], env: Env, wait_count: int) -> bytes | D
         found: bytes = value.text() if value.__class__ is SingleSelection else d.dumps(value)
         if len(found) <= MAX_RESULT_BYTES:
             text = found
+            call.record(env.rows_read, env.index_used, 0 if found == b"null" else rows_in(value))
     except NeedsDisk as miss:
         if wait_count < MAX_DISK_WAITS:
-            return read_after(miss.load, partial(_run_again, root, tables, env, wait_count + 1))
+            return read_after(miss.load, partial(_run_again, root, tables, env, call, wait_count + 1))
     except (ReqlError, RewindError) as error:  # the general path raises it again, with its backtrace
         if wait_count and isinstance(error, ReqlOpFailedError):  # but could find another table under the name
+            call.record_error()
             raise QueryAborted(error) from None
     finally:
         if text is None:  # the next run reads and counts the same rows again
+            env.rows_read = 0
             for traffic, read in counts:
                 traffic.read = read
     return text
 
 
-def _run_again(root: Node, tables: list[Node], env: Env, wait_count: int) -> bytes | DeferredRead | None:
+def _run_again(root: Node, tables: list[Node], env: Env, call: Call, wait_count: int) -> bytes | DeferredRead | None:
     env.fibers = NoFiber(NeedsFiber, MAX_YIELDS)
     try:
-        return _run(root, tables, env, wait_count)
+        return _run(root, tables, env, call, wait_count)
     except NeedsFiber:
         return None

@@ -24,6 +24,7 @@ from rewinddb.reql.evaluator import ReqlEvaluator
 from rewinddb.reql.ids import Term
 from rewinddb.reql.no_fibers import NoFiber
 from rewinddb.reql.permissions import ADMIN, PermissionsCache
+from rewinddb.reql.query_stats import NO_STATS
 from rewinddb.reql.responses import ATOM, DoneCallback, QueryContext, Response
 from rewinddb.reql.traffic import TableCounters
 from rewinddb.reql.values import Func
@@ -90,6 +91,7 @@ class OfflineWorld:
     disk = NO_DISK
     runs_write_hooks = False
     plans_filters = True
+    query_stats = NO_STATS
     server_name = lineage = ""
     array_limit = 100_000
     durability = "soft"

@@ -12,6 +12,7 @@ from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
 from rewinddb.os_calls import monotonic_seconds, wall_seconds
 from rewinddb.reql.env import Env
+from rewinddb.reql.query_stats import QueryStats
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.context import ServerContext
@@ -19,6 +20,7 @@ from rewinddb.server.monitoring.connections import ConnectionSource, connections
 from rewinddb.server.monitoring.issues import cluster_issues, log_write_issues, table_availability_issues
 from rewinddb.server.monitoring.jobs_table import JobsTable, QuerySource
 from rewinddb.server.monitoring.member_rpc import CallMembers, MemberRpc, no_members
+from rewinddb.server.monitoring.query_stats_table import QUERY_STATS, RESET_QUERY_STATS, QueryStatsTable
 from rewinddb.server.monitoring.rates import TrafficTotals
 from rewinddb.server.monitoring.recent_log import LOGS, RecentLog, logs_table
 from rewinddb.server.monitoring.stats import STATS, StatsTable
@@ -38,6 +40,8 @@ def add_monitoring(
     queries: Sequence[QuerySource],
     connections: Sequence[ConnectionSource],
     traffic: TrafficTotals,
+    query_stats: QueryStats,
+    collect_stats: Callable[[], object],
     recent_log: RecentLog,
     local_issues: Callable[[], Iterable[Issue]],
     processes: Callable[[], list[Row]],
@@ -47,6 +51,7 @@ def add_monitoring(
     Args:
         queries: The queries of this server's clients, of other servers and of readers.
         connections: The processes that hold this server's client connections.
+        collect_stats: Makes the readers add their latest queries to `query_stats`.
         local_issues: Returns the issues of this server alone, which are sent to the others.
         processes: Returns this server's rows of `processes`.
     """
@@ -83,7 +88,10 @@ def add_monitoring(
     rpc.publish(STATS, stats.metrics)
     rpc.publish(LOGS, lambda about: list(recent_log.lines))
     rpc.publish(PROCESSES, lambda about: processes())
-    system.add(processes_table(system, processes, rpc.call))
+    shapes = QueryStatsTable(system, query_stats, collect_stats, rpc.call)
+    rpc.publish(QUERY_STATS, shapes.own)
+    rpc.publish(RESET_QUERY_STATS, query_stats.reset)
+    system.add(shapes.definition(), processes_table(system, processes, rpc.call))
     system.add(connections_table(system, connections, wall_seconds, monotonic_seconds))
     system.add(jobs.definition(), issues.definition(), stats.definition(), logs_table(system, recent_log, rpc.call))
     return jobs

@@ -10,12 +10,14 @@ from typing import Any, Final
 import msgspec
 
 from rewinddb.model.key_splits import Range
+from rewinddb.reql.query_stats import ShapeStats
 from rewinddb.server.system_tables.server_info import ServerInfo
 
 READER: Final = 0  # the member IDs of the two in `proxy/forward.py`
 SERVER: Final = 1
 
 RUNNING: Final = "running"  # subjects of MessageKind.REQUEST
+SEND_STATUS: Final = "status"
 KILL: Final = "kill"
 CONNECTIONS: Final = "connections"
 CLOSE: Final = "close"
@@ -63,6 +65,7 @@ class ReaderStatus(msgspec.Struct, frozen=True, kw_only=True):
         durations: Query latencies since the previous report; see `LatencyHistogram.take`.
         is_scan_free: No long scan has run recently.
         users: The number of connections per user.
+        query_stats: Those of the queries since the previous report.
     """
 
     applied_index: int = 0
@@ -76,6 +79,7 @@ class ReaderStatus(msgspec.Struct, frozen=True, kw_only=True):
     durations: tuple[tuple[int, ...], int, float] = ((), 0, 0.0)
     is_scan_free: bool = True
     users: dict[str, int] = {}
+    query_stats: list[ShapeStats] = []
 
 
 class ScanPartRequest(msgspec.Struct, frozen=True, array_like=True):

@@ -13,7 +13,7 @@ from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.query_guard import MemoryUsage
 from rewinddb.proxy.user_connections import OpenConnection
 from rewinddb.reql.responses import DoneCallback, WaitTimeout
-from rewinddb.server.readers.messages import CLOSE, CONNECTIONS, KILL, RUNNING
+from rewinddb.server.readers.messages import CLOSE, CONNECTIONS, KILL, RUNNING, SEND_STATUS
 from rewinddb.server.readers.reader_handle import ReaderHandle
 from rewinddb.server.system_tables import Row
 
@@ -37,6 +37,10 @@ class ReaderQueries:
 
     def connections(self) -> list[OpenConnection]:
         return [msgspec.convert(row, OpenConnection) for rows in self._request_all(CONNECTIONS) for row in rows]
+
+    def collect_stats(self) -> None:
+        """Makes the readers report their latest queries now. Those of a late one count at its next report."""
+        self._request_all(SEND_STATUS)
 
     def close(self, connection_id: str) -> bool:
         """Closes a reader's connection. Returns False if none has this ID."""

@@ -20,9 +20,11 @@ from twisted.internet.defer import Deferred, DeferredList
 from rewinddb.conf.settings import Settings
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import RewindError
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection, HandoffState
 from rewinddb.proxy.listener import DriverListener
+from rewinddb.reql.query_stats import QueryStats
 from rewinddb.reql.traffic import TableCounters
 from rewinddb.server.data.log_retention import LogRetention
 from rewinddb.server.host.data_directory import DataDirectory
@@ -116,6 +118,7 @@ class ReaderSupervisor:
         listener: Callable[[], DriverListener],
         on_log_record: Callable[[str, str], None],
         traffic: Callable[[int], TableCounters],
+        query_stats: QueryStats,
         shrink_cache: Callable[[], None],
         loop: asyncio.AbstractEventLoop,
     ) -> None:
@@ -133,6 +136,7 @@ class ReaderSupervisor:
         self._listener = listener
         self._on_log_record = on_log_record
         self._traffic = traffic
+        self._query_stats = query_stats
         self._shrink_cache = shrink_cache
         self._loop = loop
         self._delayed_responses = publisher.held
@@ -338,6 +342,7 @@ class ReaderSupervisor:
         if kind == MessageKind.STATUS:
             for table_id, rows in body.read.items():
                 self._traffic(table_id).read += rows
+            self._query_stats.add_all(body.query_stats, monotonic_seconds())
             self.clients.connections_total += body.opened
             self.clients.latencies.add(*body.durations)
         elif kind == MessageKind.LOGGED:

@@ -19,7 +19,7 @@ from rewinddb.branches.table import BranchRow
 from rewinddb.migration.cutover.steps import CutoverJob
 from rewinddb.migration.replication.status import SourceStatus
 from rewinddb.proxy.http_session import SessionState
-from rewinddb.proxy.index_suggestion import IndexSuggestion
+from rewinddb.reql.index_suggestion import IndexSuggestion
 from rewinddb.server.alerts.documents import AlertTarget, TargetStatus
 from rewinddb.server.cluster.members_tables import MemberRow
 from rewinddb.server.jobs.queue import JobDocument

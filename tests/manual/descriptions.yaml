@@ -25,6 +25,7 @@ system_tables:
   members: "[Cluster members](cluster.md#manage-members)"
   permissions: Grants
   processes: "Each server's main process and [readers](readers.md)"
+  query_stats: "[Statistics](query-statistics.md) for each shape of query. Users see their own"
   recovery_targets: "[Resolves a recovery target](time-travel-queries.md#pin-a-point-in-time) to a log index. Read with `get`"
   restorable: "The [earliest restorable time](point-in-time-recovery.md#without-a-vault)"
   restores: "[Restore jobs](point-in-time-recovery.md#from-a-driver)"

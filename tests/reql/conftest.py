@@ -25,6 +25,7 @@ from rewinddb.reql.disk import NO_DISK
 from rewinddb.reql.evaluator import ReqlEvaluator
 from rewinddb.reql.index_functions import index_function
 from rewinddb.reql.permissions import PermissionsCache
+from rewinddb.reql.query_stats import QueryStats
 from rewinddb.reql.responses import ATOM, PARTIAL, QueryContext, Response
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.data.views import Views, views_table
@@ -130,6 +131,7 @@ class SmallWorld:
         self.lineage = "00"
         self.array_limit, self.durability = 100_000, "hard"
         self.permissions = PermissionsCache(self)
+        self.query_stats = QueryStats(1 << 20, lambda: self.data.catalog)
         self.evaluator = ReqlEvaluator(self)
         self.user = "admin"  # the user who runs queries
         self._rng = random.Random(7)

@@ -5,13 +5,14 @@ The analysis reads only the query's text, so it is safe for any user and for que
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from itertools import count
 from typing import Any, Final
 
 import msgspec
 
-from rewinddb.model.catalog import Table
+from rewinddb.model.catalog import Catalog, Table
 from rewinddb.reql.conditions import (
     AllOf,
     Comparison,
@@ -44,6 +45,20 @@ class IndexSuggestion(msgspec.Struct, frozen=True):
     low: str = ""
     high: str = ""
 
+    @property
+    def table_text(self) -> str:
+        """The table, in the Python driver's syntax."""
+        return f"r.db({python_string(self.db)}).table({python_string(self.table)})"
+
+    def creation_text(self, index: str) -> str:
+        """The query that creates the index under this name, in the Python driver's syntax."""
+        function = ", r.row" + "".join(f"[{python_string(name)}]" for name in self.path)
+        return f"{self.table_text}.index_create({python_string(index)}{'' if (index,) == self.path else function})"
+
+    def find_table(self, catalog: Catalog) -> Table | None:
+        database = catalog.databases.get(self.db)
+        return None if database is None else database.tables.get(self.table)
+
     def existing_index(self, table: Table) -> str | None:
         """The name of an index whose function selects just this field."""
         if self.path == (table.primary_key,):
@@ -59,6 +74,16 @@ class IndexSuggestion(msgspec.Struct, frozen=True):
         return next(one for one in names if one != table.primary_key and one not in table.indexes)
 
 
+def python_string(text: str) -> str:
+    """A Python literal of printable ASCII. JSON would split a character beyond 16 bits into two."""
+    return json.dumps(text) if text.isascii() else ascii(text)
+
+
+def default_db_name(option: Any) -> str | None:
+    """The name in the raw run option `db`, which may be absent. None if it is computed."""
+    return DEFAULT_DB if option is None else _db_name(option)
+
+
 def suggest_index(body: bytes) -> IndexSuggestion | None:
     """Returns a suggestion for the first suitable scan in a query. `body` is the JSON text of [1, term, optargs].
 
@@ -68,7 +93,7 @@ def suggest_index(body: bytes) -> IndexSuggestion | None:
         return None
     query = parse_query(body)
     options = query[2] if len(query) > 2 and isinstance(query[2], dict) else {}
-    default_db = _db_name(options["db"]) if "db" in options else DEFAULT_DB
+    default_db = default_db_name(options.get("db"))
     terms = list(_subterms(query[1]))
     if any(term[0] == Term.CHANGES for term in terms):
         return None

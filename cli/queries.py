@@ -1,0 +1,78 @@
+"""`rewinddb queries`: prints or resets the statistics for each shape of query."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+import click
+
+from rewinddb.cli.admin_client import AdminClient, Row, system_table
+from rewinddb.cli.click_classes import SectionedCommand
+from rewinddb.cli.options import client_options, pop_connection_params
+from rewinddb.cli.output import EXIT_CODES, Output, format_table
+from rewinddb.model.formatting import plural
+
+TABLE: Final = "query_stats"
+SORT_FIELDS: Final = {
+    "total": "total_sec",
+    "mean": "mean_sec",
+    "max": "max_sec",
+    "calls": "calls",
+    "read": "rows_read",
+    "errors": "errors",
+}
+_HEADER: Final = (
+    "CALLS",
+    "TOTAL MS",
+    "MEAN MS",
+    "MAX MS",
+    "READ",
+    "RETURNED",
+    "ERRORS",
+    "INDEX",
+    "USER",
+    "DB",
+    "QUERY",
+)
+
+
+@click.command("queries", cls=SectionedCommand, epilog=EXIT_CODES)
+@click.option("--sort", type=click.Choice(list(SORT_FIELDS)), default="total", help="Largest first. [total]")
+@click.option("--limit", type=click.IntRange(0), default=20, help="Number of shapes to show; 0 for all. [20]")
+@click.option("--reset", is_flag=True, help="Reset the statistics on all servers.")
+@client_options
+def queries(sort: str, limit: int, reset: bool, **flags: Any) -> None:
+    """Show calls, time and rows for each shape of query, and the indexes that would help.
+
+    The figures cover all servers, since each one started or was last reset. Users other than admin see their own.
+    """
+    output = Output(flags)
+    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+        if reset:
+            count = client.write("reset the statistics", system_table(TABLE).delete())["deleted"]
+            output.done([f"Reset the statistics of {plural(count, 'shape')} of query."], {"reset": count})
+        rows = sorted(client.rows(TABLE), key=lambda row: -row[SORT_FIELDS[sort]])
+        shown = rows[: limit or None]
+        output.done(_format(shown, len(rows)), shown)
+
+
+def _format(rows: list[Row], count: int) -> Iterator[str]:
+    if not rows:
+        yield "No query has been recorded."
+        return
+    yield from format_table(_HEADER, map(_cells, rows))
+    if count > len(rows):
+        yield f"{count - len(rows)} more; --limit 0 shows all."
+    advice = dict.fromkeys(row["advice"]["query"] for row in rows if row["advice"])
+    if advice:
+        yield ""
+        yield "These indexes would replace table scans:"
+        yield from (f"  {query}" for query in advice)
+
+
+def _cells(row: Row) -> list[str]:
+    times = (f"{row[field] * 1000:,.2f}" for field in ("total_sec", "mean_sec", "max_sec"))
+    counts = (f"{row[field]:,}" for field in ("rows_read", "rows_returned", "errors"))
+    index = row["index"] or ("advised" if row["advice"] else "")
+    return [f"{row['calls']:,}", *times, *counts, index, row["user"], row["db"], row["query"]]

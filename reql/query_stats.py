@@ -1,0 +1,311 @@
+"""Statistics for each shape of query, per user, within a limit of bytes.
+
+A shape is a query's text without its values (`query_text`), together with its default database. Beyond the limit, the
+shapes that have cost least and have run least recently are dropped.
+
+Invariant: nothing here holds a value of a query or of a row.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from hashlib import blake2b
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.errors import ReqlError
+from rewinddb.model.users import USERS
+from rewinddb.reql.index_suggestion import IndexSuggestion, suggest_index
+from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.query_text import ShapeTexts
+from rewinddb.reql.responses import ATOM, DoneCallback, Response
+
+_T = TypeVar("_T")
+_Key = tuple[str, str, str]  # user, default database, text
+
+ENTRY_BYTES: Final = 800  # of an entry's objects, without its texts
+TIMED_GETS: Final = 63  # a mask: one of 64 cached point gets is timed, since reading the clock would slow them
+
+
+class ShapeStats(msgspec.Struct, array_like=True, gc=False):
+    """The totals of one shape and user. Members and readers exchange them, so new fields go at the end.
+
+    Attributes:
+        incarnation: Tells the user from earlier ones of the same name.
+        index: The index that the latest call used; empty if it used none.
+        advice: An index that would spare it a table scan.
+    """
+
+    user: str
+    incarnation: str
+    db: str
+    query: str
+    calls: int = 0
+    errors: int = 0
+    total_s: float = 0.0
+    max_s: float = 0.0
+    rows_read: int = 0
+    rows_returned: int = 0
+    index: str = ""
+    advice: IndexSuggestion | None = None
+
+    @property
+    def id(self) -> str:
+        return blake2b(msgspec.msgpack.encode((self.user, self.db, self.query)), digest_size=8).hexdigest()
+
+    def add(self, other: ShapeStats) -> None:
+        """Adds the later totals of the same shape."""
+        self.calls += other.calls
+        self.errors += other.errors
+        self.total_s += other.total_s
+        self.max_s = max(self.max_s, other.max_s)
+        self.rows_read += other.rows_read
+        self.rows_returned += other.rows_returned
+        self.index = other.index or self.index
+        self.advice = other.advice or self.advice
+
+
+class Entry:
+    """The totals of a shape in this process, and the counters of the point get fast path.
+
+    That path keeps its entry. It looks at `is_dropped` only before a timed get, so `drop` makes the next one timed.
+    """
+
+    __slots__ = ("_get_count", "_get_s", "gets", "is_analyzed", "is_dropped", "last_s", "misses", "revision", "totals")
+
+    def __init__(self, totals: ShapeStats) -> None:
+        self.totals = totals
+        self.revision = -1  # of the catalog in which its user was last seen
+        self.last_s = 0.0
+        self.is_analyzed = self.is_dropped = False
+        self.gets = self.misses = self._get_count = 0
+        self._get_s = 0.0
+
+    @property
+    def size(self) -> int:
+        totals = self.totals
+        return ENTRY_BYTES + sys.getsizeof(totals.query) + len(totals.user) + len(totals.db)
+
+    def time_get(self, seconds: Callable[[], float], get: Callable[[int, bytes], _T], table_id: int, key: bytes) -> _T:
+        start_s = seconds()
+        row = get(table_id, key)
+        self.last_s = seconds()
+        self._get_count += 1
+        self._get_s += self.last_s - start_s
+        self.totals.max_s = max(self.totals.max_s, self.last_s - start_s)
+        return row
+
+    def count_miss(self) -> bytes:
+        """Counts a point get without a row, and returns its result."""
+        self.misses += 1
+        return b"null"
+
+    def snapshot(self) -> ShapeStats:
+        """The totals, including those of the fast path."""
+        totals = msgspec.structs.replace(self.totals)
+        totals.calls += self.gets
+        totals.rows_read += self.gets
+        totals.rows_returned += self.gets - self.misses
+        totals.total_s += self.gets * self._get_s / max(self._get_count, 1)
+        return totals
+
+    def drop(self) -> None:
+        self.is_dropped, self.gets = True, 0
+
+
+class QueryStats:
+    """The statistics of one process. With `max_bytes` of 0, it keeps none."""
+
+    def __init__(self, max_bytes: int, catalog: Callable[[], Catalog]) -> None:
+        self._max_bytes = max_bytes
+        self._catalog = catalog
+        self._keys: dict[str, _Key] = {}  # by `ShapeStats.id`
+        self._entries: dict[_Key, Entry] = {}
+        self._bytes = 0
+        self._discarded = Entry(ShapeStats("", "", "", ""))
+        self._discarded.is_analyzed = True
+
+    def entry(self, user: str, texts: ShapeTexts | None, parameters: Sequence[Any]) -> Entry:
+        """Returns the entry of a query. Without `texts`, it is one that is never shown."""
+        if texts is None or not self._max_bytes:
+            return self._discarded
+        return self._entry((user, texts.default_db, texts.of(parameters)))
+
+    def add_all(self, stats: Iterable[ShapeStats], now_s: float) -> None:
+        """Adds the totals that another process has taken."""
+        for totals in stats:
+            if totals.incarnation == self._incarnation(totals.user):
+                entry = self._entry((totals.user, totals.db, totals.query))
+                entry.totals.add(totals)
+                entry.last_s = now_s
+
+    def snapshot(self) -> list[ShapeStats]:
+        """The totals of all shapes. Those of deleted users are dropped."""
+        current = {user: self._incarnation(user) for user in {user for user, _, _ in self._entries}}
+        for key in [key for key, entry in self._entries.items() if entry.totals.incarnation != current[key[0]]]:
+            self._remove(key)
+        return [totals for entry in self._entries.values() if (totals := entry.snapshot()).calls or totals.total_s]
+
+    def take(self) -> list[ShapeStats]:
+        """Returns the totals since the previous call."""
+        stats = self.snapshot()
+        for key in list(self._entries):
+            self._remove(key)
+        return stats
+
+    def find(self, id: str) -> list[ShapeStats]:
+        """The totals with this ID, if there are any."""
+        key = self._keys.get(id)
+        totals = None if key is None else self._entries[key].snapshot()
+        return [] if totals is None or totals.incarnation != self._incarnation(totals.user) else [totals]
+
+    def reset(self, id: str) -> None:
+        if (key := self._keys.get(id)) is not None:
+            self._remove(key)
+
+    def _incarnation(self, name: str) -> str:
+        user = None if name == ADMIN else USERS.get(self._catalog(), name)
+        return "" if user is None else user.incarnation
+
+    def _entry(self, key: _Key) -> Entry:
+        entry = self._entries.get(key)
+        if entry is None:
+            return self._add(key)
+        if entry.totals.incarnation and entry.revision != (revision := self._catalog().revision):
+            if entry.totals.incarnation != self._incarnation(key[0]):  # the user was deleted and created again
+                self._remove(key)
+                return self._add(key)
+            entry.revision = revision
+        return entry
+
+    def _add(self, key: _Key) -> Entry:
+        user, db, query = key
+        entry = Entry(ShapeStats(user, self._incarnation(user), db, query))
+        while self._entries and self._bytes + entry.size > self._max_bytes:
+            self._evict()
+        self._entries[key] = entry
+        self._keys[entry.totals.id] = key
+        self._bytes += entry.size
+        return entry
+
+    def _evict(self) -> None:
+        """Drops a quarter of the entries, so that a flood of new shapes displaces neither costly nor current ones."""
+        entries = self._entries
+        cheap = sorted(entries, key=lambda key: entries[key].snapshot().total_s)[: (len(entries) + 1) // 2]
+        for key in sorted(cheap, key=lambda key: entries[key].last_s)[: (len(cheap) + 1) // 2]:
+            self._remove(key)
+
+    def _remove(self, key: _Key) -> None:
+        entry = self._entries.pop(key)
+        del self._keys[entry.totals.id]
+        self._bytes -= entry.size
+        entry.drop()
+
+
+NO_STATS: Final = QueryStats(0, Catalog)
+
+
+class Call:
+    """Records one call of a query, response by response. The time between two requests for a batch does not count.
+
+    It finds its entry again for each response, since a reset or an eviction may have dropped it.
+    """
+
+    __slots__ = ("_body", "_elapsed_s", "_parameters", "_rows_read", "_seconds", "_stats", "_texts", "_user", "start_s")
+
+    def __init__(
+        self,
+        stats: QueryStats,
+        seconds: Callable[[], float],
+        user: str,
+        texts: ShapeTexts | None,
+        parameters: Sequence[Any],
+        body: bytes | None = None,
+    ) -> None:
+        """`body` is the query's JSON, if it may scan a table."""
+        self._stats = stats
+        self._seconds = seconds
+        self._user = user
+        self._texts = texts
+        self._parameters = parameters
+        self._body = body
+        self._elapsed_s: float | None = None  # until the first response
+        self._rows_read = 0
+        self.start_s = seconds()
+
+    def resume(self) -> None:
+        """Begins the work on a later batch."""
+        self.start_s = self._seconds()
+
+    def record(self, rows_read: int, index: str, rows_returned: int) -> None:
+        """Records a response. `rows_read` counts from the start of the query."""
+        entry = self._add_time()
+        totals = entry.totals
+        totals.rows_read += rows_read - self._rows_read
+        totals.rows_returned += rows_returned
+        totals.index = index
+        self._rows_read = rows_read
+        if self._body is not None and rows_read and not index and not entry.is_analyzed:
+            entry.is_analyzed = True
+            totals.advice = _advice(self._body, totals.query)
+        self._body = None  # an open cursor must not keep it
+
+    def record_error(self) -> None:
+        self._add_time().totals.errors += 1
+
+    def record_when_done(
+        self,
+        begin: Callable[[DoneCallback], object],
+        rows_read: int,
+        index: str,
+        rows_returned: int,
+        done: DoneCallback,
+    ) -> None:
+        """Replaces the `begin` of a response that waits for the log."""
+
+        def on_done(error: BaseException | None = None, value: Any = None) -> None:
+            if error is None:
+                self.record(rows_read, index, rows_returned)
+            else:
+                self.record_error()
+            done(error, value)
+
+        begin(on_done)
+
+    def _add_time(self) -> Entry:
+        entry = self._stats.entry(self._user, self._texts, self._parameters)
+        totals = entry.totals
+        entry.last_s = now_s = self._seconds()
+        elapsed_s = now_s - self.start_s
+        totals.total_s += elapsed_s
+        if self._elapsed_s is None:
+            totals.calls += 1
+        else:
+            elapsed_s += self._elapsed_s
+        self._elapsed_s = elapsed_s
+        if elapsed_s > totals.max_s:
+            totals.max_s = elapsed_s
+        return entry
+
+
+def response_counts(response: Response) -> tuple[int, str, int]:
+    """The arguments of `Call.record` for a response."""
+    return response.rows_read, response.index_used, response.atom_rows if response.kind is ATOM else len(response.items)
+
+
+def rows_in(value: Any) -> int:
+    """The number of rows that a value counts as."""
+    return len(value) if value.__class__ is list else value is not None
+
+
+def _advice(body: bytes, query: str) -> IndexSuggestion | None:
+    """Names a field only if the query's text does, since a key may be data."""
+    with suppress(ReqlError, LookupError, TypeError):  # a part that did not run may be malformed
+        found = suggest_index(body)
+        if found is not None and all(name in query for name in found.path):
+            return found
+    return None
