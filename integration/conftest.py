@@ -48,7 +48,9 @@ def pytest_addoption(parser):
     parser.addoption("--rounds", type=int, default=20, help="how often the crash tests kill the server")
     parser.addoption("--cluster-seconds", type=int, default=60, help="duration of fault injection in the cluster test")
     parser.addoption("--cluster-members", type=int, default=5, help="how many servers the cluster test has")
-    parser.addoption("--soak-seconds", type=int, default=20, help="duration of the mixed load in test_soak")
+    parser.addoption("--soak-seconds", type=int, default=0, help="minimum duration of test_soak's measured load")
+    parser.addoption("--soak-servers", type=int, default=1, help="how many servers test_soak has")
+    parser.addoption("--soak-megabytes", type=int, default=20, help="the size of test_soak's table beyond the cache")
     parser.addoption("--by-readers", action="store_true", help="route queries through readers: see altered_server")
     parser.addoption("--seed", type=int, default=None, help="replays the choices of an earlier run")
 

@@ -5,12 +5,13 @@ The data size stays constant, so any growth of the server is a leak.
 
 from __future__ import annotations
 
+import json
 import random
 import select
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -20,10 +21,20 @@ from rethinkdb import errors, r
 from integration.backup_kit import SYSTEM, add_vault, done
 from integration.raw_driver import CONTINUE, RawDriver, encode
 from rewinddb.app.server_process import ServerProcess
+from rewinddb.reql.evaluator import MAX_CACHED_QUERIES
+from rewinddb.reql.shapes import MAX_SHAPES
 
 ROWS: Final = r.table("rows")
 COUNT: Final = 2000
 CLIENTS: Final = 6
+ACTIONS: Final = 8  # of each client in a round
+COLD: Final = r.table("cold")  # larger than the cache
+COLD_ROW_BYTES: Final = 100
+SCANNED_ROWS: Final = 200_000  # in a round
+RANGE_ROWS: Final = 2000
+WATCHED: Final = r.table("watched")
+WATCHED_ROW_BYTES: Final = 50_000
+WATCHED_WRITES: Final = 200  # in a round
 
 FINE: Final = (
     lambda rng: ROWS.get(rng.randrange(COUNT)),
@@ -42,6 +53,9 @@ FINE: Final = (
     lambda rng: r.expr(["x" * rng.randrange(5_000_000), 0])[1],
     lambda rng: r.polygon([0, 0], [0, 1], [rng.random() + 1, 1]).intersects(r.point(0.1, 0.9)),
     lambda rng: SYSTEM.table(rng.choice(("stats", "jobs", "logs", "table_status", "current_issues"))).count(),
+    lambda rng: COLD.get(rng.randrange(SCANNED_ROWS)),
+    lambda rng: COLD.get_all(*rng.sample(range(SCANNED_ROWS), 20)).count(),
+    lambda rng: COLD.get(rng.randrange(SCANNED_ROWS)).update({"n": rng.randrange(10)}),
     lambda rng: r.js(f"[{rng.random()}].concat([1, 2, 3])"),
 )
 FAILING: Final = (
@@ -51,6 +65,8 @@ FAILING: Final = (
     lambda rng: r.table(f"no_table_{rng.random()}".replace(".", "_")),
     lambda rng: r.range(150_000).coerce_to("array"),
     lambda rng: r.expr("x" * 1000).match("("),
+    lambda rng: WATCHED.changes(include_initial=True).map(lambda change: change["missing"]),
+    lambda rng: WATCHED.changes().count(),
     lambda rng: r.js("throw 'no'"),
     lambda rng: r.http("http://127.0.0.1:1/", attempts=1, timeout=1),
 )
@@ -66,18 +82,22 @@ FEEDS: Final = (
 
 
 class Soak:
-    """Generates load on one server from several client threads."""
+    """Generates load in rounds of equal work, from several client threads, on a server or the members of a cluster."""
 
-    def __init__(self, server: ServerProcess, vault: Path, rng: random.Random) -> None:
+    def __init__(self, servers: Sequence[ServerProcess], vault: Path, rng: random.Random, cold_bytes: int) -> None:
         self.done: Counter[str] = Counter()
         self.unexpected: list[BaseException] = []
         self._is_time_travelling = False
-        self._server = server
+        self._servers = servers
         self._rng = rng
-        self._http = next(line.split()[-1] for line in server.lines if "HTTP connections on port" in line)
-        with server.connect() as conn:
-            for name in ("rows", "groups", "hooked"):
+        self._cold_count = max(cold_bytes // COLD_ROW_BYTES, SCANNED_ROWS)
+        with servers[0].connect() as conn:
+            for name in ("rows", "groups", "hooked", "cold", "watched"):
                 r.table_create(name).run(conn)
+            for first in range(0, self._cold_count, 10 * RANGE_ROWS):
+                rows = [{"id": n, "text": rng.randbytes(40).hex()} for n in range(first, first + 10 * RANGE_ROWS)]
+                COLD.insert(r.json(json.dumps(rows)), durability="soft").run(conn)
+            WATCHED.insert({"id": 0, "n": 0, "text": "x" * WATCHED_ROW_BYTES}).run(conn)
             ROWS.index_create("group").run(conn)
             ROWS.index_wait().run(conn)
             ROWS.insert([{"id": n, "n": n, "group": n % 20, "text": "x" * 500} for n in range(COUNT)]).run(conn)
@@ -85,19 +105,52 @@ class Soak:
             r.table("hooked").set_write_hook(lambda context, old, new: new.merge({"hooked": True})).run(conn)
             add_vault(conn, vault.as_uri())
             done(conn)
+        self._watcher = servers[-1].connect()
+        self._lasting_feeds = [
+            query.changes().run(self._watcher) for query in (WATCHED, WATCHED.order_by(index="id").limit(1))
+        ]
 
-    def run(self, seconds: float) -> None:
-        """Returns once all clients have finished. Raises the first unexpected error."""
-        until_s = time.monotonic() + seconds
+    @property
+    def _server(self) -> ServerProcess:
+        return self._rng.choice(self._servers)
+
+    def fill_caches(self) -> None:
+        """Fills the caches of compiled and parsed queries, which the rounds would take minutes to fill."""
+        for server in self._servers:
+            driver = RawDriver(server.port)
+            for number in range(MAX_SHAPES):
+                driver.ask(encode(ROWS.get(0).pluck(f"field {number}")), 1)
+            template = encode(ROWS.get(COUNT)).replace(b"%d" % COUNT, b"%d")
+            for number in range(2 * MAX_CACHED_QUERIES):
+                driver.ask(template % number, 1)
+            driver.close()
+
+    def run_round(self) -> None:
+        """Raises the first unexpected error."""
+        self._run_clients()
+        with self._server.connect() as conn:
+            for _ in range(WATCHED_WRITES):
+                WATCHED.get(0).update({"n": r.row["n"] + 1}, durability="soft").run(conn)
+                for feed in self._lasting_feeds:
+                    feed.next(wait=60)
+        for server in self._servers:
+            with server.connect() as conn:
+                for first in self._rng.sample(range(0, self._cold_count, RANGE_ROWS), SCANNED_ROWS // RANGE_ROWS):
+                    COLD.between(first, first + RANGE_ROWS).count().run(conn)
+
+    def close(self) -> None:
+        """Ends the changefeeds that last through all rounds."""
+        self._watcher.close()
+
+    def _run_clients(self) -> None:
         kinds: list[Callable[[random.Random], None]] = [
-            *(6 * [self._query]), self._fail, self._vanish, self._cancel, self._follow, self._browse, self._log_in,
-            self._administer, self._time_travel,
+            *(6 * [self._query]), self._fail, self._transact, self._vanish, self._cancel, self._follow, self._browse,
+            self._log_in, self._administer, self._time_travel,
         ]  # fmt: skip
 
         def work(rng: random.Random) -> None:
             try:
-                while time.monotonic() < until_s and not self.unexpected:
-                    kind = rng.choice(kinds)
+                for kind in rng.choices(kinds, k=ACTIONS):
                     kind(rng)
                     self.done[kind.__name__.strip("_")] += 1
             except BaseException as error:
@@ -124,6 +177,10 @@ class Soak:
                 except errors.ReqlError:
                     continue
                 raise AssertionError(f"{query(rng)} was to fail, and gave {found}")
+
+    def _transact(self, rng: random.Random) -> None:
+        with self._server.connect() as conn:
+            r.table("groups").get(rng.randrange(20)).update({"n": rng.randrange(10)}).run(conn, atomic=True)
 
     def _vanish(self, rng: random.Random) -> None:
         driver = RawDriver(self._server.port)
@@ -155,8 +212,9 @@ class Soak:
         driver.close()
 
     def _browse(self, rng: random.Random) -> None:
+        port = next(line.split()[-1] for line in self._server.lines if "HTTP connections on port" in line)
         for path in ("", "metrics", "no/such/page"):
-            requests.get(f"http://127.0.0.1:{self._http}/{path}", timeout=60)
+            requests.get(f"http://127.0.0.1:{port}/{path}", timeout=60)
 
     def _log_in(self, rng: random.Random) -> None:
         for _ in range(5):
@@ -194,11 +252,3 @@ class Soak:
             assert SYSTEM.table("restores").insert(job).run(conn)["errors"] == 0
             r.db("test").table_drop(name).run(conn)
         self._is_time_travelling = False
-
-
-def anonymous_bytes(pid: int) -> int:
-    """The anonymous resident memory of a process, including freed memory that it has not released."""
-    for line in Path(f"/proc/{pid}/status").read_text().splitlines():
-        if line.startswith("RssAnon:"):
-            return int(line.split()[1]) << 10
-    raise ValueError("this system does not report RssAnon")

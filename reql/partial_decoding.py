@@ -1,11 +1,13 @@
 """Projection pushdown: decodes only the fields of a stored row that a query reads.
 
-If the fields that a function reads cannot be determined, all are decoded.
+If the fields that a function reads cannot be determined, all are decoded. The rest of a long row, after the last
+field that is read, is not even scanned.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final, TypedDict
 
@@ -20,6 +22,9 @@ from rewinddb.reql.traits import NAMES_FIELDS
 from rewinddb.reql.values import Func
 
 NO_FIELDS: Final[Fields] = frozenset()
+MIN_CUT_ROWS: Final = 32
+MIN_CUT_BYTES: Final = 600  # skipping fewer bytes of a row is faster than cutting them off
+_split_row: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _ROW: Final = (int(Term.VAR), int(Term.IMPLICIT_VAR))
 
 
@@ -114,12 +119,30 @@ def decoder(fields: Fields) -> Decode:
         return decode_all  # msgspec confuses non-ASCII names with the empty name
     # The names come from a query. TypedDict's functional form accepts that, but a type checker cannot.
     shape = TypedDict("shape", dict.fromkeys(sorted(fields), Any), total=False)  # type: ignore[misc]
-    decode = msgspec.json.Decoder(shape).decode
+    complete = TypedDict("complete", dict.fromkeys(sorted(fields), Any))  # type: ignore[misc]
+    decode, decode_complete = msgspec.json.Decoder(shape).decode, msgspec.json.Decoder(complete).decode
 
     def decode_fields(texts: Sequence[bytes]) -> list[Any]:
+        if len(texts) >= MIN_CUT_ROWS and (marker := _end_marker(texts[0], fields)):
+            # A cut within a nested object leaves invalid JSON, and one before a field that is read leaves that missing.
+            with suppress(*UNDECODABLE):
+                return [decode_complete(text[: text.find(marker)] + b"}") for text in texts]
         try:
             return list(map(decode, texts))
         except UNDECODABLE:
             return decode_all(texts)
 
     return decode_fields
+
+
+def _end_marker(text: bytes, fields: Fields) -> bytes:
+    """The start of a row's first member after `fields`. Empty unless cutting the row there saves time."""
+    if len(text) < MIN_CUT_BYTES:
+        return b""
+    try:
+        names = list(_split_row(text))
+        following = names[max(map(names.index, fields)) + 1]
+    except (*UNDECODABLE, ValueError, IndexError):
+        return b""
+    marker = b",%b:" % d.dumps(following)
+    return marker if 0 < text.find(marker) <= len(text) - MIN_CUT_BYTES else b""

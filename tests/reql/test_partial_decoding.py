@@ -10,7 +10,7 @@ from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.reql.index_functions import compile_function
-from rewinddb.reql.partial_decoding import decoder, fields_read
+from rewinddb.reql.partial_decoding import MIN_CUT_BYTES, MIN_CUT_ROWS, decoder, fields_read
 
 ROWS = [
     {"id": i, "a": i % 7, "b": {"c": i, "d": [i]}, "é": "x" * (i % 5), **({"opt": i} if i % 2 else {})}
@@ -125,3 +125,19 @@ def test_decoder_returns_only_the_requested_fields(rows, fields):
     whole = list(map(orjson.loads, texts))
     expected = [{name: value for name, value in row.items() if name in fields} for row in whole]
     assert decoder(fields)(texts) == (expected if all(map(str.isascii, fields)) else whole)
+
+
+CUT_NAMES = st.sampled_from(["a", "b", "c", "m", ',"m":', "}"])
+CUT_VALUES = st.recursive(
+    st.one_of(st.integers(0, 9), CUT_NAMES),
+    lambda inner: st.one_of(st.lists(inner, max_size=2), st.dictionaries(CUT_NAMES, inner, max_size=3)),
+    max_leaves=5,
+)
+
+
+@given(st.dictionaries(CUT_NAMES, CUT_VALUES), st.booleans(), st.sampled_from([{"a"}, {"b"}, {"a", "b"}]))
+def test_long_rows_are_cut_only_after_the_fields_that_are_read(odd, is_sorted, fields):
+    usual = {"a": 1, "b": [2], "m": "x" * MIN_CUT_BYTES}
+    rows = [usual] * MIN_CUT_ROWS + [odd]
+    texts = [orjson.dumps(row, option=orjson.OPT_SORT_KEYS if is_sorted else None) for row in rows]
+    assert decoder(frozenset(fields))(texts) == [{name: row[name] for name in fields & row.keys()} for row in rows]
