@@ -1,4 +1,4 @@
-"""Code emitters for `match` and `coerce_to` in row functions (see `code_generator`).
+"""Code emitters for `match`, `split` and `coerce_to` in row functions (see `code_generator`).
 
 Row-independent work, such as compiling a regular expression, is done once per chunk.
 """
@@ -23,6 +23,7 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node
 from rewinddb.reql.terms.regex import does_match, searcher
+from rewinddb.reql.terms.strings import split
 from rewinddb.reql.terms.types import coerce_to, number_from, object_from
 
 
@@ -44,6 +45,32 @@ def _searcher(env: Env, pattern: Any) -> Any:
 
 CONDITION_EMITTERS[int(Term.MATCH)] = _matches
 RUNTIME_GLOBALS.update(does_match=does_match, searcher=_searcher)
+
+
+# ---- split -----------------------------------------------------------------------------------------------------
+
+
+def _split_without_separator(env: Env, text: str, separator: Any) -> Any:
+    if separator is not None and separator != "":
+        raise Bailout
+    return split(env, text, separator)
+
+
+RUNTIME_GLOBALS.update(split_without_separator=_split_without_separator)
+
+
+@emitter(Term.SPLIT)
+def _parts(generator: CodeGenerator, node: Node) -> Expression:
+    """Emits a split at a separator inline."""
+    if len(node.arguments) != 2:
+        raise CannotGenerate
+    text = generator.assign(generator.guard(generator.write(node.arguments[0]), "string")).code
+    separator = generator.assign(generator.write(node.arguments[1])).code
+    is_plain = f"({separator}).__class__ is str and {separator}"
+    code = f"({text}.split({separator}, limit) if {is_plain} else split_without_separator(env, {text}, {separator}))"
+    parts = generator.assign(Expression(code, "array"))
+    generator.emit(f"if len({parts.code}) > limit: raise Bailout")
+    return parts
 
 
 # ---- coerce_to -------------------------------------------------------------------------------------------------
