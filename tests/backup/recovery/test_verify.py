@@ -98,13 +98,23 @@ def test_intact_vault_has_no_problems_and_leaves_no_scratch_files(vault, tmp_pat
 def test_any_flipped_bit_is_found(vault, tmp_path):
     """Objects are sampled. Wrong sizes of manifests and blocks are found at the lowest depth."""
     rng = random.Random(2)
-    files = [path for path in (tmp_path / "vault").rglob("*") if path.is_file() and path.name != "vault.json"]
+    files = [
+        path
+        for path in (tmp_path / "vault").rglob("*")
+        if path.is_file() and path.name not in ("vault.json", "finished")
+    ]
     assert len(files) > 7
     log = sorted(path for path in files if "log" in path.parts)
     begin = list_contents(vault).images[0].log_index
-    needless = {path for path in log if int(path.name.split("-")[1], 16) <= begin} | {log[-1]}  # no hole without them
+    needless = {path for path in log if int(path.name.split("-")[1], 16) <= begin}
     for path in files:
         whole = path.read_bytes()
+        if path in needless:
+            path.write_bytes(whole[:-1])
+            report = verify(vault, FILES, nothing)
+            assert not report.problems and any(path.name in note for note in report.notes)
+            path.write_bytes(whole)
+            continue
         for offset in rng.sample(range(len(whole)), min(6, len(whole))):
             path.write_bytes(whole[:offset] + bytes((whole[offset] ^ 1 << rng.randrange(8),)) + whole[offset + 1 :])
             assert problems(vault, FILES, tmp_path)
@@ -112,9 +122,10 @@ def test_any_flipped_bit_is_found(vault, tmp_path):
         is_of_image = "images" in path.parts
         assert problems(vault, MANIFEST if is_of_image else FILES, tmp_path)
         path.unlink()
-        if path.name == "00000000" or (not is_of_image and path not in needless):
+        if path != log[-1]:  # which leaves no hole
             assert problems(vault, MANIFEST, tmp_path)
         path.write_bytes(whole)
+        assert problems(vault, FILES, tmp_path) == []  # which also clears the marks
     assert problems(vault, ROWS, tmp_path) == []
 
 
