@@ -214,7 +214,9 @@ class RowWriter:
         batch = self._batch
         if batch is None:
             batch = self._begin()
-        old_text = self._old_text(key)
+            old_text = self._env.data.get_pending(self._table_id, key)
+        else:
+            old_text = self._old_text(key)
         old = None if old_text is None else d.loads(old_text)
         new: Any = attempted
         try:
@@ -329,12 +331,15 @@ class RowWriter:
 
         Only if `may_insert_new`, and not for pseudo-types.
         """
-        if key not in self._ahead and self._disk.is_slow:
-            self._prefetch_row(key)
         batch = self._batch
-        if batch is None:
-            batch = self._begin()
-        if self._old_text(key) is not None:
+        if batch is not None and key in self._ahead and key not in self._pending:
+            old_text = self._ahead[key]
+        else:
+            if self._disk.is_slow:
+                self._prefetch_row(key)
+            batch = self._batch or self._begin()
+            old_text = self._old_text(key)
+        if old_text is not None:
             return False
         stats = self._stats
         stats.was_used = True

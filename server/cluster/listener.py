@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -23,7 +22,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.open_files import DESCRIPTORS
 from rewinddb.proxy.fibers import Timers
-from rewinddb.reql.responses import WaitTimeout
+from rewinddb.reql.waiting import pause
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.invitations import STORED_INVITATIONS, InvitationDocument, refusal_reason
 from rewinddb.server.cluster.join_protocol import (
@@ -241,8 +240,7 @@ class JoinHandler:
             document = STORED_INVITATIONS.get(self._catalog, invitation_id)
             if document is not None:
                 return document
-            with suppress(WaitTimeout):
-                self._fibers.wait_for(lambda done: None, INVITATION_POLL_S)
+            pause(self._fibers, INVITATION_POLL_S)
         return None
 
 

@@ -73,18 +73,21 @@ class CommitGate:
     def writing(self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None) -> GatedBatch:
         """See `Data.writing`."""
         table = self._catalog.tables.get(table_id)
-        if table is not None and UNIQUE in table.options:
-            self._unique.wait_until_ready(table_id)
+        if prepare is not None or self._reserved or (table is not None and UNIQUE in table.options):
+            self._wait(table_id, prepare)
+        self._open = batch = GatedBatch(self, table_id, self._guard(table_id), query)
+        return batch
+
+    def _wait(self, table_id: int, prepare: Callable[[], object] | None) -> None:
+        self._unique.wait_until_ready(table_id)
         while True:
             if table_id in self._reserved:
                 self._transactions.wait_until_writable(table_id)
             if prepare is None:
-                break
+                return
             prepare()
             if table_id not in self._reserved:
-                break
-        self._open = batch = GatedBatch(self, table_id, self._guard(table_id), query)
-        return batch
+                return
 
     def previewing(self, table_id: int) -> PreviewBatch:
         """Returns a batch for a dry run. Raises what `writing` would."""
@@ -195,8 +198,9 @@ class GatedBatch(RowBatch):
             gate._fibers.wait_for(applied)
 
     def promise(self, durability: str) -> Subscribe | None:
-        self._gate._close(self)
-        return self._gate._submit(self.effects, durability, self._query, self.new, True) if self.effects else None
+        gate = self._gate
+        gate._close(self)
+        return gate._submit(self.effects, durability, self._query, self.new, True) if self.effects else None
 
     def commit_later(self) -> Callable[[], None]:
         """Starts a hard commit. Returns a function that waits for it and raises any error."""

@@ -10,7 +10,6 @@ newest version decides.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -20,8 +19,8 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.keys import after_prefix
 from rewinddb.reql.index_functions import index_function
-from rewinddb.reql.responses import WaitTimeout
 from rewinddb.reql.unique import Duplicate, DuplicateKey
+from rewinddb.reql.waiting import pause
 from rewinddb.server.data.attempt import Attempt, Conflict
 from rewinddb.server.data.overlay import Span
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
@@ -234,8 +233,7 @@ class UniqueIndexes:
         for _ in range(round(BUILD_WAIT_S / POLL_S)):
             if self._is_ready(table_id):
                 return
-            with suppress(WaitTimeout):
-                self._fibers.wait_for(lambda done: None, POLL_S)
+            pause(self._fibers, POLL_S)
 
     def guard(self, table_id: int) -> Guard | None:
         """None if there is nothing to check. Raises ReqlOpFailedError if an index is not built yet."""

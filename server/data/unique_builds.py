@@ -13,7 +13,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import closing
 from functools import partial
 from typing import Any, Final
 
@@ -27,8 +27,8 @@ from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.expected_constraints import Expected, change_effects
 from rewinddb.model.keys import key_end
 from rewinddb.model.origin import WritingQuery
+from rewinddb.reql import waiting
 from rewinddb.reql.env import Data, RowReader
-from rewinddb.reql.responses import WaitTimeout
 from rewinddb.reql.unique import shown_key
 
 log = logging.getLogger("rewinddb.server")
@@ -117,13 +117,14 @@ class UniqueBuilds:
         for table_id, index_id in set(before).intersection(self._unfinished):
             if index_id not in self._running:
                 resume = partial(
-                    self.finish, table_id, index_id, WritingQuery("", "", RESUME_QUERY), self._pause, False
+                    self.finish,
+                    table_id,
+                    index_id,
+                    WritingQuery("", "", RESUME_QUERY),
+                    partial(waiting.pause, self._fibers),
+                    False,
                 )
                 self._fibers.run_task(resume).addErrback(_log_failure)
-
-    def _pause(self, seconds: float) -> None:
-        with suppress(WaitTimeout):
-            self._fibers.wait_for(lambda done: None, seconds)
 
 
 def _log_failure(failure: Failure) -> None:

@@ -30,8 +30,9 @@ from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.model.table_definition import TableDefinition, expiring_notice, lifted_notice, paused_notice
 from rewinddb.reql.env import Data
 from rewinddb.reql.historical_permissions import HistoricalTable
-from rewinddb.reql.responses import Fibers, WaitTimeout
+from rewinddb.reql.responses import Fibers
 from rewinddb.reql.unique import DuplicateKey, shown_key
+from rewinddb.reql.waiting import pause
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.commit import GatedBatch, PreviewBatch
 from rewinddb.server.data.transactions import Transactions
@@ -176,7 +177,7 @@ class TableRestore:
                 return batch.commit_later()
             except Overloaded:
                 self._job.check_cancelled()
-                self._pause()
+                pause(self._fibers, POLL_S)
 
     def _build_indexes(self) -> None:
         self._data.change_catalog(self._declare_indexes, self._query)
@@ -185,7 +186,7 @@ class TableRestore:
             self._job.check_cancelled()
             share = fmean(map(self._data.index_progress, self._sindexes))
             self._job.progress(before.percent + (100 - before.percent) * share, before.rows, before.bytes)
-            self._pause()
+            pause(self._fibers, POLL_S)
 
     def _declare_indexes(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         effects: list[Effect] = []
@@ -216,10 +217,6 @@ class TableRestore:
     def _rollback(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         database = catalog.databases_by_uuid.get(self.scratch_uuid)
         return ([] if database is None else drop_effects(database)), None
-
-    def _pause(self) -> None:
-        with suppress(WaitTimeout):
-            self._fibers.wait_for(lambda done: None, POLL_S)
 
 
 class Placement(NamedTuple):

@@ -12,7 +12,7 @@ from typing import Final
 
 from rewinddb.backup.recovery.row_histories import decode_history
 from rewinddb.backup.recovery.undo_targets import TooLarge, too_large_for_one_entry
-from rewinddb.backup.service.restore.writing import ReceivedChunk
+from rewinddb.backup.service.restore.writing import POLL_S, ReceivedChunk
 from rewinddb.backup.service.undo.totals import duplicate_sample
 from rewinddb.backup.service.undo.writing import RowUndo, UndoBatch, UndoneTable
 from rewinddb.model.catalog import Catalog
@@ -23,6 +23,7 @@ from rewinddb.model.origin import QueryId
 from rewinddb.model.undo_rules import RowHistory, UndoResult
 from rewinddb.model.undo_units import undo_units, units_of
 from rewinddb.reql.env import Data
+from rewinddb.reql.waiting import pause
 from rewinddb.server.data.commit import PreviewBatch
 
 HISTORY_FACTOR: Final = 4  # a history holds a row before the query, after it and now, and what others changed
@@ -47,7 +48,7 @@ class AtomicUndo(RowUndo):
                 self._catch_up()  # most of the log, outside the time limit
                 batch, commit = self._data.run_atomically(partial(self._attempt, chunks), not self._job.row.dry_run)
             except Overloaded:
-                self._pause()
+                pause(self._fibers, POLL_S)
                 continue
             if commit is not None:
                 self._fibers.wait_for(commit)

@@ -10,7 +10,6 @@ Write hooks do not run, since they would alter the old values; `check_table_perm
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple
@@ -36,8 +35,9 @@ from rewinddb.model.table_definition import pause_effects
 from rewinddb.model.undo_rules import Reverted, RowHistory, UndoResult, undo_row
 from rewinddb.reql.commit import RowBatch, TableDropped
 from rewinddb.reql.env import Data
-from rewinddb.reql.responses import Fibers, WaitTimeout
+from rewinddb.reql.responses import Fibers
 from rewinddb.reql.unique import DuplicateKey
+from rewinddb.reql.waiting import pause
 from rewinddb.server.data.commit import PreviewBatch
 from rewinddb.server.jobs.queue import Job
 
@@ -193,7 +193,7 @@ class RowUndo:
                 try:
                     begin = self._undo_rows(chunk, begin)
                 except Overloaded:
-                    self._pause()
+                    pause(self._fibers, POLL_S)
                 self._on_rows(self._job.row.rows)
                 self._fibers.maybe_yield()
 
@@ -327,10 +327,6 @@ class RowUndo:
         if row.into is None:
             return None
         return get_into_table(self._data.catalog, row.into, past_table.primary_key, row.requested_by)
-
-    def _pause(self) -> None:
-        with suppress(WaitTimeout):
-            self._fibers.wait_for(lambda done: None, POLL_S)
 
 
 def _change_kind(now: bytes | None, new_row: bytes | None) -> str:
