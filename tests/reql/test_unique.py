@@ -274,8 +274,8 @@ def test_writes_wait_for_a_leader_that_has_not_built_the_index(atomic):
 def test_moving_many_keys_decodes_each_row_a_few_times(monkeypatch, is_applied, atomic):
     server, codes, decoded = unique_server([{"id": 1, "codes": list(range(100))}]), list(range(100)), []
     server.run(T.index_create("codes", multi=True, unique=True))
-    keys_of = unique._EnforcedIndexes.keys_of
-    monkeypatch.setattr(unique._EnforcedIndexes, "keys_of", lambda *given: decoded.append(1) or keys_of(*given))
+    keys_of = unique.EnforcedIndexes.keys_of
+    monkeypatch.setattr(unique.EnforcedIndexes, "keys_of", lambda *given: decoded.append(1) or keys_of(*given))
     release = server.start(T.get(1).update({"codes": [-1 - code for code in codes]}))
     server.run_until(lambda: release.is_done if is_applied else server.log.pending.copy_staged(), is_applied)
     take = server.start(T.insert({"id": 2, "codes": codes}), atomic=atomic)
