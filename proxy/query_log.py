@@ -124,9 +124,9 @@ def _lookup_text(found: IndexSuggestion, index: str) -> str:
     if not found.low and not found.high:
         return f"get_all(..., {option})"
     arguments = ["..." if found.low else "r.minval", "..." if found.high else "r.maxval", option]
-    if found.low == "open":
+    if found.low and not found.low.is_closed:
         arguments.append('left_bound="open"')
-    if found.high == "closed":
+    if found.high and found.high.is_closed:
         arguments.append('right_bound="closed"')
     return f"between({', '.join(arguments)})"
 

@@ -32,18 +32,33 @@ MAX_ANALYZED_BYTES: Final = 8 << 10  # the analysis runs on the main thread, and
 DEFAULT_DB: Final = "test"
 
 
+class Bound(msgspec.Struct, frozen=True):
+    """One end of a range. `value` is a raw term."""
+
+    value: Any
+    is_closed: bool
+
+
 class IndexSuggestion(msgspec.Struct, frozen=True):
-    """An index on the field at `path`, and its use: `between` if there is a bound, or else `get_all`.
+    """An index on a field, and its use: `get_all(equals)`, or else `between(low, high)`. Values are raw terms.
+
+    A web route returns it as JSON, so its fields are a public interface.
 
     Attributes:
-        low: Whether the lower bound is "open" or "closed"; empty if there is none. Likewise `high`.
+        field: The names of `path`, joined by dots.
     """
 
     db: str
     table: str
+    field: str
     path: FieldPath
-    low: str = ""
-    high: str = ""
+    equals: Any = None
+    low: Bound | None = None
+    high: Bound | None = None
+
+    def without_values(self) -> IndexSuggestion:
+        """The index alone, without the query's data."""
+        return IndexSuggestion(self.db, self.table, self.field, self.path)
 
     @property
     def table_text(self) -> str:
@@ -105,18 +120,27 @@ def suggest_index(body: bytes) -> IndexSuggestion | None:
 
 
 def _for_conditions(db: str, table: str, predicate: Any) -> IndexSuggestion | None:
-    """Prefers an equality, which is usually more selective than a range."""
+    """Prefers top-level fields, and among them an equality, which is usually more selective than a range."""
     condition = pattern_condition(predicate) if isinstance(predicate, dict) else function_condition(predicate)
-    found = [(path, one.operator) for one in _required(condition) if (path := field_path(one.subject))]
-    for path, operator in sorted(found, key=lambda one: len(one[0])):
-        if operator in (Term.EQ, Term.CONTAINS):
-            return IndexSuggestion(db, table, path)
+    found = [(path, one) for one in _required(condition) if (path := field_path(one.subject))]
+    found = [(path, one) for path, one in found if len(path) == 1] or found
+    for path, one in found:
+        if one.operator in (Term.EQ, Term.CONTAINS):
+            return IndexSuggestion(db, table, ".".join(path), path, equals=_keys(one))
     if not found:
         return None
-    operators = {operator for path, operator in found if path == found[0][0]}
-    low = "open" if Term.GT in operators else "closed" if Term.GE in operators else ""
-    high = "open" if Term.LT in operators else "closed" if Term.LE in operators else ""
-    return IndexSuggestion(db, table, found[0][0], low, high)
+    first, low, high = found[0][0], None, None
+    for path, one in found:
+        if path == first and one.operator in (Term.GT, Term.GE):
+            low = Bound(one.operand, one.operator == Term.GE)
+        elif path == first:
+            high = Bound(one.operand, one.operator == Term.LE)
+    return IndexSuggestion(db, table, ".".join(first), first, low=low, high=high)
+
+
+def _keys(comparison: Comparison) -> Any:
+    """The argument of `get_all` for an equality or a list of values."""
+    return comparison.operand if comparison.operator == Term.EQ else [int(Term.ARGS), [comparison.operand]]
 
 
 def _required(condition: Condition) -> list[Comparison]:
@@ -126,8 +150,9 @@ def _required(condition: Condition) -> list[Comparison]:
     parts = list(map(_required, condition.parts))
     if isinstance(condition, AllOf):
         return [one for part in parts for one in part]
-    subjects = [[one.subject for one in part if one.operator in (Term.EQ, Term.CONTAINS)] for part in parts]
-    return [Comparison(one, Term.EQ, None) for one in subjects[0] if all(one in other for other in subjects)]
+    keys = [{one.subject: _keys(one) for one in part if one.operator in (Term.EQ, Term.CONTAINS)} for part in parts]
+    shared = [subject for subject in keys[0] if all(subject in other for other in keys)]
+    return [Comparison(one, Term.CONTAINS, [int(Term.MAKE_ARRAY), [other[one] for other in keys]]) for one in shared]
 
 
 def _scanned_table(raw: Any, default_db: str | None) -> tuple[str, str] | None:

@@ -307,5 +307,5 @@ def _advice(body: bytes, query: str) -> IndexSuggestion | None:
     with suppress(ReqlError, LookupError, TypeError):  # a part that did not run may be malformed
         found = suggest_index(body)
         if found is not None and all(name in query for name in found.path):
-            return found
+            return found.without_values()
     return None

@@ -2,13 +2,14 @@
 
 import re
 
+import msgspec
 import pytest
 from rethinkdb import r
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.proxy.query_log import QueryLog
-from rewinddb.reql.index_suggestion import IndexSuggestion, suggest_index
+from rewinddb.reql.index_suggestion import Bound, IndexSuggestion, suggest_index
 from tests.proxy.test_query_log import body_of
 from tests.reql.conftest import SmallWorld
 
@@ -18,21 +19,31 @@ T = r.table("t")
 @pytest.mark.parametrize(
     ("query", "expected"),
     [
-        (T.filter({"a": {"b": 1}, "c": False}).count(), {"path": ("c",)}),
-        (T.filter({"a": {"b": 1}}), {"path": ("a", "b")}),
-        (T.order_by("x").filter(r.row["a"] == 1), {"path": ("a",)}),
-        (T.filter(lambda x: (x["a"] > 1) & (x["b"] == "s")), {"path": ("b",)}),
-        (T.filter(lambda x: (x["a"] == 1) | r.expr([2, 3]).contains(x["a"])), {"path": ("a",)}),
-        (T.filter(r.row["a"].during(r.now() - 1, r.now())), {"path": ("a",), "low": "closed", "high": "open"}),
+        (T.filter({"a": {"b": 1}, "c": False}).count(), {"field": "c", "equals": False}),
+        (T.filter({"a": {"b": 1}}), {"field": "a.b", "equals": 1}),
+        (T.order_by("x").filter(r.row["a"] == 1), {"field": "a", "equals": 1}),
+        (T.filter(lambda x: (x["a"] > 1) & (x["b"] == "s")), {"field": "b", "equals": "s"}),
+        (T.filter(lambda x: (x["a"] == 1) | (x["a"] == 2)), {"field": "a", "equals": r.args([1, 2])}),
+        (T.filter(lambda x: r.expr([2, 3]).contains(x["a"])), {"field": "a", "equals": r.args([2, 3])}),
+        (T.filter(r.row["a"].during(1, 2)), {"field": "a", "low": Bound(1, True), "high": Bound(2, False)}),
         (
             T.filter(lambda x: r.lt(1, x["a"]) & (x["b"] < 9) & (x["a"] <= 5)),
-            {"path": ("a",), "low": "open", "high": "closed"},
+            {"field": "a", "low": Bound(1, False), "high": Bound(5, True)},
         ),
     ],
-    ids=range(7),
+    ids=range(8),
 )
 def test_equality_and_range_scans_get_a_suggestion(query, expected):
-    assert suggest_index(body_of(query, db=r.db("shop"))) == IndexSuggestion("shop", "t", **expected)
+    equals = msgspec.json.decode(body_of(expected.get("equals")))[1]
+    fields = expected | {"path": tuple(expected["field"].split(".")), "equals": equals}
+    assert suggest_index(body_of(query, db=r.db("shop"))) == IndexSuggestion("shop", "t", **fields)
+
+
+def test_json_keeps_the_fields_that_the_web_route_has_always_returned():
+    found = suggest_index(body_of(T.filter(r.row["a"] > 1)))
+    released = {"db": "test", "table": "t", "field": "a", "equals": None, "high": None}
+    assert msgspec.to_builtins(found) == released | {"low": {"value": 1, "is_closed": False}, "path": ("a",)}
+    assert found.without_values().low is None
 
 
 NO_SUGGESTION = [
