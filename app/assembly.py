@@ -99,6 +99,7 @@ from rewinddb.server.monitoring.recent_log import RecentLog
 from rewinddb.server.monitoring.service import add_monitoring, disk_issues
 from rewinddb.server.readers.delayed_responses import WatchedTables
 from rewinddb.server.readers.driver_service import RETHINKDB_VERSION, DriverService, defaults_of
+from rewinddb.server.readers.messages import QueryResources
 from rewinddb.server.readers.publishing import StatePublisher
 from rewinddb.server.readers.reader_queries import ReaderQueries, process_rows
 from rewinddb.server.readers.shared_scans import SharedScans, forwarder_factory
@@ -514,8 +515,14 @@ class Assembly:
             collect_stats=in_readers[0].collect_stats if in_readers else lambda: None,
             recent_log=self.recent_log,
             local_issues=self._local_issues,
-            processes=lambda: process_rows(os.getpid(), self.clients, self.memory, self.node.applied_index, readers),
+            processes=lambda: process_rows(
+                os.getpid(), self.clients, self.memory, self.node.applied_index, self._resources(), readers
+            ),
         )
+
+    def _resources(self) -> QueryResources:
+        reserved = self.replica.transactions.reserved_tables
+        return QueryResources(self.feeds.open_count, self.machine.store.open_views, len(reserved))
 
     def _local_issues(self) -> Iterator[Issue]:
         """Yields the issues that concern only this server."""

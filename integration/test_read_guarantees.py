@@ -1,10 +1,12 @@
 """Reads beside schema changes, planned filters and write order, in each kind of process that runs queries."""
 
+from contextlib import suppress
+
 import pytest
 from rethinkdb import errors, r
 
-from integration.cluster_kit import LONG_ELECTION_MS, Cluster
-from integration.readers_kit import BY_READERS, wait_for_readers
+from integration.cluster_kit import LONG_ELECTION_MS, Cluster, wait_until
+from integration.readers_kit import BY_READERS, PROCESSES, wait_for_readers
 from rewinddb.app.server_process import ServerProcess
 
 ROWS = 6000
@@ -61,3 +63,17 @@ def test_noreply_delete_spares_later_inserts(conn):
         TABLE.insert({"id": key}, durability="soft").run(conn, noreply=True)
     conn.noreply_wait()
     assert list(TABLE["id"].run(conn)) == list(range(ROWS - 5, ROWS + 5))
+
+
+def test_ended_queries_hold_no_resources(conn):
+    def held(name):
+        return PROCESSES["resources"][name].sum().run(conn)
+
+    feed = TABLE.changes(include_initial=True)
+    cursor = feed.run(conn, max_batch_rows=10)
+    wait_until(lambda: (held("subscriptions"), held("snapshots")) == (1, 1), "the resources of the open feed")
+    cursor.close()
+    for query in (feed.count(), feed.type_of(), feed.map(lambda change: change["missing"])):
+        with suppress(errors.ReqlRuntimeError):
+            query.run(conn)
+    wait_until(lambda: held("subscriptions") == held("snapshots") == held("reservations") == 0, "their release")

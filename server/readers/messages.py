@@ -55,6 +55,20 @@ class ReaderSetup(msgspec.Struct, frozen=True, kw_only=True):
     forwards_scans: bool
 
 
+class QueryResources(msgspec.Struct, frozen=True):
+    """What the queries and jobs of one process hold. All are zero while none is running and no view is open.
+
+    Attributes:
+        subscriptions: Of changefeeds.
+        snapshots: Of the rows, including views and those of atomic queries.
+        reservations: The tables that an atomic query has reserved.
+    """
+
+    subscriptions: int = 0
+    snapshots: int = 0
+    reservations: int = 0
+
+
 class ReaderStatus(msgspec.Struct, frozen=True, kw_only=True):
     """A reader's periodic status report.
 
@@ -78,6 +92,7 @@ class ReaderStatus(msgspec.Struct, frozen=True, kw_only=True):
     opened: int = 0
     durations: tuple[tuple[int, ...], int, float] = ((), 0, 0.0)
     is_scan_free: bool = True
+    resources: QueryResources = QueryResources()
     users: dict[str, int] = {}
     query_stats: list[ShapeStats] = []
 

@@ -13,7 +13,7 @@ from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.query_guard import MemoryUsage
 from rewinddb.proxy.user_connections import OpenConnection
 from rewinddb.reql.responses import DoneCallback, WaitTimeout
-from rewinddb.server.readers.messages import CLOSE, CONNECTIONS, KILL, RUNNING, SEND_STATUS
+from rewinddb.server.readers.messages import CLOSE, CONNECTIONS, KILL, RUNNING, SEND_STATUS, QueryResources
 from rewinddb.server.readers.reader_handle import ReaderHandle
 from rewinddb.server.system_tables import Row
 
@@ -71,7 +71,12 @@ class ReaderQueries:
 
 
 def process_rows(
-    pid: int, clients: Clients, memory: MemoryUsage, applied_index: int, readers: Iterable[ReaderHandle]
+    pid: int,
+    clients: Clients,
+    memory: MemoryUsage,
+    applied_index: int,
+    resources: QueryResources,
+    readers: Iterable[ReaderHandle],
 ) -> list[Row]:
     """The rows for one server, without the server name."""
     server = {
@@ -82,6 +87,7 @@ def process_rows(
         "queries_total": clients.queries_total,
         "log_position": applied_index,
         "memory_bytes": memory.used_bytes(),
+        "resources": msgspec.structs.asdict(resources),
     }
     return [
         server,
@@ -94,6 +100,7 @@ def process_rows(
                 "queries_total": reader.status.queries_total,
                 "log_position": reader.status.applied_index,
                 "memory_bytes": reader.status.memory_bytes,
+                "resources": msgspec.structs.asdict(reader.status.resources),
             }
             for reader in readers
         ),
