@@ -57,6 +57,11 @@ export interface BackupJob {
   tables_done?: string[];
 }
 
+export interface Bound {
+  value: unknown;
+  is_closed: boolean;
+}
+
 export interface BranchDiff {
   databases: Renaming[];
   tables: TableChanges[];
@@ -265,9 +270,11 @@ export interface IndexDefinition {
 export interface IndexSuggestion {
   db: string;
   table: string;
+  field: string;
   path: string[];
-  low: string;
-  high: string;
+  equals: unknown;
+  low: Bound | null;
+  high: Bound | null;
 }
 
 export interface Inventory {
