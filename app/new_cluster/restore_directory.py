@@ -79,7 +79,7 @@ def restore_to_directory(
     check_empty(data_dir)
     directory = _lock_staging(data_dir)
     try:
-        _check_space(directory.path, planned.stored_bytes)
+        check_space(data_dir, planned.stored_bytes)
         missing_data = None
         if isinstance(planned, PartialRestorePlan):
             rebuilt, missing_data = rebuild_from_partial_backups(planned, directory.rows, progress)
@@ -119,11 +119,12 @@ def _lock_staging(data_dir: Path) -> DataDirectory:
     return directory
 
 
-def _check_space(directory: Path, needed: int) -> None:
-    free = shutil.disk_usage(directory).free
+def check_space(data_dir: Path, needed: int) -> None:
+    """Raises DiskFull unless the file system on which `data_dir` will be created has room."""
+    free = shutil.disk_usage(next(filter(Path.exists, data_dir.absolute().parents))).free
     if needed + MIN_FREE_BYTES > free:
         raise DiskFull(
-            f"The restore needs more than {format_size(needed)}; {directory.parent} has {format_size(free)} free."
+            f"The restore needs more than {format_size(needed)}; {data_dir.parent} has {format_size(free)} free."
         )
 
 

@@ -11,6 +11,7 @@ tables, hooks and permissions must equal the model's, so nothing can change that
     machine       the base class of all rules, the invariants, and the `step` decorator
     rules/        one module per group of commands
     runner        combines the groups and runs Hypothesis
+    tour          runs histories until every rule has run
 
 To add a command, write a method with `@step` in a module of `rules/`; list a new module's class in `runner.GROUPS`.
 Describe the command with `self.log`, run it, update `self.model`, and call `self.commit` if anything was written.

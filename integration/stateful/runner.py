@@ -43,6 +43,7 @@ GROUPS = {
 CRASHING_GROUPS = ("compaction", "interruptions")  # these need a server with ENVIRONMENT
 SOLITARY_GROUPS = ("lineage",)  # these cannot be combined with others
 DEFAULT_GROUPS = tuple(name for name in GROUPS if name not in (*CRASHING_GROUPS, *SOLITARY_GROUPS))
+BESIDE_CONSTRAINTS = ("branches", "vaults", "erasure", "restart")  # the others' writes would not observe them
 BATCH = 9  # histories per seed and server. Every job reads the whole log, so more would be slower
 STEPS = 12  # per history; a step may be several commands
 
@@ -93,10 +94,17 @@ def run_batch(command, report, batch_seed, names=DEFAULT_GROUPS, shrink=False):
     independent of each other, as long as a health check is enabled.
     """
     rules = [RULES[name] for name in RULES if {name, RULES[name].group_name} & set(names)]
-    machine = _machine_class(report, rules)
-    options = settings(
-        max_examples=BATCH,
-        stateful_step_count=STEPS + 1,
+    machine, server = machine_class(report, rules), new_server(command, rules)
+    options = settings(hypothesis_settings(BATCH, shrink), stateful_step_count=STEPS + 1)
+    try:
+        run_state_machine_as_test(seed(batch_seed)(lambda: machine(server)), settings=options)
+    finally:
+        server.discard()
+
+
+def hypothesis_settings(histories, shrink=False):
+    return settings(
+        max_examples=histories,
         phases=[Phase.generate, Phase.shrink] if shrink else [Phase.generate],
         database=None,
         deadline=None,
@@ -105,14 +113,13 @@ def run_batch(command, report, batch_seed, names=DEFAULT_GROUPS, shrink=False):
         suppress_health_check=[check for check in HealthCheck if check != HealthCheck.large_base_example],
         verbosity=Verbosity.quiet,
     )
-    server = Server(command, ENVIRONMENT if any(one.group_name in CRASHING_GROUPS for one in rules) else {})
-    try:
-        run_state_machine_as_test(seed(batch_seed)(lambda: machine(server)), settings=options)
-    finally:
-        server.discard()
 
 
-def _machine_class(report, rules):
+def new_server(command, rules):
+    return Server(command, ENVIRONMENT if any(one.group_name in CRASHING_GROUPS for one in rules) else {})
+
+
+def machine_class(report, rules):
     groups = list(dict.fromkeys(GROUPS[one.group_name] for one in rules))
 
     class History(*reversed(groups)):  # a group may extend an earlier one
@@ -124,12 +131,20 @@ def _machine_class(report, rules):
         def begin(self, data):
             self.data = data
             assume(self.choose(range(1000)))  # skips the example of all zeros, with which every batch would begin
-            self.enabled = {group for group in groups if self.choose(range(100)) >= 100 * (1 - group.share)}
-            if ConstraintRules in groups and self.enabled <= {RestartRules}:
-                self.enabled.add(ConstraintRules)
-            if ConstraintRules in self.enabled:
-                self.enabled &= {ConstraintRules, RestartRules}
+            enabled = {group for group in groups if self.choose(range(100)) >= 100 * (1 - group.share)}
+            beside = [GROUPS[name] for name in BESIDE_CONSTRAINTS if GROUPS[name] in groups]
+            if ConstraintRules in enabled or (ConstraintRules in groups and enabled <= {*beside}):
+                enabled = {ConstraintRules, *(one for one in beside if one in enabled or self.choose([0, 0, 1]))}
+            self.start(data, enabled)
+
+        def start(self, data, enabled):
+            self.data, self.enabled = data, enabled
             self.run_step(type(self).set_up)
+
+        def run_rule(self, method):
+            self.run_step(method)
+            self.steps += 1
+            report.steps[method.__name__] += 1
 
         def run_step(self, method):
             try:
@@ -154,9 +169,7 @@ def _machine_class(report, rules):
     def as_rule(group, method, name):
         def run(self, data):
             self.data = data
-            self.run_step(method)
-            self.steps += 1
-            report.steps[method.__name__] += 1
+            self.run_rule(method)
 
         run.__name__ = name
         return precondition(lambda self: group in self.enabled and method.step.when(self))(rule(data=st.data())(run))

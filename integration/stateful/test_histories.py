@@ -8,14 +8,21 @@ import random
 
 import pytest
 
-from integration.stateful.rules.restart import RestartRules
-from integration.stateful.rules.vaults import VaultRules
-from integration.stateful.runner import Report, run_batch
+from integration.stateful.runner import BESIDE_CONSTRAINTS, DEFAULT_GROUPS, GROUPS, Report, run_batch
+from integration.stateful.tour import run_tour
 from rewinddb.app.server_process import COMMAND
 
 IS_EXPLORING = os.environ.get("HYPOTHESIS_PROFILE") == "explore"
 BATCHES = 100 if IS_EXPLORING else 7
 FIRST_SEED = random.randrange(1 << 32) if IS_EXPLORING else 1
+CASTS = {
+    "general": ([name for name in DEFAULT_GROUPS if name != "constraints"], ()),
+    "constraints": (["constraints"], BESIDE_CONSTRAINTS),
+    "lineage": (["lineage"], ()),
+    "compaction": (["compaction"], ("clients", "vaults", "restart")),
+    "interruptions": (["interruptions"], ("clients", "vaults")),
+}
+"""The groups whose rules must all run, and those that run with them."""
 
 
 @pytest.mark.parametrize("batch", range(BATCHES))
@@ -26,12 +33,13 @@ def test_server_agrees_with_model(batch):
     assert report.passed
 
 
-def test_server_agrees_with_model_across_restarts(monkeypatch):
-    """Restarts are too rare for the few seeds above to include one."""
-    monkeypatch.setattr(RestartRules, "share", 0.5)
-    report = Report()
-    run_batch(COMMAND, report, FIRST_SEED)
-    assert report.steps["restart"] or IS_EXPLORING
+@pytest.mark.parametrize("cast", CASTS)
+def test_every_rule_runs_and_agrees_with_model(cast):
+    assert run_tour(COMMAND, Report(), FIRST_SEED, *CASTS[cast]) == []
+
+
+def test_every_group_is_in_a_cast():
+    assert {name for groups, _ in CASTS.values() for name in groups} == GROUPS.keys()
 
 
 def test_constraints_agree_with_model():
@@ -46,19 +54,3 @@ def test_erasure_follows_rows_through_copies(monkeypatch, batch):
     report = Report()
     run_batch(COMMAND, report, FIRST_SEED + batch, ("lineage",))
     assert report.steps["erase_with_lineage"] or IS_EXPLORING
-
-
-def test_vaults_agree_with_model_across_compaction_and_its_crashes(monkeypatch):
-    monkeypatch.setattr(VaultRules, "share", 1.0)
-    monkeypatch.setattr("integration.stateful.runner.BATCH", 9 if IS_EXPLORING else 2)
-    report = Report()
-    run_batch(COMMAND, report, FIRST_SEED, ("clients", "vaults", "compaction", "restart"))
-    assert report.steps["compact"] or IS_EXPLORING
-
-
-def test_vaults_agree_with_model_across_crashes_of_their_jobs(monkeypatch):
-    monkeypatch.setattr(VaultRules, "share", 1.0)
-    monkeypatch.setattr("integration.stateful.runner.BATCH", 9 if IS_EXPLORING else 2)
-    report = Report()
-    run_batch(COMMAND, report, FIRST_SEED, ("clients", "vaults", "interruptions"))
-    assert report.steps["interrupt_jobs"] or IS_EXPLORING

@@ -1,0 +1,48 @@
+"""Runs histories until every rule has run, which a few random seeds do not ensure.
+
+Each step takes a rule that has not run yet if one applies, and otherwise any, so that the state changes.
+"""
+
+from hypothesis import assume, given, seed
+from hypothesis import strategies as st
+
+from integration.stateful.runner import GROUPS, RULES, STEPS, hypothesis_settings, machine_class, new_server
+
+MAX_HISTORIES = 8
+MAX_STEPS = 2 * STEPS
+
+
+def run_tour(command, report, tour_seed, groups, supporting=()):
+    """Returns the rules of `groups` that never ran. Those of the `supporting` groups may run as well."""
+    rules = {name: one for name, one in RULES.items() if one.group_name in (*groups, *supporting)}
+    history, server = machine_class(report, list(rules.values())), new_server(command, rules.values())
+
+    errors = []
+
+    def missing():
+        return [name for name, one in rules.items() if one.group_name in groups and not report.steps[name]]
+
+    def run_history(data):
+        assume(data.draw(st.integers(0, 1000)))  # skips the example of all zeros
+        machine = history(server)
+        try:
+            machine.start(data, {GROUPS[name] for name in (*groups, *supporting)})
+            while machine.steps < (MAX_STEPS if missing() else STEPS):
+                possible = [name for name, one in rules.items() if one.method.step.when(machine)]
+                weighted = [name for name in possible for _ in range(rules[name].method.step.weight)]
+                name = machine.choose([one for one in missing() if one in possible] or weighted)
+                machine.run_rule(rules[name].method)
+        except Exception as error:  # Hypothesis would repeat the history, with other rules missing
+            errors.append(error)
+        finally:
+            machine.teardown()
+
+    try:
+        for number in range(MAX_HISTORIES):
+            if missing():
+                seed(tour_seed + number)(hypothesis_settings(1)(given(st.data())(run_history)))()
+            if errors:
+                raise errors[0]
+    finally:
+        server.discard()
+    return missing()
