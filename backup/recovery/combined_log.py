@@ -40,8 +40,9 @@ def extend_with_local_log(history: AvailableHistory, info: LocalLogInfo, *target
         return history
     local = LocalLog(info)
     reader = _CombinedReader(history.read, local)
-    needed = max(_last_needed_index(target, info.last_index, contents.segments) for target in targets)
-    missing = _missing_ranges(contents, needed)
+    ends = [_last_needed_index(target, info.last_index, contents.segments) for target in targets]
+    bases = [_base_index(contents, target, end) for target, end in zip(targets, ends, strict=True) if end]
+    missing = _missing_ranges(contents, min(bases, default=0), max(ends))
     if not missing:
         return replace(history, contents=replace(contents, clock_steps=info.clock_steps), read=reader.read)
     ranges = [(max(first, local.first_index), min(last, local.last_index)) for first, last in missing]
@@ -115,13 +116,19 @@ def _last_needed_index(target: RecoveryTarget, last_index: int, segments: Iterab
     return last_index if target.index is None else min(target.index, last_index)
 
 
-def _missing_ranges(contents: VaultContents, needed: int) -> list[tuple[int, int]]:
-    """Returns the ranges up to `needed` that the vault lacks after its newest whole-server backup."""
-    end = max(
-        (image.log_index for image in contents.images if image.is_whole_server and image.log_index <= needed), default=0
-    )
-    if not end:
-        end = min(image.log_index for image in contents.images)
+def _base_index(contents: VaultContents, target: RecoveryTarget, needed: int) -> int:
+    """Returns the log index of the newest whole-server backup that precedes a target, or else of the oldest backup."""
+    earlier = [
+        image.log_index
+        for image in contents.images
+        if image.is_whole_server and image.log_index <= needed
+        if target.time_ms is None or image.time_ms <= target.time_ms
+    ]
+    return max(earlier, default=0) or min(image.log_index for image in contents.images)
+
+
+def _missing_ranges(contents: VaultContents, end: int, needed: int) -> list[tuple[int, int]]:
+    """Returns the ranges after `end` and up to `needed` that the vault lacks."""
     found = []
     for segment in sorted(contents.segments, key=lambda segment: segment.first_index):
         if end >= needed:

@@ -197,6 +197,14 @@ def test_only_missing_ranges_are_read_locally(holes: ScriptedHistory) -> None:
         assert from_the_server(holes, place, *targets) == parts, targets
 
 
+def test_backup_after_the_target_does_not_replace_the_unarchived_log(holes: ScriptedHistory) -> None:
+    holes.image(13)
+    holes.image(15)
+    assert from_the_server(holes, holes.place(), second(14)) == [(14, 16)]
+    assert from_the_server(holes, holes.place(), "index:14", "latest") == [(14, 16)]
+    assert from_the_server(holes, holes.place(), "latest") == [(16, 16)]
+
+
 def test_local_ranges_are_limited_to_local_log(holes: ScriptedHistory) -> None:
     holes.image(2)
     for first, last, parts in ((7, 16, [(7, 7), (10, 11), (14, 16)]), (8, 10, [(10, 10)]), (1, 5, [])):
