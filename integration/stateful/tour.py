@@ -1,6 +1,6 @@
 """Runs histories until every rule has run, which a few random seeds do not ensure.
 
-Each step takes a rule that has not run yet if one applies, and otherwise any, so that the state changes.
+Each step takes a rule that has not run yet if one applies, and otherwise the rarest that may prepare for one.
 """
 
 from hypothesis import assume, given, seed
@@ -22,15 +22,23 @@ def run_tour(command, report, tour_seed, groups, supporting=()):
     def missing():
         return [name for name, one in rules.items() if one.group_name in groups and not report.steps[name]]
 
+    def next_rule(machine):
+        possible = [name for name, one in rules.items() if one.method.step.when(machine)]
+        if first_runs := [name for name in missing() if name in possible]:
+            return machine.choose(first_runs)
+        if machine.steps >= (MAX_STEPS if missing() else STEPS):
+            return None
+        helpful = {"clients", *(rules[name].group_name for name in missing())} if missing() else GROUPS
+        possible = [name for name in possible if rules[name].group_name in helpful] or possible
+        fewest = min(report.steps[name] for name in possible)
+        return machine.choose(name for name in possible if report.steps[name] == fewest)
+
     def run_history(data):
         assume(data.draw(st.integers(0, 1000)))  # skips the example of all zeros
         machine = history(server)
         try:
             machine.start(data, {GROUPS[name] for name in (*groups, *supporting)})
-            while machine.steps < (MAX_STEPS if missing() else STEPS):
-                possible = [name for name, one in rules.items() if one.method.step.when(machine)]
-                weighted = [name for name in possible for _ in range(rules[name].method.step.weight)]
-                name = machine.choose([one for one in missing() if one in possible] or weighted)
+            while (name := next_rule(machine)) is not None:
                 machine.run_rule(rules[name].method)
         except Exception as error:  # Hypothesis would repeat the history, with other rules missing
             errors.append(error)
