@@ -196,7 +196,7 @@ def _restore_into_directory(
     dry_run: bool,
 ) -> NoReturn:
     """Restores in this process. `server` is contacted only to look up a vault that is given by name."""
-    from rewinddb.app.new_cluster.restore_directory import check_empty, restore_to_directory
+    from rewinddb.app.new_cluster.restore_directory import check_empty, check_space, restore_to_directory
     from rewinddb.backup.recovery.partial_restore import plan_full_restore
     from rewinddb.backup.recovery.restore_plan import retry_with_older_image
 
@@ -213,6 +213,7 @@ def _restore_into_directory(
 
     def run_restore(planned: RestorePlan | PartialRestorePlan) -> NewCluster:
         if dry_run:
+            check_space(data_dir, planned.stored_bytes)
             output.done([*planned.describe(), f"into the new directory {data_dir}"], planned.as_plain())
         for line in planned.describe():
             output.notice(line)

@@ -200,6 +200,8 @@ class RestoreRunner:
 
     async def _preview_tables(self, row: RestoreJob, targets: Sequence[TableToRestore], read: TablesRead) -> RestoreJob:
         require_features(self._data, targets)
+        for replaced in filter(None, [find_table(self._data.catalog, target.name) for target in targets]):
+            await self._in_fiber(partial(self._data.previewing, replaced.table_id))  # it may be read-only
         names, first = [str(target.source.name) for target in targets], f"index:{read.log_index}"
         request = DiffTargets(first=first, second=LATEST, names=names, page=DiffPage(limit=0))
         diff = await self._ports.history.run(request, first, LATEST)
