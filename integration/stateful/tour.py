@@ -1,7 +1,9 @@
 """Runs histories until every rule has run, which a few random seeds do not ensure.
 
-Each step takes a rule that has not run yet if one applies, and otherwise the rarest that may prepare for one.
+Each step takes a rule that has not run yet if one applies, and otherwise one that may prepare for it, in turns.
 """
+
+from collections import Counter
 
 from hypothesis import assume, given, seed
 from hypothesis import strategies as st
@@ -9,7 +11,7 @@ from hypothesis import strategies as st
 from integration.stateful.runner import GROUPS, RULES, STEPS, hypothesis_settings, machine_class, new_server
 
 MAX_HISTORIES = 8
-MAX_STEPS = 2 * STEPS
+MAX_STEPS = 3 * STEPS
 
 
 def run_tour(command, report, tour_seed, groups, supporting=()):
@@ -22,23 +24,24 @@ def run_tour(command, report, tour_seed, groups, supporting=()):
     def missing():
         return [name for name, one in rules.items() if one.group_name in groups and not report.steps[name]]
 
-    def next_rule(machine):
+    def next_rule(machine, runs):
         possible = [name for name, one in rules.items() if one.method.step.when(machine)]
         if first_runs := [name for name in missing() if name in possible]:
             return machine.choose(first_runs)
         if machine.steps >= (MAX_STEPS if missing() else STEPS):
             return None
-        helpful = {"clients", *(rules[name].group_name for name in missing())} if missing() else GROUPS
+        helpful = {"clients", *supporting, *(rules[name].group_name for name in missing())} if missing() else GROUPS
         possible = [name for name in possible if rules[name].group_name in helpful] or possible
-        fewest = min(report.steps[name] for name in possible)
-        return machine.choose(name for name in possible if report.steps[name] == fewest)
+        fewest = min(runs[name] for name in possible)
+        return machine.choose(name for name in possible if runs[name] == fewest)
 
     def run_history(data):
         assume(data.draw(st.integers(0, 1000)))  # skips the example of all zeros
-        machine = history(server)
+        machine, runs = history(server), Counter()
         try:
             machine.start(data, {GROUPS[name] for name in (*groups, *supporting)})
-            while (name := next_rule(machine)) is not None:
+            while (name := next_rule(machine, runs)) is not None:
+                runs[name] += 1
                 machine.run_rule(rules[name].method)
         except Exception as error:  # Hypothesis would repeat the history, with other rules missing
             errors.append(error)
