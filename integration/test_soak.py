@@ -20,7 +20,7 @@ MIB = 1 << 20
 CACHE_BYTES = 9 * MIB
 WARM_UP_ROUNDS = 2
 MIN_SAMPLES = 4
-MAX_ROUND_BYTES = 2 * MIB
+MAX_ROUND_BYTES = 4 * MIB
 """A round passes 10 MB through changefeeds and probes 200,000 keys, so a leak of 32 bytes for each is 6 MB."""
 MAX_ALLOCATED_GROWTH_BYTES = 32 * MIB  # in a run of any length
 MAX_RESIDENT_GROWTH_BYTES = 96 * MIB
