@@ -24,8 +24,8 @@ nav:
   - Start:
       - Installation: docs/install.md
       - Quick start: docs/quick-start.md
-      - JavaScript and TypeScript: docs/javascript.md
   - Develop:
+      - JavaScript and TypeScript: docs/javascript.md
       - Query and shell: docs/shell.md
       - Query statistics: docs/query-statistics.md
       - Testing your application: docs/testing.md
@@ -81,6 +81,8 @@ nav:
       - JSON output: docs/json-output.md
       - Settings: docs/settings.md
       - System tables: docs/system-tables.md
+      - Fields of system tables: docs/fields.md
+      - Undo rules: docs/undo-rules.md
       - Issue types: docs/issues.md
       - Metrics: docs/metrics.md
       - Python API: docs/python-api.md

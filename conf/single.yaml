@@ -68,6 +68,7 @@ cluster:
   # A follower starts an election after one to two times this long without a message from the leader. Network latency
   # should be below a tenth of it, and process pauses shorter than it.
   election_timeout_ms: 600
+  # A certificate, its key and the CA that signed all members' certificates (PEM files) enable TLS between members.
   tls:
     certificate_file: ""
     key_file: ""
@@ -75,6 +76,7 @@ cluster:
 
 # The HTTP port, which serves the web console and metrics.
 http:
+  # false closes the port.
   enabled: true
   address: 127.0.0.1
   port: 8080
@@ -84,6 +86,8 @@ http:
   path: ""
   # A label such as production or staging. The console shows it on every page, with its own colour.
   environment: ""
+  # A certificate and its key (PEM files) enable HTTPS. With ca_file, browsers must present a certificate signed by
+  # that CA.
   tls:
     certificate_file: ""
     key_file: ""
@@ -159,6 +163,7 @@ features:
 # The password that `admin` gets at startup if it has none. Empty: no password, as in RethinkDB. Prefer the file, whose
 # first line is the password. In containers, use the variables REWINDDB_PASSWORD or REWINDDB_PASSWORD_FILE instead.
 admin:
+  # The password, or a file that has it.
   initial_password: ""
   initial_password_file: ""
   # Refuse to start if remote clients could log in and `admin` has no password. REWINDDB_REQUIRE_PASSWORD also sets

@@ -3,13 +3,13 @@
 
 system_tables:
   _debug_scratch: Scratch space for tests, as in RethinkDB
-  activity: "[Write activity](time-travel-queries.md#write-activity) over time. Read with `get`"
+  activity: "[Write activity](fields.md#activity) over time. Read with `get`"
   alert_targets: "[Alert targets](alerts.md#from-a-driver)"
   backup_log: The newest 2,000 backup and restore events
   backup_schedules: "[Schedules](backup.md#schedules)"
   backup_tasks: "[Maintenance jobs](backup.md#maintenance-tasks)"
   backups: "[Backup jobs](backup.md#from-a-driver)"
-  branch_diffs: "[What a branch changed](branches.md#the-fields-of-a-diff). Read with `get`"
+  branch_diffs: "[What a branch changed](fields.md#branch_diffs). Read with `get`"
   branches: "This server's [branches](branches.md#from-a-driver)"
   cluster_config: Cluster options, as in RethinkDB
   connections: "This server's [client connections](users.md#connections). Users see their own"
@@ -40,7 +40,7 @@ system_tables:
   user_credentials: Password keys, for dumping and restoring users
   users: "[Users](users.md)"
   vault_contents: The inventory of a vault. Read with `get`
-  vaults: "[Vaults](vaults.md#fields-of-rethinkdbvaults)"
+  vaults: "[Vaults](fields.md#vaults)"
   views: Open read snapshots. Insert a row to create one, pass its ID in the run option `view`, and delete it afterwards
   writes: "The [query history](query-history.md#from-a-driver). Read with `get`"
 

@@ -87,7 +87,7 @@ def settings():
         parts.append(f"## {name}")
         if above:
             parts.append(linked(re.sub(r"(?m)^# ?", "", above.replace("#   ", "#     ")).strip()))
-        rows = [[f"`{name}`", f"`{value.strip()}`", ""]] if value else setting_rows(name, body)
+        rows = [[f"`{name}`", f"`{value.strip()}`", "See above."]] if value else setting_rows(name, body)
         parts.append(table(["Setting", "Default", "Description"], rows))
     return page(
         "Settings",
