@@ -12,6 +12,7 @@ from integration.branch_kit import enter, make
 from integration.cli import run_cli
 from integration.cluster_kit import Cluster
 from integration.erasure_kit import files_with
+from integration.small_disk import SmallDisk
 from rewinddb.backup.vaults.sealing import read_key_file
 from rewinddb.model.keys import primary_key_bytes
 
@@ -186,6 +187,7 @@ def test_branches_and_copies_are_not_forgotten_with_the_history(start, config):
     r.table("new").insert(PEOPLE).run(migrated)
     r.table_drop("people").run(migrated)
     r.table("new").config().update({"name": "people"}).run(migrated)
+    nested = enter(make(conn, "nested", **{"from": "migrated"}))
     done(conn, "restores", to="latest", tables=["test.people"], **{"as": {"test.people": "test.copy"}})
     done(conn, "restores", to="latest", tables=["test.people"], replace=True)
 
@@ -195,7 +197,7 @@ def test_branches_and_copies_are_not_forgotten_with_the_history(start, config):
     row = json.loads(cli(server, "erase", "test.people", KEY, "--json").stdout)
 
     assert row["warnings"] == []
-    assert [PEOPLE.count().run(one) for one in (conn, older, migrated)] == [0, 0, 0]
+    assert [PEOPLE.count().run(one) for one in (conn, older, migrated, nested)] == [0, 0, 0, 0]
     assert r.table("copy").count().run(conn) == 0
 
 
@@ -228,6 +230,26 @@ def test_restored_key_is_erased_in_the_other_table_and_leaves_no_trace(start, co
 
     assert list(r.table("staff").run(conn)) == [{"id": "other"}]
     assert files_with([*NEEDLES, hexadecimal], tmp_path / "data") == []
+
+
+@pytest.fixture
+def small_disk(tmp_path):
+    disk = SmallDisk(tmp_path / "disk", 80)
+    yield disk
+    disk.close()
+
+
+def test_purge_without_room_is_refused_before_it_erases(start, config, small_disk):
+    conn = start(*config, data_dir=small_disk.folder / "data", command=small_disk.server).connect()
+    create_people(conn)
+    PEOPLE.insert([{"pad": random.Random(at).randbytes(100_000)} for at in range(60)]).run(conn)
+    small_disk.fill(leave_bytes=14_000_000)
+
+    assert "can spare only" in erase(conn, purge=True)
+
+    assert PEOPLE.get(KEY).update({"n": 1}).run(conn)["replaced"] == 1
+    small_disk.free()
+    assert erase(conn, purge=True) is None
 
 
 def test_purge_names_the_backups_from_before_a_recovery(start, config, tmp_path):
