@@ -12,6 +12,7 @@ PAGES = {
     "data/test/people/indexes": "No secondary indexes",
     "data/test/people/settings": "Write hook",
     "explore": "shows ten documents",
+    "queries": "Rows read",
     "time": "Choose a time",
     "branches": "There are no branches",
     "backups": "There is no vault yet",

@@ -12,7 +12,7 @@ from integration.small_disk import SmallDisk
 
 TABLE_TABS = [f"data/test/people/{tab}" for tab in ("documents", "indexes", "changes", "settings")]
 PAGES = ["overview", "data", *TABLE_TABS, "explore", "time", "time/writes", "branches", "backups", "cluster", "users"]
-PAGES += ["logs"]
+PAGES += ["queries", "logs"]
 
 LOADING = r"(?m)^(Loading|Reading)\b.*…$"
 COUNT_REQUESTS = """

@@ -19,6 +19,7 @@ const PAGES: Record<string, { title: string; load: () => Promise<{ default: Comp
   overview: { title: 'Overview', load: () => import('./pages/overview') },
   data: { title: 'Data', load: () => import('./pages/data') },
   explore: { title: 'Explore', load: () => import('./pages/explore') },
+  queries: { title: 'Queries', load: () => import('./pages/queries') },
   time: { title: 'Time', load: () => import('./pages/time') },
   branches: { title: 'Branches', load: () => import('./pages/branches') },
   backups: { title: 'Backups', load: () => import('./pages/backups') },

@@ -23,6 +23,7 @@ from rewinddb.reql.index_suggestion import IndexSuggestion
 from rewinddb.server.alerts.documents import AlertTarget, TargetStatus
 from rewinddb.server.cluster.members_tables import MemberRow
 from rewinddb.server.jobs.queue import JobDocument
+from rewinddb.server.monitoring.query_stats_table import QueryStatsRow
 
 TYPES_FILE = "console/src/reql/rows.ts"
 
@@ -40,6 +41,7 @@ STRUCTS = (
     IndexSuggestion,
     JobDocument,
     MemberRow,
+    QueryStatsRow,
     RestoreJob,
     ScheduleDocument,
     SessionState,

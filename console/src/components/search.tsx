@@ -16,6 +16,7 @@ const PAGES: Destination[] = [
   'Overview',
   'Data',
   'Explore',
+  'Queries',
   'Time',
   'Branches',
   'Backups',

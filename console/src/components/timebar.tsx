@@ -8,7 +8,7 @@ import { isAdmin } from '../state/server';
 import { Icon } from './icons';
 import { Strip, iso } from './strip';
 
-const SHOWS_NOW = new Set(['overview', 'branches', 'backups', 'cluster', 'logs']);
+const SHOWS_NOW = new Set(['overview', 'queries', 'branches', 'backups', 'cluster', 'logs']);
 
 export function TimeBar() {
   const at = viewedMs();

@@ -255,6 +255,14 @@ export interface HookChange {
   after: string | null;
 }
 
+export interface IndexAdvice {
+  db: string;
+  table: string;
+  field: string[];
+  index: string;
+  query: string;
+}
+
 export interface IndexChange {
   before: string | null;
   after: string | null;
@@ -403,6 +411,23 @@ export interface ProblemRow {
   fatal: boolean;
   message: string;
   remedy: string;
+}
+
+export interface QueryStatsRow {
+  id: string;
+  user: string;
+  db: string;
+  query: string;
+  calls: number;
+  errors: number;
+  total_sec: number;
+  mean_sec: number;
+  max_sec: number;
+  rows_read: number;
+  rows_returned: number;
+  index: string | null;
+  advice: IndexAdvice | null;
+  servers: string[];
 }
 
 export interface Remainder {

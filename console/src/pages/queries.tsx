@@ -1,0 +1,65 @@
+// Running queries, and the statistics per query shape.
+import { useState } from 'preact/hooks';
+import { Dialog, ErrorMessage } from '../components/controls';
+import { Card } from '../components/isolated';
+import { Running } from '../queries/running';
+import { type Column, SORT_ORDERS, Shapes } from '../queries/shapes';
+import type { QueryStatsRow } from '../reql/rows';
+import { r, system } from '../reql/terms';
+import { useQuery } from '../state/query';
+import { query, setParams } from '../state/route';
+import { isAdmin } from '../state/server';
+import { fetchNow, write } from '../state/session';
+
+const POLL_S = 5;
+const MAX_SHOWN = 100;
+
+export default function Queries() {
+  const order: Column = SORT_ORDERS.find(([name]) => name === query.value.get('order'))?.[0] ?? 'total_sec';
+  const { value, error, reload } = useQuery(
+    signal => fetchNow<QueryStatsRow[]>(system('query_stats').orderBy(r.desc(order)).limit(MAX_SHOWN), {}, signal),
+    [order],
+    POLL_S,
+  );
+  const [isResetting, setResetting] = useState(false);
+  const controls = (
+    <div class="row">
+      <select aria-label="Sort by" value={order} onChange={event => setParams({ order: event.currentTarget.value })}>
+        {SORT_ORDERS.map(([name, text]) => (
+          <option key={name} value={name}>
+            {text}
+          </option>
+        ))}
+      </select>
+      {isAdmin.value && (
+        <button class="button" onClick={() => setResetting(true)}>
+          Reset …
+        </button>
+      )}
+    </div>
+  );
+  return (
+    <div class="page">
+      <h1>{isAdmin.value ? 'Queries' : 'Your queries'}</h1>
+      <Card title="Running" class="scroll">
+        <Running />
+      </Card>
+      <Card title="By shape" class="scroll" action={controls}>
+        <ErrorMessage error={error} />
+        {value && <Shapes rows={value} order={order} onChanged={reload} />}
+        {value?.length === MAX_SHOWN && <p class="muted">Only the first {MAX_SHOWN} are shown.</p>}
+      </Card>
+      {isResetting && (
+        <Dialog
+          title="Reset the statistics?"
+          action="Reset"
+          isDestructive
+          onClose={() => setResetting(false)}
+          onAction={() => write(system('query_stats').delete()).then(reload)}
+        >
+          <p>The statistics of all users and servers start again from zero.</p>
+        </Dialog>
+      )}
+    </div>
+  );
+}

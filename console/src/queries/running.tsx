@@ -1,0 +1,106 @@
+// The queries that are running now, each with a button that cancels it.
+import { useState } from 'preact/hooks';
+import { seconds } from '../format';
+import { Dialog, ErrorMessage, notify } from '../components/controls';
+import { r, system } from '../reql/terms';
+import { useQuery } from '../state/query';
+import { fetchNow, isPermissionError, write } from '../state/session';
+
+const POLL_S = 2;
+const MAX_SHOWN = 50;
+
+/** A row of RethinkDB's table `jobs` with the type "query". */
+interface RunningQuery {
+  id: [string, string];
+  duration_sec: number;
+  servers: string[];
+  info: { client_address: string; client_port: number; user: string; query: string };
+}
+
+const isFeed = ({ info }: RunningQuery): boolean => /\.changes\(/.test(info.query);
+
+/** Brief queries of system tables are the console's own polls, such as the one that lists them. */
+const isPoll = ({ info, duration_sec: duration }: RunningQuery): boolean =>
+  duration < 1 && info.query.includes('r.db("rethinkdb")');
+
+export function Running() {
+  const { value, error, reload } = useQuery(
+    signal =>
+      fetchNow<RunningQuery[]>(system('jobs').filter({ type: 'query' }).orderBy(r.desc('duration_sec')), {}, signal),
+    [],
+    POLL_S,
+  );
+  const [target, setTarget] = useState<RunningQuery>();
+  const cancel = async (): Promise<void> => {
+    const { deleted } = await write<{ deleted: number }>(system('jobs').get(target!.id).delete());
+    notify(deleted ? 'The query was cancelled.' : 'The query had already ended.');
+    reload();
+  };
+  if (isPermissionError(error))
+    return (
+      <p class="muted">
+        They are shown to users who can read the table <code>rethinkdb.jobs</code>.
+      </p>
+    );
+  // Changefeeds run for as long as their clients, and would hide the slow queries.
+  const all = (error ? [] : (value ?? []))
+    .filter(one => !isPoll(one))
+    .sort((a, b) => Number(isFeed(a)) - Number(isFeed(b)));
+  return (
+    <>
+      <ErrorMessage error={error} />
+      {value && !error && !all.length && <p class="muted">No query is running.</p>}
+      {all.length > 0 && (
+        <table class="plain stacks running">
+          <thead>
+            <tr>
+              <th>Query</th>
+              <th>Client</th>
+              <th class="right">Duration</th>
+              <th>
+                <span class="sr-only">Actions</span>
+              </th>
+            </tr>
+          </thead>
+          <tbody>
+            {all.slice(0, MAX_SHOWN).map(one => (
+              <tr key={one.id[1]}>
+                <td class="whole">
+                  <code class="query-text" title={one.info.query}>
+                    {one.info.query}
+                  </code>
+                </td>
+                <td>
+                  {one.info.user}{' '}
+                  <span class="muted">
+                    from {one.info.client_address}:{one.info.client_port} on {one.servers.join(', ')}
+                  </span>
+                </td>
+                <td class="right nowrap">{seconds(one.duration_sec)}</td>
+                <td class="right">
+                  <button class="button danger" onClick={() => setTarget(one)}>
+                    Cancel …
+                  </button>
+                </td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      )}
+      {all.length > MAX_SHOWN && <p class="muted">{all.length - MAX_SHOWN} more are not shown.</p>}
+      {target && (
+        <Dialog
+          title="Cancel this query?"
+          action="Cancel the query"
+          dismissal="Keep it running"
+          isDestructive
+          onClose={() => setTarget(undefined)}
+          onAction={cancel}
+        >
+          <code class="query-text">{target.info.query}</code>
+          <p>Its client gets an error. Rows that it has already written stay written.</p>
+        </Dialog>
+      )}
+    </>
+  );
+}
