@@ -5,7 +5,7 @@ Streams continue in a StreamCursor or a FeedCursor. The terms themselves are imp
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from contextlib import nullcontext
 from functools import partial
 from typing import Any, Final
@@ -36,7 +36,7 @@ from rewinddb.reql.parallel_scan import PartScan, ScanStrategy, read_all
 from rewinddb.reql.point_get import compile_point_get
 from rewinddb.reql.profile import STREAM, TimedData, Trace, describe, is_profile_requested
 from rewinddb.reql.query_parser import LARGE_QUERY_BYTES, parse_query
-from rewinddb.reql.query_stats import Call, response_counts, rows_in
+from rewinddb.reql.query_stats import SAMPLE_MASK, Call, Entry, response_counts, rows_in
 from rewinddb.reql.query_text import ShapeTexts
 from rewinddb.reql.registry import ROOT_TERMS, has_trait
 from rewinddb.reql.responses import (
@@ -160,6 +160,7 @@ class CompiledQuery:
         short_reads: The tables that it reads, if it may run without a fiber (see `short_reads`).
         writes: Whether it changes anything.
         texts: Its description for the log.
+        kept_stats: The statistics that its fast paths have used lately.
         stats_texts: Its description for the statistics; None if it is not recorded.
         may_be_slow_per_row: A single row may be expensive.
         ends_with_write: Its root is its only write, so no work follows the last commit, and no second attempt.
@@ -175,6 +176,7 @@ class CompiledQuery:
         "has_projection",
         "is_atomic",
         "is_profiled",
+        "kept_stats",
         "large_tree",
         "may_be_slow_per_row",
         "may_wait_forever",
@@ -210,6 +212,7 @@ class CompiledQuery:
         self.writes = compiler.write_count > 0
         label = given["query_label"].constant if "query_label" in given else None
         self.texts = ShapeTexts(root.raw, label, self.is_atomic)
+        self.kept_stats: dict[Hashable, Entry] = {}
         self.stats_texts = None
         if not compiler.names_system_db:
             shown = [root.term, [None]] if is_large else root.raw
@@ -311,29 +314,41 @@ class ReqlEvaluator:
             return shape.point_get(self._world, context.user, parameters)
         world = self._world
         result: bytes | DeferredResponse | None = None
+        user, texts = context.user, shape.stats_texts
         if shape.short_reads is not None:
+            key: Hashable = user, texts and texts.of(parameters)
+            stats = shape.kept_stats.get(key)
+            if stats is None or stats.revision != world.data.catalog.revision:
+                stats = world.query_stats.keep_entry(shape.kept_stats, key, user, texts, parameters)
+            read = (
+                read_inline if stats.inline_reads & SAMPLE_MASK else partial(stats.sample, world.seconds, read_inline)
+            )
             try:
-                result = read_inline(
+                result = read(
                     shape.root,
                     shape.short_reads,
                     world,
-                    context.user,
+                    user,
                     parameters,
                     shape.slot_count,
                     shape.has_functions,
-                    Call(world.query_stats, world.seconds, context.user, shape.stats_texts, parameters),
+                    stats,
+                    texts,
                 )
             except NeedsFiber:
                 shape.short_reads = None
         elif shape.write is not None and not (self._order.queues and connection_of(context) in self._order.queues):
             text = shape.texts.of(parameters)
             query = (context.queries or self._queries_of(context)).get(text) or self._add_query(context, text)
-            call = Call(world.query_stats, world.seconds, context.user, shape.stats_texts, parameters)
+            stats = shape.kept_stats.get(query)
+            if stats is None or stats.revision != world.data.catalog.revision:
+                stats = world.query_stats.keep_entry(shape.kept_stats, query, user, texts, parameters)
+            start_s = world.seconds()
             result = write_inline(shape.write, world, query, parameters, shape.slot_count)
             if isinstance(result, DeferredResponse):
-                result.begin = partial(call.record_when_done, result.begin, shape.root.term != Term.INSERT, "", 1)
+                result.begin = partial(stats.await_write, world.seconds, start_s, result.begin)
             elif result is not None:
-                call.record(1, "", 1)
+                stats.end_write(world.seconds, start_s, lambda error: None)
         if result is None:
             self._tried_inline = (body, parsed)
         return result

@@ -19,7 +19,7 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.no_fibers import ATOMIC
 from rewinddb.reql.nodes import Node, Parameter
 from rewinddb.reql.permissions import require_table
-from rewinddb.reql.query_stats import TIMED_GETS, Call, Entry
+from rewinddb.reql.query_stats import SAMPLE_MASK, Call, Entry
 from rewinddb.reql.query_text import ShapeTexts
 from rewinddb.reql.responses import DeferredRead, QueryAborted
 from rewinddb.reql.stored_tables import StoredTable, has_constant_name
@@ -70,16 +70,16 @@ def compile_point_get(root: Node, texts: ShapeTexts | None) -> PointGet | None:
             if world.disk.is_slow and (load := world.disk.plan_get(table_id, key)) is not None:
                 call = Call(world.query_stats, world.seconds, user, texts, parameters)
                 return read_after(load, partial(_get_loaded, data, revision, traffic, table_id, key, call))
-            if stats.gets & TIMED_GETS:
+            if stats.inline_reads & SAMPLE_MASK:
                 row = data.get(table_id, key)
             else:
-                if stats.is_dropped:
+                if stats.revision < 0:
                     readers[user] = stats = world.query_stats.entry(user, texts, parameters)
-                row = stats.time_get(world.seconds, data.get, table_id, key)
+                row = stats.sample(world.seconds, data.get, table_id, key)
         except (ReqlError, RewindError):
             return None  # the general path raises it again, with its backtrace
         traffic.read += 1
-        stats.gets += 1
+        stats.inline_reads += 1
         return row or stats.count_miss()
 
     return point_get

@@ -9,8 +9,9 @@ Invariant: nothing here holds a value of a query or of a row.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from hashlib import blake2b
 from typing import Any, Final, TypeVar
 
@@ -28,7 +29,8 @@ _T = TypeVar("_T")
 _Key = tuple[str, str, str]  # user, default database, text
 
 ENTRY_BYTES: Final = 800  # of an entry's objects, without its texts
-TIMED_GETS: Final = 63  # a mask: one of 64 cached point gets is timed, since reading the clock would slow them
+MAX_KEPT_ENTRIES: Final = 64  # by the fast paths of one compiled query
+SAMPLE_MASK: Final = 63  # one of 64 inline reads is timed, since reading the clock would slow them
 
 
 class ShapeStats(msgspec.Struct, array_like=True, gc=False):
@@ -70,51 +72,84 @@ class ShapeStats(msgspec.Struct, array_like=True, gc=False):
 
 
 class Entry:
-    """The totals of a shape in this process, and the counters of the point get fast path.
+    """The totals of a shape in this process, and the counters of the fast paths, which keep their entries.
 
-    That path keeps its entry. It looks at `is_dropped` only before a timed get, so `drop` makes the next one timed.
+    Attributes:
+        inline_reads: Reads that did not wait. Each counts as one row read and returned; `totals` has the difference.
+        revision: That of the catalog in which its user was last seen, or -1 once it is dropped.
     """
 
-    __slots__ = ("_get_count", "_get_s", "gets", "is_analyzed", "is_dropped", "last_s", "misses", "revision", "totals")
+    __slots__ = ("_sample_count", "_sample_s", "inline_reads", "is_analyzed", "last_s", "revision", "totals")
 
-    def __init__(self, totals: ShapeStats) -> None:
+    def __init__(self, totals: ShapeStats, revision: int) -> None:
         self.totals = totals
-        self.revision = -1  # of the catalog in which its user was last seen
+        self.revision = revision
         self.last_s = 0.0
-        self.is_analyzed = self.is_dropped = False
-        self.gets = self.misses = self._get_count = 0
-        self._get_s = 0.0
+        self.is_analyzed = False
+        self.inline_reads = self._sample_count = 0
+        self._sample_s = 0.0
 
     @property
     def size(self) -> int:
         totals = self.totals
         return ENTRY_BYTES + sys.getsizeof(totals.query) + len(totals.user) + len(totals.db)
 
-    def time_get(self, seconds: Callable[[], float], get: Callable[[int, bytes], _T], table_id: int, key: bytes) -> _T:
+    def sample(self, seconds: Callable[[], float], read: Callable[..., _T], *arguments: Any) -> _T:
+        """Times an inline read."""
         start_s = seconds()
-        row = get(table_id, key)
+        result = read(*arguments)
         self.last_s = seconds()
-        self._get_count += 1
-        self._get_s += self.last_s - start_s
+        self._sample_count += 1
+        self._sample_s += self.last_s - start_s
         self.totals.max_s = max(self.totals.max_s, self.last_s - start_s)
-        return row
+        return result
+
+    def record(self, rows_read: int, index: str, rows_returned: int) -> None:
+        """Counts an inline read other than a point get."""
+        totals = self.totals
+        self.inline_reads += 1
+        totals.rows_read += rows_read - 1
+        totals.rows_returned += rows_returned - 1
+        totals.index = index
 
     def count_miss(self) -> bytes:
-        """Counts a point get without a row, and returns its result."""
-        self.misses += 1
+        """Notes that a point get has found no row, and returns its result."""
+        self.totals.rows_returned -= 1
         return b"null"
 
+    def await_write(
+        self, seconds: Callable[[], float], start_s: float, begin: Callable[[DoneCallback], object], done: DoneCallback
+    ) -> None:
+        """Replaces the `begin` of a single-row write, and records the write when the log has it."""
+        begin(partial(self.end_write, seconds, start_s, done))
+
+    def end_write(
+        self, seconds: Callable[[], float], start_s: float, done: DoneCallback, error: BaseException | None = None
+    ) -> None:
+        totals = self.totals
+        self.last_s = now_s = seconds()
+        totals.calls += 1
+        totals.total_s += (elapsed_s := now_s - start_s)
+        if elapsed_s > totals.max_s:
+            totals.max_s = elapsed_s
+        if error is None:
+            totals.rows_returned += 1
+        else:
+            totals.errors += 1
+        done(error)
+
     def snapshot(self) -> ShapeStats:
-        """The totals, including those of the fast path."""
+        """The totals, including those of inline reads."""
         totals = msgspec.structs.replace(self.totals)
-        totals.calls += self.gets
-        totals.rows_read += self.gets
-        totals.rows_returned += self.gets - self.misses
-        totals.total_s += self.gets * self._get_s / max(self._get_count, 1)
+        totals.calls += self.inline_reads
+        totals.rows_read += self.inline_reads
+        totals.rows_returned += self.inline_reads
+        totals.total_s += self.inline_reads * self._sample_s / max(self._sample_count, 1)
         return totals
 
     def drop(self) -> None:
-        self.is_dropped, self.gets = True, 0
+        """A point get looks at `revision` only before a sample, so the next one is made a sample."""
+        self.revision, self.inline_reads = -1, 0
 
 
 class QueryStats:
@@ -126,7 +161,7 @@ class QueryStats:
         self._keys: dict[str, _Key] = {}  # by `ShapeStats.id`
         self._entries: dict[_Key, Entry] = {}
         self._bytes = 0
-        self._discarded = Entry(ShapeStats("", "", "", ""))
+        self._discarded = Entry(ShapeStats("", "", "", ""), 0)
         self._discarded.is_analyzed = True
 
     def entry(self, user: str, texts: ShapeTexts | None, parameters: Sequence[Any]) -> Entry:
@@ -134,6 +169,16 @@ class QueryStats:
         if texts is None or not self._max_bytes:
             return self._discarded
         return self._entry((user, texts.default_db, texts.of(parameters)))
+
+    def keep_entry(
+        self, kept: dict[Hashable, Entry], key: Hashable, user: str, texts: ShapeTexts | None, parameters: Sequence[Any]
+    ) -> Entry:
+        """Like `entry`, but also puts it into `kept`, where it is valid while its `revision` is the catalog's."""
+        if len(kept) >= MAX_KEPT_ENTRIES:
+            kept.clear()
+        kept[key] = entry = self.entry(user, texts, parameters)
+        entry.revision = self._catalog().revision
+        return entry
 
     def add_all(self, stats: Iterable[ShapeStats], now_s: float) -> None:
         """Adds the totals that another process has taken."""
@@ -184,7 +229,7 @@ class QueryStats:
 
     def _add(self, key: _Key) -> Entry:
         user, db, query = key
-        entry = Entry(ShapeStats(user, self._incarnation(user), db, query))
+        entry = Entry(ShapeStats(user, self._incarnation(user), db, query), self._catalog().revision)
         while self._entries and self._bytes + entry.size > self._max_bytes:
             self._evict()
         self._entries[key] = entry

@@ -18,7 +18,8 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.no_fibers import NoFiber
 from rewinddb.reql.nodes import Node
 from rewinddb.reql.prefetch import NeedsDisk
-from rewinddb.reql.query_stats import Call, rows_in
+from rewinddb.reql.query_stats import Call, Entry, rows_in
+from rewinddb.reql.query_text import ShapeTexts
 from rewinddb.reql.registry import has_trait
 from rewinddb.reql.responses import DeferredRead, QueryAborted
 from rewinddb.reql.stored_tables import has_constant_name
@@ -76,7 +77,8 @@ def read_inline(
     parameters: list[Any],
     slot_count: int,
     checks_text_size: bool,
-    call: Call,
+    stats: Entry,
+    texts: ShapeTexts | None,
 ) -> bytes | DeferredRead | None:
     """Runs a short query and returns its result as JSON, or None to fall back to the general path.
 
@@ -86,10 +88,13 @@ def read_inline(
     env.params = parameters
     env.read_prepared = True
     env.checks_text_size = checks_text_size
-    return _run(root, tables, env, call, 0)
+    return _run(root, tables, env, stats, texts, 0)
 
 
-def _run(root: Node, tables: list[Node], env: Env, call: Call, wait_count: int) -> bytes | DeferredRead | None:
+def _run(
+    root: Node, tables: list[Node], env: Env, stats: Entry | Call, texts: ShapeTexts | None, wait_count: int
+) -> bytes | DeferredRead | None:
+    """`stats` is a `Call` once the query has waited, since it is then timed."""
     data = env.data
     if not data.can_read(data.newest_soft[0]):
         return None
@@ -106,13 +111,21 @@ def _run(root: Node, tables: list[Node], env: Env, call: Call, wait_count: int) 
         found: bytes = value.text() if value.__class__ is SingleSelection else d.dumps(value)
         if len(found) <= MAX_RESULT_BYTES:
             text = found
-            call.record(env.rows_read, env.index_used, 0 if found == b"null" else rows_in(value))
+            stats.record(env.rows_read, env.index_used, 0 if found == b"null" else rows_in(value))
     except NeedsDisk as miss:
         if wait_count < MAX_DISK_WAITS:
+            world = env.world
+            call = (
+                stats
+                if isinstance(stats, Call)
+                else Call(world.query_stats, world.seconds, env.user, texts, env.params)
+            )
             return read_after(miss.load, partial(_run_again, root, tables, env, call, wait_count + 1))
     except (ReqlError, RewindError) as error:  # the general path raises it again, with its backtrace
-        if wait_count and isinstance(error, ReqlOpFailedError):  # but could find another table under the name
-            call.record_error()
+        if isinstance(stats, Call) and isinstance(
+            error, ReqlOpFailedError
+        ):  # but could find another table under the name
+            stats.record_error()
             raise QueryAborted(error) from None
     finally:
         if text is None:  # the next run reads and counts the same rows again
@@ -125,6 +138,6 @@ def _run(root: Node, tables: list[Node], env: Env, call: Call, wait_count: int) 
 def _run_again(root: Node, tables: list[Node], env: Env, call: Call, wait_count: int) -> bytes | DeferredRead | None:
     env.fibers = NoFiber(NeedsFiber, MAX_YIELDS)
     try:
-        return _run(root, tables, env, call, wait_count)
+        return _run(root, tables, env, call, None, wait_count)
     except NeedsFiber:
         return None
