@@ -28,6 +28,8 @@ _NUMBERED_NAME: Final = re.compile(r"[^\W\d]\D*\d\d?\D*")  # such as `address 2`
 
 def is_row(first: Sequence[str], rows: Sequence[Sequence[str]]) -> bool:
     """Whether `first` may well be a row like those below it: as many of its cells speak for that as against it."""
+    if not rows and any(character.isdecimal() for cell in first for character in cell):
+        return True  # nothing shows that they are names
     columns, names = list(_columns(first, rows)), _count_names(first, rows)
     values = sum(_is_like_column(cell, below) for cell, below in columns)
     if not values:

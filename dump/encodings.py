@@ -62,6 +62,7 @@ _CLEAR_WORDS: Final = 2  # in at least so many words that they read differently
 _CLEAR_BYTES: Final = 12  # the bytes that are not ASCII, below which only _WESTERN can be clear
 _WESTERN_PRIOR: Final = 1.5  # where the detector is in doubt, the most common encoding is listed first
 _FIELD: Final = re.compile(rb"[^\s,;\"']+")
+_BEYOND_ASCII: Final = re.compile(r"[a-zA-Z]*[^\x00-\x7f](?:[a-zA-Z]|[^\x00-\x7f])*")
 _LATIN: Final = r"a-zA-Z\u00c0-\u024f"
 _LETTERS: Final = re.compile(r"[^\W\d_]+")
 # Signs of units and amounts, which Unicode counts as letters or which stand within words: µg/m³, 1½, nº
@@ -142,9 +143,9 @@ def detect_encoding(sample: bytes, among: Iterable[str] = ENCODINGS) -> Encoding
 def _outweighs(candidate: EncodingCandidate, other: EncodingCandidate, words: list[bytes]) -> bool:
     """Whether the words in which two readings differ clearly speak for the first."""
     differing = [row for row in zip(words, candidate.words, other.words, strict=True) if row[1] != row[2]]
-    if len(differing) < _CLEAR_WORDS:
-        return False
     raw, own, others = zip(*differing, strict=True)
+    if len({part for word in own for part in _BEYOND_ASCII.findall(word)}) < _CLEAR_WORDS:
+        return False
     if not any(map(_is_plausible, others)):
         return True
     confidences = _confidences(raw)

@@ -121,6 +121,7 @@ def test_spreadsheet_output() -> None:
         (b"2024/03/01,Bakery,-4.20\n2024/03/02,Rent,-750.00\n", "--no-header"),
         (b"Bakery,-4.20\nRent,750\n", "--no-header"),
         (b"Bakery,-4.20\n", "--no-header"),
+        (b"Ann,ORD-67\n", "--no-header"),
         (b"01-Mar-2024,Bakery\n02-Apr-2024,Rent\n", "--no-header"),
         (b"ORD-1,Ann\nORD-2,Bob\n", "--no-header"),
         (b"Ann,Bonn\nBob,Bonn\n", "--no-header"),

@@ -70,3 +70,8 @@ def test_encodings_that_agree_at_first_are_compared_again_where_they_differ(monk
 def test_damaged_utf8_is_not_taken_for_another_encoding(chunk):
     with pytest.raises(UnfitArchive, match="line 3"):
         read("Köln\nZürich\n".encode() + "Müller\n".encode("windows-1252"), chunk)
+
+
+def test_one_word_in_several_fields_is_not_enough_evidence():
+    with pytest.raises(UnfitArchive, match="Gdańsk"):
+        read('a|b\n"The ""Gdańsk"" album"|1\nGdańsk|2\n'.encode("cp852"))

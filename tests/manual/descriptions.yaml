@@ -24,7 +24,7 @@ system_tables:
   logs: Recent lines of the server log
   members: "[Cluster members](cluster.md#manage-members)"
   permissions: Grants
-  processes: "Each server's main process and [readers](readers.md)"
+  processes: "Each server's main process and [readers](readers.md). `resources` counts the feed subscriptions, snapshots and table reservations that their queries hold"
   query_stats: "[Statistics](query-statistics.md) for each shape of query. Users see their own"
   recovery_targets: "[Resolves a recovery target](time-travel-queries.md#pin-a-point-in-time) to a log index. Read with `get`"
   restorable: "The [earliest restorable time](point-in-time-recovery.md#without-a-vault)"
