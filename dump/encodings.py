@@ -148,6 +148,8 @@ def _outweighs(candidate: EncodingCandidate, other: EncodingCandidate, words: li
         return False
     if not any(map(_is_plausible, others)):
         return True
+    if all(map(_is_plausible, others)) and any(map(_UNIT_SIGN.search, others)):
+        return False  # the detector knows languages, and takes any letters for likelier than units
     confidences = _confidences(raw)
     return confidences[own] > _CLEAR_MARGIN * confidences[others]
 

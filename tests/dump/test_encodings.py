@@ -75,3 +75,9 @@ def test_damaged_utf8_is_not_taken_for_another_encoding(chunk):
 def test_one_word_in_several_fields_is_not_enough_evidence():
     with pytest.raises(UnfitArchive, match="Gdańsk"):
         read('a|b\n"The ""Gdańsk"" album"|1\nGdańsk|2\n'.encode("cp852"))
+
+
+@pytest.mark.parametrize("encoding", ["windows-1252", "cp850"])
+def test_units_are_not_taken_for_letters(encoding):
+    with pytest.raises(UnfitArchive, match="µg/m³"):
+        read("dust (µg/m³),ozone (µg/m³)\n1,2\n".encode(encoding))
