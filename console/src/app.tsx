@@ -37,7 +37,14 @@ function CurrentPage({ name }: { name: string }) {
   const [error, setError] = useState<Error>();
   useEffect(() => {
     setError(undefined);
-    PAGES[name]?.load().then(({ default: Page }) => setLoaded({ name, Page }), setError);
+    let isCurrent = true; // a page that was left may finish loading after this one
+    PAGES[name]?.load().then(
+      ({ default: Page }) => isCurrent && setLoaded({ name, Page }),
+      failure => isCurrent && setError(failure),
+    );
+    return () => {
+      isCurrent = false;
+    };
   }, [name]);
   if (PAGES[name] === undefined || (openBranch !== null && !canOpen(name)))
     return (
