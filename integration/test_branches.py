@@ -317,8 +317,7 @@ def test_command_output_and_errors(serve):
     assert re.search(rf"\nstaging +{port} +awake .* (89|90) minutes\n", said(server, "list")[1])
     assert said(server, "create", "staging")[::2] == (
         1,
-        "Error: The branch staging already exists. "
-        f"`rewinddb branch reset staging -c 127.0.0.1:{server.port}` recreates it.\n",
+        "Error: The branch staging already exists. `rewinddb branch reset staging` recreates it.\n",
     )
     assert said(server, "create", "x", "--expires", "soon")[0] == 2
     assert said(server, "run", "no-such-command")[0] == 2
