@@ -312,12 +312,12 @@ class Call:
     ) -> None:
         """Replaces the `begin` of a response that waits for the log."""
 
-        def on_done(error: BaseException | None = None, value: Any = None) -> None:
+        def on_done(error: BaseException | None = None) -> None:
             if error is None:
                 self.record(rows_read, index, rows_returned)
             else:
                 self.record_error()
-            done(error, value)
+            done(error)
 
         begin(on_done)
 

@@ -276,7 +276,7 @@ def test_progress_is_counted_without_a_terminal() -> None:
         (dump, ["-f", "rows.csv"], "Output file already exists"),
         (dump, ["-f", "folder"], "Output file already exists"),
         (dump, ["-f", "folder", "--overwrite-file"], "Output file already exists"),
-        (restore, ["folder"], "`rewinddb import -d folder`"),
+        (restore, ["folder"], "`rewinddb import -d folder -c 127.0.0.1:"),
         (restore, ["none.tar"], "Archive file does not exist: none.tar"),
         (export, ["-d", "folder"], "--directory value already exists"),
         (export, ["-d", "new", "--fields", "a"], "--fields option can only be used when exporting a single table"),

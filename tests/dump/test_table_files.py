@@ -49,7 +49,7 @@ def test_unrecognized_name_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "orders.txt").write_text("id\n1\n")
     with pytest.raises(ToolFailed, match="--format"):
         describe_file(tmp_path / "orders.txt", TABLE, None)
-    with pytest.raises(ToolFailed, match="rewinddb restore all"):
+    with pytest.raises(ToolFailed, match=f"rewinddb restore {tmp_path}/all"):
         describe_file(tmp_path / "all.tar.gz", TABLE, None)
 
 
@@ -87,8 +87,8 @@ def test_invalid_table_name_is_rejected(tmp_path: Path, name: str) -> None:
 @pytest.mark.parametrize(
     ("name", "hint"),
     [
-        ("all.tgz", "rewinddb restore all.tgz"),
-        ("all.tar", "rewinddb restore all.tar"),
+        ("all.tgz", "rewinddb restore {path}"),
+        ("all.tar", "rewinddb restore {path}"),
         ("rows.txt", "Unrecognized file format: txt."),
         ("rows", "Unrecognized file format: rows."),
     ],
@@ -96,7 +96,7 @@ def test_invalid_table_name_is_rejected(tmp_path: Path, name: str) -> None:
 def test_unknown_suffix_needs_format_option(tmp_path: Path, name: str, hint: str) -> None:
     with pytest.raises(ToolFailed) as failed:
         describe_file(tmp_path / name, TABLE, None)
-    assert hint in str(failed.value)
+    assert hint.format(path=tmp_path / name) in str(failed.value)
     assert describe_file(tmp_path / name, TABLE, "csv").file_format == "csv"
 
 

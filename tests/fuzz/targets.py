@@ -446,7 +446,8 @@ def http_headers(directory):
             isSecure=bool,
         )
         login = UserDirectory(users.get, b"secret", lambda: 0.0)
-        clients = SimpleNamespace(login=login, timers=None, random_bytes=bytes, seconds=float)
+        logins = SimpleNamespace(refusal=lambda user: None)
+        clients = SimpleNamespace(login=login, logins=logins, timers=None, random_bytes=bytes, seconds=float)
         gate = WebLogin(clients, frozenset({"db"}), True, frozenset({"*.example.org"}))
         gate.user(RequestCredentials(gate.origin(request), header(request, "authorization"), None, None, True))
 

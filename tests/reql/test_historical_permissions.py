@@ -25,7 +25,7 @@ from rewinddb.reql.historical_permissions import (
 )
 from rewinddb.server.data.views import ViewData
 from rewinddb.server.system_tables.table import system_table_uuid
-from tests.reql.conftest import SmallWorld
+from tests.reql.conftest import DATABASE, SmallWorld
 
 DB = r.db("test")
 T = DB.table("t")
@@ -213,7 +213,7 @@ def test_grants_on_objects_created_in_the_same_entry_are_kept(world: UserWorld) 
 
 def test_table_created_and_dropped_in_one_entry_leaves_no_record(world: UserWorld) -> None:
     job = (int(Kind.PUT_SYSTEM), "restores", "one", {"state": "done"})  # unrelated effects are ignored
-    made = (int(Kind.CREATE_TABLE), 99, "7ab1e000-0000-4000-8000-000000000099", "d1000000", "u", "id", {})
+    made = (int(Kind.CREATE_TABLE), 99, "7ab1e000-0000-4000-8000-000000000099", DATABASE, "u", "id", {})
     world.data.change_catalog(lambda catalog, allocate_id: ([job, made, (int(Kind.DROP_TABLE), 99)], None))
     assert not world.machine.catalog.documents(DROPPED_GRANTS.name)
     assert world.machine.catalog.documents("restores") == {"one": {"state": "done"}}

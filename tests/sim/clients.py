@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError, RewindError
 from rewinddb.reql.responses import ATOM, DeferredResponse, Response
+from tests import commit_kit
 from tests.sim.linearizability import Act, Operation, Value
 from tests.sim.server import SimServer
 
@@ -52,10 +53,10 @@ class Request:
                 return False
         effects: list[Effect] = [(Kind.PUT_ROW, TABLE, self.key, str(operation.value).encode())]
         if act is Act.WRITE:
-            begin = replica.promise(effects, "hard")
+            begin = commit_kit.promise(replica, effects, "hard")
             assert begin is not None
             return DeferredResponse(Response(ATOM, [b"true"]), begin)
-        replica.commit(effects, "hard")
+        commit_kit.commit(replica, effects, "hard")
         return True
 
     def _read(self) -> Value:
@@ -115,7 +116,7 @@ class Client:
         """Makes a soft write, and reads it on every follower as soon as it is acknowledged."""
         value = self._simulation.new_value()
         try:
-            leader.replica.promise([(Kind.PUT_ROW, TABLE, SOFT_KEY, b"%d" % value)], "soft")
+            commit_kit.promise(leader.replica, [(Kind.PUT_ROW, TABLE, SOFT_KEY, b"%d" % value)], "soft")
         except RewindError:
             return
         for server in leader.others():

@@ -271,6 +271,7 @@ class SimServer:
             self.pending,
             self.fibers,
             lambda: self.time.now_ms(),
+            require_feature=lambda feature: None,
             on_proposed=self.machine.note_proposed,
             seconds=self.clock.seconds,
         )

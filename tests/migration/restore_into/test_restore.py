@@ -297,7 +297,7 @@ def test_past_table_has_row_count_and_sync_gap(past, then):
 def test_refused_insert_raises(past):
     now = now_with([THEN[0]])
     now.rewrite_result = lambda query, value: (
-        {"errors": 1, "first_error": "No room."} if query.statement == "insert" else value
+        {**value, "inserted": 0, "errors": 1, "first_error": "No room."} if query.statement == "insert" else value
     )
     with pytest.raises(ToolFailed, match="No room"):
         apply_plan(past, now, keys=[3])
