@@ -80,3 +80,10 @@ def test_partitioned_follower_returns_no_stale_row(cluster):
         finally:
             cluster.heal()
         assert wait_until(lambda: TABLE.get(3).run(conn), "a read after the partition")["n"] == 1
+
+
+def test_query_that_cancels_jobs_spares_itself(cluster):
+    itself = r.db("rethinkdb").table("jobs").filter(lambda job: job["info"]["query"].default("").match("spared"))
+    for member in (cluster.leader(), cluster.followers()[0]):
+        with member.connect() as conn:
+            assert itself.delete().do(lambda result: [result["deleted"], TABLE.count()]).run(conn) == [1, 1000]

@@ -252,10 +252,14 @@ class Clients:
         return len(active) + self.others.active
 
     def kill(self, query_id: str) -> bool:
-        """Cancels a query listed by `running`. Returns False if the ID is unknown."""
+        """Cancels a query listed by `running`. Returns False if the ID is unknown.
+
+        The calling query is spared, so that it can cancel the others that its filter matches, and count them.
+        """
         for connection, query in self._queries():
             if self._query_id(connection, query.serial) == query_id:
-                connection.kill(query, KILLED)
+                if query.fiber is None or query.fiber is not self.fibers.current:
+                    connection.kill(query, KILLED)
                 return True
         return False
 

@@ -232,10 +232,11 @@ class Forwarder:
         return [served.as_running_query() for served in self._serving.values()]
 
     def kill(self, query_id: str) -> bool:
-        """Cancels a query listed by `running`. Returns False if the ID is unknown."""
+        """See `Clients.kill`."""
         for served in list(self._serving.values()):
             if served.query_id == query_id:
-                served.kill(KILLED)
+                if served.fiber is None or served.fiber is not self._pool.current:
+                    served.kill(KILLED)
                 return True
         return False
 
