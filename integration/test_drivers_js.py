@@ -46,6 +46,7 @@ def test_examples_of_the_manual_compile_and_print_what_their_comments_say(start,
     (programs / "bank.mts").write_text(code_in("typescript"))
     (programs / "bank_official.mjs").write_text(code_in("javascript"))
     [compiler] = re.findall(r"^npx (tsc .*)", code_in("sh"), re.MULTILINE)
+    compiler = compiler.replace("--skipLibCheck", "")  # which would also skip rewinddb.d.ts
     output_of(["npx", "--no", "--", *shlex.split(compiler), "options.mts"], programs)
     for file, language in (("bank.mjs", "typescript"), ("bank_official.mjs", "javascript")):
         expected = re.findall(r"^console\.log\(.*; // (.*)", code_in(language), re.MULTILINE)
