@@ -49,14 +49,16 @@ def scrub_jobs(catalog: Catalog, erasures: Iterable[tuple[Sequence[TableRecord],
             done = (
                 None if undo.done is None or is_erased(key_from_bytes(bytes.fromhex(undo.done[1])), ()) else undo.done
             )
-            new = replace(new, keys=scrub_keys(undo.keys, undo.tables), done=done)
+            tables = [*undo.tables, undo.into] if undo.tables and undo.into else undo.tables
+            new = replace(new, keys=scrub_keys(undo.keys, tables), done=done)
         if new != undo:
             yield UNDOS.put(catalog, undo.id, new)
     for restore in RESTORES.all(catalog).values():
         if restore.keys and restore.state not in ACTIVE:
-            scrubbed = replace(restore, keys=scrub_keys(restore.keys, restore.tables))
+            tables = [*restore.tables, *restore.restored, *restore.renames.values()] if restore.tables else []
+            scrubbed = replace(restore, keys=scrub_keys(restore.keys, tables))
             if restore.not_there:
-                scrubbed = replace(scrubbed, not_there=scrub_keys(restore.not_there, restore.tables))
+                scrubbed = replace(scrubbed, not_there=scrub_keys(restore.not_there, tables))
             if scrubbed != restore:
                 yield RESTORES.put(catalog, restore.id, scrubbed)
 

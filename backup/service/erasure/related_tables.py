@@ -130,8 +130,8 @@ class TableGraph:
         def carries(source: Source) -> bool:
             return source.keys is None or any(bytes.fromhex(key) in coverage.keys for key in source.keys)
 
-        has_keys = any(source.keys for source in self.records[table_id].sources)
-        return has_keys and self._copies_of([table_id], carries) <= coverage.covered.keys()
+        arrivals = [one.copied_after for one in self.records[table_id].sources if one.keys and carries(one)]
+        return bool(arrivals) and self._copies_of([table_id], carries, after=min(arrivals)) <= coverage.covered.keys()
 
     def replaced_uuids(self, coverage: Coverage) -> tuple[str, ...]:
         """Returns the UUIDs of the tables that earlier releases replaced by the named one, and that have no record."""
@@ -165,9 +165,14 @@ class TableGraph:
         for listing, digests in groups.items():
             yield KeyDigests(secret=keys.secret, digests=frozenset(digests)), _carrying(listing)
 
-    def _copies_of(self, table_ids: Collection[int], carries: Carries, barred: Collection[int] = ()) -> set[int]:
-        """Follows the rows forwards. A copy that was made of a table before they arrived there does not have them."""
-        arrivals = dict.fromkeys(table_ids, -1)
+    def _copies_of(
+        self, table_ids: Collection[int], carries: Carries, barred: Collection[int] = (), after: int = -1
+    ) -> set[int]:
+        """Follows the rows forwards. A copy that was made of a table before they arrived there does not have them.
+
+        `after` is the last log index before they arrived in `table_ids`.
+        """
+        arrivals = dict.fromkeys(table_ids, after)
         pending = list(table_ids)
         while pending:
             table_id = pending.pop()

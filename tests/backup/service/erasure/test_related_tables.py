@@ -78,6 +78,16 @@ def test_keys_are_kept_while_they_lead_to_a_spared_copy(tables):
         assert found.may_forget_keys(other, *found.cover("db.other", KEYS, with_copies)) == with_copies
 
 
+def test_keys_are_not_kept_for_a_copy_that_never_had_them(tables):
+    other = tables.create("other")
+    before = tables.log_index
+    tables.restore(other, "earlier")
+    tables.restore_keys(1, other, b"key")
+    tables.restore(other, "other", as_of=before)
+    found = graph(tables)
+    assert found.may_forget_keys(other, *found.cover("db.t", KEYS, True))
+
+
 def test_copies_of_copies_are_covered_and_a_live_source_is_named(tables):
     first = tables.restore(1, "first")
     second = tables.restore(first, "second")
