@@ -26,6 +26,9 @@ class BranchErasures:
     def names(self) -> list[str]:
         return sorted(branch.record.name for branch in self._branches)
 
+    def sizes(self) -> list[int]:
+        return [branch.size.own + branch.size.shared for branch in self._branches]
+
     async def erase(self, erasures: Sequence[Erasure]) -> None:
         for branch in self._branches:
             if (process := branch.process) is not None:

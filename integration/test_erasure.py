@@ -222,6 +222,7 @@ def test_restored_key_is_erased_in_the_other_table_and_leaves_no_trace(start, co
     create_people(conn)
     r.table_create("staff").run(conn)
     r.table("staff").insert({"id": "other"}).run(conn)
+    done(conn, "restores", to="latest", tables=["test.staff"], **{"as": {"test.staff": "test.earlier"}})
     done(conn, "restores", to="latest", tables=["test.people"], key=KEY, **{"as": {"test.people": "test.staff"}})
     hexadecimal = primary_key_bytes(KEY).hex()
     assert files_with([hexadecimal], tmp_path / "data")
@@ -230,6 +231,18 @@ def test_restored_key_is_erased_in_the_other_table_and_leaves_no_trace(start, co
 
     assert list(r.table("staff").run(conn)) == [{"id": "other"}]
     assert files_with([*NEEDLES, hexadecimal], tmp_path / "data") == []
+
+
+def test_erasure_in_the_destination_removes_the_key_from_the_jobs_that_filled_it(conn):
+    create_people(conn)
+    r.table_create("staff").run(conn)
+    done(conn, "restores", to="latest", tables=["test.people"], key=KEY, **{"as": {"test.people": "test.staff"}})
+    PEOPLE.get(KEY).delete().run(conn)
+    done(conn, "undos", queries=[versions(conn)[-1]["query"]], tables=["test.people"], keys=[KEY], into="test.reverted")
+
+    for table, jobs in (("test.staff", "restores"), ("test.reverted", "undos")):
+        assert erase(conn, table=table) is None
+        assert list(SYSTEM.table(jobs)["keys"].run(conn)) == [["(erased)"]]
 
 
 @pytest.fixture
@@ -250,6 +263,24 @@ def test_purge_without_room_is_refused_before_it_erases(start, config, small_dis
     assert PEOPLE.get(KEY).update({"n": 1}).run(conn)["replaced"] == 1
     small_disk.free()
     assert erase(conn, purge=True) is None
+
+
+def test_purge_needs_room_for_each_branch(start, config, tmp_path):
+    disk = SmallDisk(tmp_path / "disk", 200)
+    try:
+        conn = start(*config, data_dir=disk.folder / "data", command=disk.server).connect()
+        create_people(conn)
+        PEOPLE.insert([{"pad": random.Random(at).randbytes(100_000)} for at in range(60)]).run(conn)
+        for name in ("first", "second"):
+            make(conn, name)
+        disk.fill(leave_bytes=44_000_000)
+
+        assert "with its 2 branches" in (erase(conn, purge=True, dry_run=True) or "")
+
+        SYSTEM.table("branches").delete().run(conn)
+        assert erase(conn, purge=True, dry_run=True) is None
+    finally:
+        disk.close()
 
 
 def test_purge_names_the_backups_from_before_a_recovery(start, config, tmp_path):

@@ -40,6 +40,7 @@ class MemberState(msgspec.Struct, frozen=True, kw_only=True):
         phase, log_start: see `LocalPurge`.
         error: why its last attempt at the erasure `failed_index` failed.
         spare_bytes: the disk space that a purge may use. Earlier releases do not report it.
+        branch_bytes: the size of each branch, including the files that it shares.
     """
 
     erased_index: int = 0
@@ -50,12 +51,22 @@ class MemberState(msgspec.Struct, frozen=True, kw_only=True):
     error: str = ""
     branches: list[str] = []
     spare_bytes: int | None = None
+    branch_bytes: list[int] = []
+
+    def purge_bytes(self, own_bytes: int) -> int:
+        """Estimates the disk space for a purge, given that for the server's own files.
+
+        Each branch rewrites the shared files for itself, and they are freed only when the last one has.
+        """
+        return own_bytes + sum(min(own_bytes, size) for size in self.branch_bytes)
 
 
 class Branches(Protocol):
     """The branches of a server. The methods raise RewindError."""
 
     def names(self) -> list[str]: ...
+
+    def sizes(self) -> list[int]: ...
 
     def erase(self, erasures: Sequence[Erasure]) -> Awaitable[None]:
         """Applies the erasures in the running branches. The others must apply them when they start."""
@@ -88,6 +99,7 @@ class MemberErasures:
             log_start=purge.log_start,
             branches=self._branches.names(),
             spare_bytes=purge.spare_bytes(),
+            branch_bytes=self._branches.sizes(),
         )
 
     def state_of(self, member_id: int) -> MemberState | None:

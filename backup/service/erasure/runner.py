@@ -165,10 +165,9 @@ class ErasureRunner:
         while True:
             needed = required_bytes(machine, table_ids)  # the members have the same rows
             problems = [
-                f"Rewriting the storage files takes about {format_size(needed)} of disk space, but server {name} can "
-                f"spare only {format_size(state.spare_bytes)}."
+                problem
                 for name, state in self._states().items()
-                if state is not None and state.spare_bytes is not None and state.spare_bytes < needed
+                if state is not None and (problem := _shortage(name, state, needed))
             ]
             compacted_s = seconds() if is_compacting(machine) else compacted_s
             if not problems or seconds() > min(compacted_s + DELETION_S, began_s + COMPACTION_WAIT_S):
@@ -246,6 +245,18 @@ class ErasureRunner:
         if not self._server.replica.catalog_lock.is_locked:  # otherwise a job may be on its way into the catalog
             for job_id in [job_id for job_id in self.keys if job_id not in jobs or jobs[job_id].finished]:
                 del self.keys[job_id]
+
+
+def _shortage(server: str, state: MemberState, own_bytes: int) -> str:
+    """Describes a member's lack of disk space for a purge, or returns ""."""
+    needed, count = state.purge_bytes(own_bytes), len(state.branch_bytes)
+    if state.spare_bytes is None or needed <= state.spare_bytes:
+        return ""
+    branches = f" with its {count} {'branch' if count == 1 else 'branches'}" if count else ""
+    return (
+        f"Rewriting the storage files of server {server}{branches} takes about {format_size(needed)} of disk space, "
+        f"but it can spare only {format_size(state.spare_bytes)}."
+    )
 
 
 def _subject(job: ErasureJob) -> str:
