@@ -23,11 +23,12 @@ from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.model.errors import RewindError
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.server.jobs.documents import Timestamp
-from rewinddb.server.jobs.queue import JobDocument
+from rewinddb.server.jobs.queue import INTERRUPTED, STEPPED_DOWN, JobDocument
 from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
 
 SCHEDULED_TASKS: Final = ("verify", "drill", "expire", "consolidate", "synthesise", "sync", "look")
 IMAGE_TASKS: Final = ("hold", "release", "delete")  # tasks on named base backups
+READING_TASKS: Final = ("verify", "drill", "look")  # they neither add nor delete history
 TASK_KINDS: Final = (*SCHEDULED_TASKS, *IMAGE_TASKS)
 ACTIONS: Final = ("backup", *SCHEDULED_TASKS)
 DEPTHS: Final = ("manifest", "files", "rows")
@@ -120,6 +121,11 @@ class BackupJob(JobDocument, frozen=True, kw_only=True):
     def without_progress(self) -> Self:
         return replace(super().without_progress(), server=None, images=[])
 
+    def describe_failure(self, reason: str) -> str:
+        if reason not in (INTERRUPTED, STEPPED_DOWN):
+            return reason
+        return f"{reason} If its base backup was complete by then, `rewinddb backups` lists it, and it can be restored."
+
 
 class TaskJob(JobDocument, frozen=True, kw_only=True):
     """A row of `rethinkdb.backup_tasks`.
@@ -142,6 +148,11 @@ class TaskJob(JobDocument, frozen=True, kw_only=True):
 
     def without_progress(self) -> Self:
         return replace(super().without_progress(), phase=None, result=None)
+
+    def describe_failure(self, reason: str) -> str:
+        if reason not in (INTERRUPTED, STEPPED_DOWN) or self.dry_run or self.task in READING_TASKS:
+            return reason
+        return f"{reason} What it had done in the vaults by then is not undone; see `rewinddb backups`."
 
 
 class ScheduleDocument(Document, frozen=True, kw_only=True):

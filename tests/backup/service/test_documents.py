@@ -8,6 +8,7 @@ from rewinddb.model.documents import to_datum
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.server.jobs.documents import time_at
+from rewinddb.server.jobs.queue import INTERRUPTED
 
 NOW_MS = 86_400_000
 CRON = {"cron": "0 3 * * *"}
@@ -128,3 +129,15 @@ def test_error_names_the_invalid_value_and_the_alternatives(catalog, table, row,
     with pytest.raises(ReqlOpFailedError) as refused:
         document(catalog, table, row)
     assert [text for text in named if text not in refused.value.message] == []
+
+
+def test_interrupted_job_does_not_deny_its_work_in_the_vault(catalog):
+    backup, _ = parse_backup("k", {}, catalog, NOW_MS, "admin")
+    expiry, preview, drill = (
+        parse_task("k", row, catalog, NOW_MS, "admin")[0]
+        for row in ({"task": "expire"}, {"task": "expire", "dry_run": True}, {"task": "drill"})
+    )
+    for job in (backup, expiry):
+        assert "`rewinddb backups`" in job.describe_failure(INTERRUPTED)
+        assert job.describe_failure("The vault is missing.") == "The vault is missing."
+    assert preview.describe_failure(INTERRUPTED) == drill.describe_failure(INTERRUPTED) == INTERRUPTED
