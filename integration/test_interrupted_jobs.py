@@ -7,6 +7,7 @@ import json
 import os
 import signal
 import sys
+from hashlib import sha256
 from itertools import count
 
 import psutil
@@ -15,6 +16,7 @@ from rethinkdb import r
 
 from integration import ROOT
 from integration.backup_kit import SYSTEM, add_vault, done, job, until, vault
+from integration.erasure_kit import files_with
 
 TABLE = r.table("t")
 ROWS = 20
@@ -145,6 +147,17 @@ def erasure(world, name):
     assert world.count("old") == ROWS - (is_successful or "The rows are erased" in text)
 
 
+def purge(world, name):
+    secret, places = sha256(name.encode()).hexdigest(), (world.directory / "data", world.directory / "vault")
+    world.fill("old")
+    TABLE.get(0).update({"secret": secret}).run(world.conn)
+    assert files_with([secret], *places)
+    is_successful, text = yield "erasures", {"table": "test.t", "keys": [0], "purge": True}
+    assert world.count("old") == ROWS - (is_successful or "The rows are erased" in text)
+    assert not (is_successful and files_with([secret], *places))
+    assert world.images(), "the vault passes verification, and has a base backup"
+
+
 def backup(world, name):
     world.fill("old")
     is_successful, _ = yield "backups", {}
@@ -167,6 +180,7 @@ KINDS = [
     undo,
     pytest.param(atomic_undo, marks=pytest.mark.extended),
     erasure,
+    pytest.param(purge, marks=pytest.mark.extended),
     backup,
     hold,
 ]
@@ -175,8 +189,10 @@ KINDS = [
 @pytest.mark.parametrize("kind", KINDS)
 def test_report_agrees_with_the_data_after_every_entry(start, tmp_path, kind):
     world = World(start, tmp_path)
-    if kind in (backup, hold):
+    if kind in (purge, backup, hold):
         add_vault(world.conn, (tmp_path / "vault").as_uri())
+    if kind is purge:
+        done(world.conn)
     for fault in (LEAVE, CANCEL, KILL):
         for entry in count():
             name = f"{fault.split()[0]}_{entry}"
