@@ -95,6 +95,21 @@ class RowHistory(msgspec.Struct, array_like=True):
             self.runs.append(WriteRun(position, position, False, changed=changed))
         self.row = row
 
+    def untouched(self, fields: Collection[str]) -> set[str]:
+        """Returns those of the fields that no targeted write changed, other than by inserting or deleting the row."""
+        changed = {
+            ".".join(path) + "."
+            for run in self.runs
+            if run.is_target
+            for path, _ in changes_between(_loaded(run.before), _loaded(run.after), ())
+            if path
+        }
+        return {
+            field
+            for field in fields
+            if not any(name.startswith(f"{field}.") or f"{field}.".startswith(name) for name in changed)
+        }
+
     def keep(self, units: Collection[str]) -> None:
         """Turns the writes of these atomic queries into writes that are not targeted."""
         for at, run in enumerate(self.runs):

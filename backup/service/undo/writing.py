@@ -32,7 +32,7 @@ from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.lineage import Source
 from rewinddb.model.origin import QueryId, WritingQuery
 from rewinddb.model.table_definition import pause_effects
-from rewinddb.model.undo_rules import Reverted, RowHistory, UndoResult, undo_row
+from rewinddb.model.undo_rules import EVERYTHING, Reverted, RowHistory, UndoResult, undo_row
 from rewinddb.reql.commit import RowBatch, TableDropped
 from rewinddb.reql.env import Data
 from rewinddb.reql.responses import Fibers
@@ -169,6 +169,8 @@ class RowUndo:
         self._on_rows = on_rows
         self._conflicts = conflicts
         self._preview: tuple[int, PreviewBatch] | None = None  # with its table ID
+        is_resumed = job.row.done is not None  # it does not see the earlier rows
+        self._unmatched_fields = set() if is_resumed else {*job.row.overwrite, *job.row.delta} - {EVERYTHING}
 
     def run(self) -> None:
         """Runs the undo. On failure, the rows already written stay."""
@@ -182,6 +184,8 @@ class RowUndo:
             name = QueryId.parse(row.undo)
             self._query.began(name.entry, name.position)
         self._undo_all()
+        warnings = map(_unmatched_warning, sorted(self._unmatched_fields))
+        self._job.row = replace(self._job.row, warnings=[*self._job.row.warnings, *warnings])
 
     def _undo_all(self) -> None:
         self._undo_in_batches(iter(self._source.take, None))
@@ -307,6 +311,8 @@ class RowUndo:
     def _history(self, table: UndoneTable, key: bytes, encoded: bytes, now: bytes | None) -> RowHistory:
         """Extends the history that the worker sent up to the row `now`."""
         history = decode_history(encoded)
+        if self._unmatched_fields:
+            self._unmatched_fields = history.untouched(self._unmatched_fields)
         self._source.later.extend(table.live.table_id, key, history)
         history.replace(now)
         return history
@@ -327,6 +333,10 @@ class RowUndo:
         if row.into is None:
             return None
         return get_into_table(self._data.catalog, row.into, past_table.primary_key, row.requested_by)
+
+
+def _unmatched_warning(field: str) -> str:
+    return f"The queries changed no field `{field}` in an existing row, so naming it has no effect. Check the name."
 
 
 def _change_kind(now: bytes | None, new_row: bytes | None) -> str:

@@ -60,6 +60,19 @@ def undo(world, *queries, asker="admin", **fields):
     return said["first_error"] if said["errors"] else said["changes"][0]["new_val"]
 
 
+@pytest.mark.parametrize("options", [{}, {"atomic": True}, {"dry_run": True}])
+def test_field_that_the_query_did_not_change_gets_a_warning(shop, options):
+    done = undo(shop, shop.wrong, overwrite=["price", "pri", "*"], delta=["stock"], **options)
+    assert [warning.split("`")[1] for warning in done["warnings"]] == ["pri", "stock"]
+
+
+def test_nested_field_is_matched_through_its_parent_or_child(shop):
+    shop.ask(ITEMS.get(0).update({"size": {"cm": 1}}))
+    query = written(shop, ITEMS.get(0).update({"size": {"cm": 2}, "maker": {"name": "x"}}))
+    done = undo(shop, query, overwrite=["size", "maker.name"], delta=["size.cm", "size.mm"])
+    assert [warning.split("`")[1] for warning in done["warnings"]] == ["size.mm"]
+
+
 def test_only_the_query_is_reverted(shop):
     done = undo(shop, shop.wrong)
     assert not list((shop.folder.path / "backup").glob("*")), "no chunk files are left"
