@@ -8,7 +8,7 @@ import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S
-from integration.backup_kit import SYSTEM, done, job, moment, until
+from integration.backup_kit import SYSTEM, add_vault, done, job, moment, shipped, until
 from integration.test_constraints import PAUSED, RUNNING, T, cli, constraints, create, newest_query  # noqa: F401
 from rewinddb.app.server_process import COMMAND
 
@@ -173,3 +173,26 @@ def test_duplicates_that_an_earlier_release_wrote_are_an_issue_until_they_are_go
         until(lambda: not issues(conn))
         done(conn, "restores", table="test.t", to=target, replace=True)
         assert until(lambda: issues(conn)) == [{"table": "test.t", "index": "u"}]
+
+
+def test_dry_run_counts_the_rows_in_the_vault_of_another_cluster(start, tmp_path):
+    other, url = start(data_dir=tmp_path / "other"), (tmp_path / "vault").as_uri()
+    conn = other.connect()
+    for name, rows in (("empty", 0), ("logged", 3), ("stored", 5)):
+        r.table_create(name).run(conn)
+        r.table(name).insert([{"id": n} for n in range(rows)]).run(conn)
+    add_vault(conn, url)
+    done(conn)
+    r.table("logged").insert({"id": 3}).run(conn)
+    shipped(conn)
+    other.kill()
+    conn = start().connect()
+    r.table_create("stored").run(conn)
+    r.table("stored").insert([{"id": "a"}, {"id": "b"}]).run(conn)
+
+    effects = done(conn, "restores", to="latest", vault=url, replace=True, dry_run=True)["effects"]
+
+    counts = {one["table"]: (one["inserted"], one["changed"], one["deleted"]) for one in effects}
+    assert counts == {"test.empty": (0, 0, 0), "test.logged": (4, 0, 0), "test.stored": (5, 0, 2)}
+    assert r.table_list().run(conn) == ["stored"]
+    assert done(conn, "restores", to="latest", vault=url, replace=True)["rows"] == 9

@@ -92,12 +92,16 @@ class PastDocument(Struct, frozen=True):
 
 
 class TablesRead(Struct, frozen=True, kw_only=True):
-    """The last entry at the target, the replication gaps there, and the documents for the request's `keys`."""
+    """The last entry at the target, the replication gaps there, and the documents for the request's `keys`.
+
+    `foreign_rows` has the number of rows by table ID, if a dry run has read the history of another cluster.
+    """
 
     log_index: int
     time_ms: int
     not_in_step: list[GapReport] = []
     documents: list[PastDocument] = []
+    foreign_rows: dict[int, int] | UnsetType = UNSET
 
 
 RestoreEvent = TablesFound | RowsCounted | Heartbeat | ChunkReady
@@ -111,6 +115,7 @@ class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="rea
         image, history: see `plan_from_vault`.
         keys: return these documents of a single table instead.
         scratch: the directory for the chunk files; None to send no rows.
+        is_dry_run: send no rows, but count those of another cluster, which cannot be compared with the present.
     """
 
     to: str
@@ -119,6 +124,7 @@ class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="rea
     history: str | None = None
     keys: list[Any] | None = None
     scratch: Path | None = None
+    is_dry_run: bool = False
 
 
 def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]) -> TablesRead:
@@ -142,11 +148,26 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
             if request.keys is None
             else _documents(source, scan, tables, request.keys, request.source.make_scratch())
         )
-        if request.keys is None and request.scratch is not None:
-            total, chunks = table_chunks(source, scan, tables, request.scratch / "rebuilt", pipe.step)
-            pipe.send(RowsCounted(total))
-            send_chunks(pipe, request.scratch, chunks)
-    return TablesRead(log_index=state.log_index, time_ms=state.time_ms, not_in_step=gaps, documents=documents)
+        read = TablesRead(log_index=state.log_index, time_ms=state.time_ms, not_in_step=gaps, documents=documents)
+        is_foreign = _is_foreign(request, planned.plan.image)
+        if request.keys is not None or request.scratch is None or (request.is_dry_run and not is_foreign):
+            return read
+        total, chunks = table_chunks(source, scan, tables, request.scratch / "rebuilt", pipe.step)
+        if request.is_dry_run:
+            counts = dict.fromkeys(names, 0)
+            for chunk in chunks:
+                counts[chunk.table_id] += chunk.rows
+                pipe.send(Heartbeat())
+            return replace_fields(read, foreign_rows=counts)
+        pipe.send(RowsCounted(total))
+        send_chunks(pipe, request.scratch, chunks)
+    return read
+
+
+def _is_foreign(request: ReadTables, image: ImageManifest) -> bool:
+    """Whether the user has named a vault that another cluster wrote."""
+    source = request.source
+    return source.is_chosen and source.log is not None and image.cluster_id != source.log.cluster_id
 
 
 @contextmanager

@@ -151,7 +151,8 @@ class RestoreRunner:
             image=row.image,
             history=row.history,
             keys=row.keys,
-            scratch=scratch if writes_tables else None,
+            scratch=scratch if row.keys is None else None,
+            is_dry_run=row.dry_run,
         )
         progress = _RestoreProgress(job, ports.compactions)
         receiver: RowReceiver[TablesRead] = RowReceiver(
@@ -202,10 +203,13 @@ class RestoreRunner:
         require_features(self._data, targets)
         for replaced in filter(None, [find_table(self._data.catalog, target.name) for target in targets]):
             await self._in_fiber(partial(self._data.previewing, replaced.table_id))  # it may be read-only
-        names, first = [str(target.source.name) for target in targets], f"index:{read.log_index}"
-        request = DiffTargets(first=first, second=LATEST, names=names, page=DiffPage(limit=0))
-        diff = await self._ports.history.run(request, first, LATEST)
-        effects = [preview_table(self._data, target, diff.tables) for target in targets]
+        if (counts := read.foreign_rows) is not UNSET:
+            effects = [preview_replacement(self._data, target, counts[target.source.table_id]) for target in targets]
+        else:
+            names, first = [str(target.source.name) for target in targets], f"index:{read.log_index}"
+            request = DiffTargets(first=first, second=LATEST, names=names, page=DiffPage(limit=0))
+            diff = await self._ports.history.run(request, first, LATEST)
+            effects = [preview_table(self._data, target, diff.tables) for target in targets]
         return replace(row, effects=effects, opened=place_tables(self._data.catalog, targets).opened)
 
     async def _restore_documents(
@@ -286,6 +290,12 @@ def preview_table(data: RowReader, target: TableToRestore, diff: Sequence[TableR
     rows = deleted if current is None else data.count(current.table_id) - inserted + deleted
     if replaced is not None and replaced is current:
         return _preview(target, rows, deleted, changed, inserted)
+    return preview_replacement(data, target, rows)
+
+
+def preview_replacement(data: RowReader, target: TableToRestore, rows: int) -> TablePreview:
+    """Counts a restore whose rows are unrelated to those that it replaces."""
+    replaced = find_table(data.catalog, target.name)
     return _preview(target, rows, rows, 0, 0 if replaced is None else data.count(replaced.table_id))
 
 
