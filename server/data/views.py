@@ -7,6 +7,7 @@ deleting the row releases it. A view pins memory and files, so their number is l
 from __future__ import annotations
 
 from collections.abc import Callable
+from copy import copy
 from typing import Any, Final, ParamSpec, TypeVar
 
 from rewinddb.model.catalog import Catalog
@@ -27,11 +28,13 @@ _T = TypeVar("_T")
 
 
 class ViewData(ReadOnlyData):
-    """A read-only `Data` implementation over a snapshot. `used` is called on each range read, to detect idleness."""
+    """A read-only `Data` implementation over a snapshot. `used` is called before each read of rows."""
 
     def __init__(self, rows: SnapshotRows, used: Callable[[], None] | None = None) -> None:
         super().__init__(rows)
         if used is not None:
+            self.get = _calling(used, rows.get)
+            self.get_many = _calling(used, rows.get_many)
             self.scan_rows = _calling(used, rows.scan_rows)
             self.scan_index_chunk = _calling(used, rows.scan_index_chunk)
             self.scan_index_rows = _calling(used, rows.scan_index_rows)
@@ -61,8 +64,10 @@ class ViewData(ReadOnlyData):
         """Does nothing: a snapshot has nothing to sync."""
 
     def hold(self) -> ViewData:
-        """Returns this view, which is already immutable."""
-        return self
+        """Returns the same snapshot. Closing the result leaves it open, since other queries share it."""
+        held = copy(self)
+        held.close = lambda: None
+        return held
 
     def view(self) -> ViewData:
         raise self.unsupported_error()
@@ -74,12 +79,12 @@ class ViewData(ReadOnlyData):
         )
 
 
-def _calling(used: Callable[[], None], scan: Callable[_P, _T]) -> Callable[_P, _T]:
-    def notify_and_scan(*args: _P.args, **kwargs: _P.kwargs) -> _T:
+def _calling(used: Callable[[], None], read: Callable[_P, _T]) -> Callable[_P, _T]:
+    def notify_and_read(*args: _P.args, **kwargs: _P.kwargs) -> _T:
         used()
-        return scan(*args, **kwargs)
+        return read(*args, **kwargs)
 
-    return notify_and_scan
+    return notify_and_read
 
 
 class _View:
@@ -116,6 +121,8 @@ class Views:
         view = _View(self._now_s(), self._epoch_s(), user)
 
         def used() -> None:
+            if self._views.get(view_id) is not view:
+                raise ReqlOpFailedError(f"View `{view_id}` was deleted or has expired while the query was using it.")
             view.used_s = self._now_s()
 
         view.data = ViewData(self._take_snapshot(), used)

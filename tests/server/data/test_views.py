@@ -62,6 +62,26 @@ def test_closed_view_does_not_exist(views):
     assert views.rows() == []
 
 
+def test_closing_a_held_view_leaves_the_view_open(machine, views):
+    views.open("v", "ann")
+    held = views.data("v").hold()
+    assert held.get(1, b"a") == b"1"
+    held.close()
+    assert machine.store.open_views == 1
+    views.close("v")
+    assert machine.store.open_views == 0
+
+
+def test_query_fails_once_its_view_is_closed_even_if_the_id_is_reused(views):
+    views.open("v", "ann")
+    data = views.data("v")
+    views.close("v")
+    views.open("v", "ann")
+    for read in (lambda: data.get(1, b"a"), lambda: data.get_many(1, [b"a"]), lambda: data.scan_rows(1, None, None, 1)):
+        with pytest.raises(ReqlOpFailedError, match="`v`"):
+            read()
+
+
 def test_view_limit(views):
     for number in range(16):
         views.open(number, "greedy")
