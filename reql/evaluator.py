@@ -13,7 +13,7 @@ from typing import Any, Final
 import orjson
 
 from rewinddb.model import datum as d
-from rewinddb.model.errors import ReqlCompileError, ReqlError, ReqlQueryLogicError
+from rewinddb.model.errors import NotLeader, ReqlCompileError, ReqlError, ReqlQueryLogicError
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.json_size import CHECK_JSON_SIZE
 from rewinddb.model.origin import WritingQuery
@@ -129,7 +129,7 @@ class StreamCursor:
         call.resume()
         try:
             response = self._env.respond(self._batch, self._limits.later())
-        except (ReqlError, Interrupted):
+        except (Exception, Interrupted):
             call.record_error()
             raise
         call.record(*response_counts(response))
@@ -440,7 +440,9 @@ class ReqlEvaluator:
         call = Call(world.query_stats, world.seconds, context.user, texts, parameters, body)
         try:
             answer = self._execute(shape, parameters, context, parts)
-        except (ReqlError, Interrupted):
+        except NotLeader:  # it is forwarded, and recorded where it runs
+            raise
+        except (Exception, Interrupted):
             call.record_error()
             raise
         if isinstance(answer, DeferredResponse):

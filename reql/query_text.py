@@ -76,7 +76,7 @@ class ShapeTexts:
             )
         self._raw = raw
         self._shows_indexes = shows_indexes
-        self.default_db = default_db
+        self.default_db = default_db[:MAX_NAME]
         self._label = ("" if label is None else f"{label}: ") + ("atomic " if is_atomic else "")
         self._known: dict[Any, str] = {}
         self._picked: list[int] | None = None  # the parameters whose field names are shown

@@ -4,7 +4,7 @@ import pytest
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
-from rewinddb.model.errors import ReqlError
+from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlError
 from rewinddb.reql.query_stats import ENTRY_BYTES, Call, QueryStats
 from rewinddb.reql.query_text import ShapeTexts
 from rewinddb.reql.responses import DeferredResponse
@@ -72,6 +72,24 @@ def test_cursor_is_one_call_with_the_rows_and_error_of_all_batches(world):
     scan, failed = world.query_stats.snapshot()
     assert counts(scan) == (1, 0, 100, 100)
     assert (failed.calls, failed.errors) == (1, 1) and failed.rows_returned > 0
+
+
+@pytest.mark.parametrize(("error", "recorded"), [(LeadershipLost, [(1, 1, 0, 0)]), (NotLeader, [])])
+def test_server_error_is_counted_unless_the_query_is_forwarded(world, monkeypatch, error, recorded):
+    def fail(read_mode):
+        raise error("no leader")
+
+    monkeypatch.setattr(world.data, "prepare_read", fail)
+    with pytest.raises(error):
+        send(world, TABLE.count())
+    assert list(map(counts, world.query_stats.snapshot())) == recorded
+
+
+def test_long_default_database_displaces_nothing(world):
+    world.query_stats = QueryStats(40 * ENTRY_BYTES, lambda: world.data.catalog)
+    world.run(TABLE.count())
+    world.run(r.expr(1), db=r.db("x" * 40 * ENTRY_BYTES))
+    assert list(by_query(world)) == ['r.table("t").count()', "..."]
 
 
 def test_atomic_query_is_one_call(world):
