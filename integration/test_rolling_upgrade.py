@@ -31,6 +31,14 @@ def transfer_leadership(cluster, member):
     wait_until(is_leader, f"the transfer of leadership to {member.name}")
 
 
+def accepts_atomic_queries(member):
+    with member.connect() as conn:
+        try:
+            return r.expr(True).run(conn, atomic=True)
+        except r.ReqlCompileError:  # version 0.1.0 does not know the option
+            return False
+
+
 def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng):
     with closing(Cluster(tmp_path, is_proxied=False, commands=[PREVIOUS])) as cluster:
         cluster.grow(3)
@@ -38,6 +46,7 @@ def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng):
             prepare(conn)
             SYSTEM.table("alert_targets").insert({"name": "t", "url": "http://127.0.0.1:1", "enabled": False}).run(conn)
             target = SYSTEM.table("alert_targets").get("t").run(conn)
+        had_atomic_queries = accepts_atomic_queries(cluster.leader())
         history, stop_clients = run_clients(4, cluster.members, rng.random())
 
         def wait_for_load():
@@ -55,7 +64,9 @@ def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng):
                 for leader in (member, last):  # in a mixed cluster, each version leads the other
                     transfer_leadership(cluster, leader)
                     wait_for_load()
-                    if member is not last:
+                    if had_atomic_queries:
+                        assert accepts_atomic_queries(member)
+                    elif member is not last:
                         with member.connect() as conn, pytest.raises(r.ReqlOpFailedError, match=last.name):
                             r.table("rows").count().run(conn, atomic=True)
         finally:
