@@ -515,7 +515,7 @@ def test_running_queries_are_listed_and_can_be_killed(world, frame):
     assert len(w.clients.running()) == 1
 
 
-def test_query_can_list_and_kill_itself(world, frame):
+def test_query_lists_itself_and_survives_its_own_kill(world, frame):
     w = world()
 
     def start(body, context):
@@ -523,17 +523,13 @@ def test_query_can_list_and_kill_itself(world, frame):
         assert (running.body, running.connection_id, running.user) == (body, 1, "admin")
         assert w.clients.kill(running.query_id)
         context.fibers.maybe_yield()
+        return evaluate(body, context)
 
-    w.evaluator.start = start
+    evaluate, w.evaluator.start = w.evaluator.start, start
     connection, wire = w.connect()
     connection.data_received(frame(1, b"[1,5]"))
     connection.data_received(frame(1, b"[1,5]") + frame(2, b"[1,5]"))
-    killed = "Query terminated by the `rethinkdb.jobs` table."
-    assert [(token, response["r"]) for token, response in w.take_responses(wire)] == [
-        (1, [killed]),
-        (1, [killed]),
-        (2, [killed]),
-    ]
+    assert [(token, response["r"]) for token, response in w.take_responses(wire)] == [(1, [5]), (1, [5]), (2, [5])]
     assert w.clients.running() == []
 
 
