@@ -41,6 +41,7 @@ from rewinddb.reql.traits import (
     ADMINISTERS,
     AGGREGATES,
     FORBIDS_WRITES,
+    MAY_WAIT_FOREVER,
     RETURNS_OBJECT,
     TAKES_GROUPED_DATA,
     WRITES_ROWS,
@@ -53,7 +54,7 @@ COMPILED_TERMS_PER_COLLECTION: Final = 32 * COMPILED_TERMS_PER_YIELD  # of a lar
 WIDE_ARGUMENTS: Final = 10_000  # with more, the compiler yields between its passes over them
 EVALUATED_TERMS_PER_YIELD: Final = 1000  # while a large query runs
 
-_NOTED_TERMS: Final = frozenset({Term.TABLE, Term.DB, Term.CHANGES, Term.WAIT, Term.INDEX_WAIT})
+_NAMING_TERMS: Final = frozenset({Term.TABLE, Term.DB})
 
 _T = TypeVar("_T")
 
@@ -153,19 +154,19 @@ class Compiler:
         if spec is None:
             self._reject_unknown(number, path)
         self._check_placement(spec, path)
-        if number in _NOTED_TERMS:
-            self._note(number, raw)
+        if number in _NAMING_TERMS:
+            self._note_name(number, raw)
+        elif spec.traits & MAY_WAIT_FOREVER:
+            self.may_wait_forever = True
         if spec.compile is not None:
             return spec.compile(self, raw, path)  # type: ignore[no-any-return]
         return self.compile_call(spec, raw, path)
 
-    def _note(self, term: int, raw: list[Any]) -> None:
+    def _note_name(self, term: int, raw: list[Any]) -> None:
         if term == Term.TABLE:
             self.table_count += 1
-        elif term == Term.DB:
-            self.names_system_db |= raw[1:2] == [[SYSTEM_DB]]
         else:
-            self.may_wait_forever = True
+            self.names_system_db |= raw[1:2] == [[SYSTEM_DB]]
 
     def _compile_parameter(self, raw: Parameter, path: Path) -> Node:
         at = raw[1]

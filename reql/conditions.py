@@ -8,12 +8,18 @@ Invariant: every row that passes the predicate satisfies the condition. The pred
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
+import orjson
+
 from rewinddb.model import datum as d
+from rewinddb.model.catalog import Index
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Parameter
+from rewinddb.reql.registry import has_trait
+from rewinddb.reql.traits import KEY_EXPRESSION
 
 MAX_TERMS: Final = 5000  # a larger predicate is not analyzed, since the analysis does not yield
 MAX_DEPTH: Final = 100
@@ -29,16 +35,8 @@ ROW: Final[Subject] = ()
 FieldPath = tuple[str, ...]
 """The names that lead to a field, through nested objects."""
 
-_SUBJECT_TERMS: Final = frozenset(
-    {
-        Term.BRACKET, Term.GET_FIELD, Term.NTH, Term.DEFAULT, Term.MAKE_ARRAY, Term.DOWNCASE, Term.UPCASE, Term.ADD,
-        Term.SUB, Term.MUL, Term.DIV, Term.MOD, Term.DATE, Term.YEAR, Term.MONTH, Term.DAY,
-    }
-)  # fmt: skip
-"""These have no loop, so the step limit of index functions cannot leave a row out of an index."""
-
 _BRACKET: Final = int(Term.BRACKET)
-_CONVERSES: Final = {Term.EQ: Term.EQ, Term.LT: Term.GT, Term.LE: Term.GE, Term.GT: Term.LT, Term.GE: Term.LE}
+_CONVERSES: Final = ((Term.EQ, Term.EQ), (Term.LT, Term.GT), (Term.LE, Term.GE), (Term.GT, Term.LT), (Term.GE, Term.LE))
 _PSEUDO_FIELDS: Final = ("epoch_time", "timezone", "coordinates", "crs")
 _GEOMETRY_TYPES: Final = ("Point", "LineString", "Polygon", "MultiPoint", "MultiLineString", "MultiPolygon")
 _SCALARS: Final = (str, int, float, bool, type(None))
@@ -155,6 +153,16 @@ def function_subject(raw: Any) -> Subject | None:
     return None if function is None else function.subject(function.body)
 
 
+def index_subject(index: Index) -> Subject | None:
+    """Returns what an index computes, or None if it is geospatial or its function has no normal form."""
+    return None if index.definition.get("geo") else _subject_of(orjson.dumps(index.definition["function"]))
+
+
+@lru_cache(maxsize=512)
+def _subject_of(function: bytes) -> Subject | None:
+    return function_subject(orjson.loads(function))
+
+
 class _Function:
     """A raw function of one row."""
 
@@ -201,7 +209,7 @@ class _Function:
         if parts := _arguments(raw, Term.OR):
             return AnyOf(tuple(map(self.condition, parts)))
         found: list[Condition] = []
-        for operator, converse in _CONVERSES.items():
+        for operator, converse in _CONVERSES:
             for left, right in pairwise(_arguments(raw, operator)):
                 found += self._compare(left, operator, right) + self._compare(right, converse, left)
         if sequence_and_values := _arguments(raw, Term.CONTAINS):
@@ -236,7 +244,7 @@ class _Function:
         if _variable_of(raw) == self._variable or (raw[0] == Term.IMPLICIT_VAR and binds_implicit_row):
             return ROW
         term = raw[0]
-        if term.__class__ is not int or term not in _SUBJECT_TERMS:
+        if term.__class__ is not int or not has_trait(term, KEY_EXPRESSION):
             return None
         parts = [self._subject_argument(argument) for argument in _arguments(raw, term)]
         if not parts or any(part is None for part in parts):

@@ -18,8 +18,8 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.commit import RowBatch, Subscribe
 from rewinddb.reql.disk import Disk
 from rewinddb.reql.permissions import ADMIN, PermissionsCache
-from rewinddb.reql.profile import Trace
 from rewinddb.reql.responses import DoneCallback, Fibers, Response
+from rewinddb.reql.trace import Trace
 from rewinddb.reql.traffic import TableCounters
 
 if TYPE_CHECKING:

@@ -34,7 +34,7 @@ from rewinddb.reql.nodes import Node, convert_at_path
 from rewinddb.reql.noreply_order import NoreplyOrder, connection_of
 from rewinddb.reql.parallel_scan import PartScan, ScanStrategy, read_all
 from rewinddb.reql.point_get import compile_point_get
-from rewinddb.reql.profile import STREAM, TimedData, Trace, describe, is_profile_requested
+from rewinddb.reql.profile import STREAM, TimedData, describe, is_profile_requested
 from rewinddb.reql.query_parser import LARGE_QUERY_BYTES, parse_query
 from rewinddb.reql.query_stats import SAMPLE_MASK, Call, Entry, response_counts, rows_in
 from rewinddb.reql.query_text import ShapeTexts
@@ -53,6 +53,7 @@ from rewinddb.reql.row_sources import Stream, array_texts, as_stream, is_sequenc
 from rewinddb.reql.shapes import MAX_SHAPES, ShapeKey, lift
 from rewinddb.reql.short_reads import NeedsFiber, read_inline, tables_if_short
 from rewinddb.reql.single_row_write import write_inline
+from rewinddb.reql.trace import Trace
 from rewinddb.reql.traits import WRITES_ROWS
 from rewinddb.reql.values import (
     DATUM_TYPES,

@@ -21,11 +21,11 @@ from rewinddb.reql.conditions import (
     field_path,
     field_subject,
     function_condition,
+    index_subject,
     pattern_condition,
 )
 from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
-from rewinddb.reql.planner import index_subject
 from rewinddb.reql.query_parser import parse_query
 
 MAX_ANALYZED_BYTES: Final = 8 << 10  # the analysis runs on the main thread, and is quadratic in the nesting depth

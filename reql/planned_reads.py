@@ -10,9 +10,10 @@ from bisect import bisect_left
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 from rewinddb.model.catalog import Index
+from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.datum_types import MAXVAL, MINVAL
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.key_splits import Range
@@ -20,9 +21,6 @@ from rewinddb.model.keys import key_range
 from rewinddb.reql.env import Env
 from rewinddb.reql.prefetch import prefetch_rows
 from rewinddb.reql.profile import TimedData
-
-if TYPE_CHECKING:
-    from rewinddb.reql.stored_tables import StoredTable
 
 SCANNED_PER_LOOKUP: Final = 16  # an index is given up once it names more than one row in this many
 MAX_CANDIDATES: Final = 50_000  # primary keys that one read sorts and keeps; each has at most about 130 bytes
@@ -39,6 +37,16 @@ Chunk = tuple[list[bytes], bytes]
 """Rows, and the primary key up to which they are complete. The key is empty if no more follow."""
 
 
+class ScannedTable(Protocol):
+    """What a plan needs of a `stored_tables.StoredTable`."""
+
+    table: CatalogTable
+
+    def prefetch(
+        self, env: Env, index_id: int, keys: Range, limit: int, reverse: bool = False, with_rows: bool = False
+    ) -> None: ...
+
+
 @dataclass(slots=True)
 class IndexPath:
     """Ranges of a secondary index. `only_key` is set if they are one key, whose entries are in primary key order."""
@@ -53,7 +61,7 @@ class PlannedRead:
 
     __slots__ = ("_source", "is_abandoned")
 
-    def __init__(self, source: StoredTable) -> None:
+    def __init__(self, source: ScannedTable) -> None:
         self._source = source
         self.is_abandoned = False
 
@@ -78,7 +86,7 @@ class KeyList(PlannedRead):
 
     __slots__ = ("_keys",)
 
-    def __init__(self, source: StoredTable, keys: list[bytes]) -> None:
+    def __init__(self, source: ScannedTable, keys: list[bytes]) -> None:
         super().__init__(source)
         self._keys = keys
 
@@ -97,7 +105,7 @@ class OneKeyRead(PlannedRead):
 
     __slots__ = ("_lookups", "_path")
 
-    def __init__(self, source: StoredTable, path: IndexPath) -> None:
+    def __init__(self, source: ScannedTable, path: IndexPath) -> None:
         super().__init__(source)
         self._path = path
         self._lookups = 0
@@ -125,7 +133,7 @@ class RangeRead(PlannedRead):
 
     __slots__ = ("_budget", "_collected", "_path", "_rows_to_scan")
 
-    def __init__(self, source: StoredTable, path: IndexPath) -> None:
+    def __init__(self, source: ScannedTable, path: IndexPath) -> None:
         super().__init__(source)
         self._path = path
         self._budget = max(CHUNK_ENTRIES, BUDGET_GROWTH * len(path.ranges))

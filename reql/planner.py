@@ -8,24 +8,26 @@ An index is chosen by its function. It qualifies only if it has an entry for eve
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final, Protocol
-
-import orjson
+from typing import Any, Final, Protocol
 
 from rewinddb.model.catalog import Index
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.errors import NotLeader, ReqlOpFailedError
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import prefix_range
-from rewinddb.reql.conditions import Subject, element_of, field_path, field_subject, function_subject
+from rewinddb.reql.conditions import Subject, element_of, field_path, field_subject, index_subject
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.key_sets import HIGHEST, LOWEST, MAX_KEYS, KeySet, KeySets, restrict
-from rewinddb.reql.planned_reads import IndexPath, KeyList, OneKeyRead, PlannedRead, RangeRead, estimation_data
-
-if TYPE_CHECKING:
-    from rewinddb.reql.stored_tables import StoredTable
+from rewinddb.reql.planned_reads import (
+    IndexPath,
+    KeyList,
+    OneKeyRead,
+    PlannedRead,
+    RangeRead,
+    ScannedTable,
+    estimation_data,
+)
 
 PROBED_ENTRIES: Final = (16, 256)  # read from each index that qualifies, in turn, until one has no more
 
@@ -62,23 +64,12 @@ class TableIndexes:
         self.fields = frozenset(path[0] for subject in subjects if (path := field_path(subject)))
 
 
-def index_subject(index: Index) -> Subject | None:
-    """Returns what an index computes, or None if it is geospatial or its function has no normal form."""
-    return None if index.definition.get("geo") else _subject_of(orjson.dumps(index.definition["function"]))
-
-
-@lru_cache(maxsize=512)
-def _subject_of(function: bytes) -> Subject | None:
-    return function_subject(orjson.loads(function))
-
-
 def _components(subject: Subject) -> Sequence[Subject]:
     return subject[1:] if subject[0] == _MAKE_ARRAY else ()
 
 
-def plan_scan(env: Env, source: StoredTable, filters: Sequence[RowFilter]) -> Plan:
+def plan_scan(env: Env, source: ScannedTable, known: TableIndexes, filters: Sequence[RowFilter]) -> Plan:
     """Returns the plan for a scan whose read is prepared."""
-    known = source.indexes()
     restricted: KeySets = {}
     for one in filters:
         if one.mentions(known):
@@ -89,14 +80,14 @@ def plan_scan(env: Env, source: StoredTable, filters: Sequence[RowFilter]) -> Pl
     primary = restricted.get(known.primary)
     if primary is not None:
         if not primary.ranges:
-            env.index_used = source.primary_key
+            env.index_used = source.table.primary_key
             return None, KeyList(source, sorted(primary.keys))
         lows, highs = zip(*primary.ranges, *map(prefix_range, primary.keys), strict=True)
         bounds = min(lows), max(highs)
     paths = [path for path in index_paths(known, restricted) if _is_ready(env, path.index)]
     if not paths:
         if primary is not None:
-            env.index_used = source.primary_key
+            env.index_used = source.table.primary_key
         return bounds, None
     path = paths[0] if len(paths) == 1 else _most_selective(env, source, paths)
     return bounds, RangeRead(source, path) if path.only_key is None else OneKeyRead(source, path)
@@ -147,7 +138,7 @@ def _is_ready(env: Env, index: Index) -> bool:
         return False
 
 
-def _most_selective(env: Env, source: StoredTable, paths: list[IndexPath]) -> IndexPath:
+def _most_selective(env: Env, source: ScannedTable, paths: list[IndexPath]) -> IndexPath:
     """Returns the first path that has few entries. Failing that, the key whose entries are furthest apart."""
     data = estimation_data(env)
     reached: list[bytes] = []
@@ -164,7 +155,7 @@ def _most_selective(env: Env, source: StoredTable, paths: list[IndexPath]) -> In
     return paths[reached.index(max(reached))]
 
 
-def _probe(env: Env, data: Any, source: StoredTable, path: IndexPath, limit: int) -> list[bytes] | None:
+def _probe(env: Env, data: Any, source: ScannedTable, path: IndexPath, limit: int) -> list[bytes] | None:
     """Returns the primary keys of a path's first `limit` entries, or None if it has fewer."""
     if len(path.ranges) >= limit:
         return [b""]

@@ -7,24 +7,18 @@ writes are. Besides RethinkDB's keys, a read task has `table`, `index` and `rows
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, TypeVar, cast
+from typing import Any, Final, NoReturn, ParamSpec, TypeVar, cast
 
-from rewinddb.model.clocks import WallClock
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.commit import JobEffects, RowBatch, WriteDeclined
+from rewinddb.reql.env import Data, HeldData
 from rewinddb.reql.forwarding_data import ForwardingData
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import MISSING, Node
 from rewinddb.reql.registry import TERMS
-
-if TYPE_CHECKING:
-    from rewinddb.reql.env import Data, HeldData
-
-Task = dict[str, Any]
-"""{"description", "duration(ms)", "sub_tasks"}"""
+from rewinddb.reql.trace import Trace
 
 READ: Final = "Perform read."
 SCAN: Final = "Do range scan on primary index."
@@ -37,46 +31,6 @@ def is_profile_requested(optargs: dict[str, Any]) -> bool:
     """Whether the global optargs request a profile. Only a literal `true` does (static_optarg_as_bool)."""
     raw = optargs.get("profile")
     return raw is True or (raw.__class__ is list and len(raw) == 2 and raw[0] == Term.DATUM and raw[1] is True)
-
-
-class Trace:
-    """The task tree of one query. `tasks` holds the subtasks of the current task, or the top-level tasks."""
-
-    __slots__ = ("_now_s", "tasks")
-
-    def __init__(self, now_s: WallClock) -> None:
-        self._now_s = now_s
-        self.tasks: list[Task] = []
-
-    @contextmanager
-    def task(self, description: str) -> Iterator[None]:
-        """Records the enclosed code as a task."""
-        outer, self.tasks = self.tasks, []
-        began_s = self._now_s()
-        try:
-            yield
-        finally:
-            outer.append(_task(description, self._now_s() - began_s, self.tasks))
-            self.tasks = outer
-
-    def access(self, description: str, table: str, index: str | None, work: Callable[[], Any]) -> tuple[Any, Task]:
-        """Times `work` and returns (result, task). Accesses of one kind share a task, as there may be one per row."""
-        began_s = self._now_s()
-        result = work()
-        spent_s = self._now_s() - began_s
-        for task in self.tasks:
-            if task["description"] == description and task.get("table") == table and task.get("index") == index:
-                task["duration(ms)"] += spent_s * 1000
-                return result, task
-        task = _task(description, spent_s, []) | {"table": table, "rows": 0}
-        if index is not None:
-            task["index"] = index
-        self.tasks.append(task)
-        return result, task
-
-
-def _task(description: str, spent_s: float, inner: list[Task]) -> Task:
-    return {"description": description, "duration(ms)": spent_s * 1000, "sub_tasks": inner}
 
 
 def add_timer(node: Node) -> None:

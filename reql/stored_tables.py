@@ -282,7 +282,7 @@ class TableScan(RangeScan):
         filters, self._filters = self._filters, ()
         if env.world.plans_filters and not self._done:
             self.source.prepare_read(env)
-            bounds, planned = plan_scan(env, self.source, filters)
+            bounds, planned = plan_scan(env, self.source, self.source.indexes(), filters)
             if bounds is not None:
                 self.restrict(max(self._low, bounds[0]), min(self._high, bounds[1]))
             self._planned = planned

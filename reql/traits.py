@@ -44,6 +44,8 @@ INLINABLE: Final = next(_bits)  # needs no fiber on small inputs
 FINDS_ROWS: Final = next(_bits)  # looks up rows without a full table scan
 BY_INDEX: Final = next(_bits)  # may look them up by a secondary index
 MAY_BE_SLOW: Final = next(_bits)  # for a single row
+MAY_WAIT_FOREVER: Final = next(_bits)
+KEY_EXPRESSION: Final = next(_bits)  # a filter may match it to an index; it has no loop, so no step limit skips a row
 
 # Bounds on the size of the result's JSON text.
 SIZE_SCALAR: Final = next(_bits)  # no longer than a number

@@ -11,7 +11,7 @@ from collections.abc import Callable, Hashable
 from itertools import count
 from typing import Final, NamedTuple
 
-from rewinddb.reql.feeds.channel import SharedChange
+from rewinddb.reql.feeds.shared_change import SharedChange
 
 STEP_CHANGES: Final = 16  # examined in one step
 

@@ -20,8 +20,9 @@ from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.keys import key_range, primary_key_bytes
 from rewinddb.reql.env import Env
-from rewinddb.reql.feeds.channel import ChangeLink, SharedChange, Subscription
+from rewinddb.reql.feeds.channel import ChangeLink, Subscription
 from rewinddb.reql.feeds.row_feeds import squashed
+from rewinddb.reql.feeds.shared_change import SharedChange
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, apply_to_row
 from rewinddb.reql.index_functions import index_function
 from rewinddb.reql.responses import ORDER_BY_LIMIT_FEED, partial_body

@@ -21,7 +21,7 @@ from rewinddb.model.erasure import ERASURE_LIST, ErasureList
 from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.reql.env import Env
-from rewinddb.reql.feeds.channel import SharedChange
+from rewinddb.reql.feeds.shared_change import SharedChange
 
 POSITION: Final = re.compile(r"([0-9a-f-]+):([0-9a-f]{1,16})-([0-9a-f]{1,8})\Z")
 CHUNK_ENTRIES: Final = 64

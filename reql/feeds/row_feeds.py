@@ -13,8 +13,9 @@ from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.reql.env import Env
 from rewinddb.reql.feeds.backlog import Backlog
-from rewinddb.reql.feeds.channel import ChangeLink, SharedChange, Subscription, pair_text
+from rewinddb.reql.feeds.channel import ChangeLink, Subscription
 from rewinddb.reql.feeds.resume import position_text
+from rewinddb.reql.feeds.shared_change import SharedChange, pair_text
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, apply_to_row
 from rewinddb.reql.ids import Term
 from rewinddb.reql.no_fibers import NoFiber

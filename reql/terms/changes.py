@@ -43,7 +43,7 @@ from rewinddb.reql.terms.http import HttpPages
 from rewinddb.reql.terms.sequences import Filter
 from rewinddb.reql.terms.slices import SliceStream
 from rewinddb.reql.terms.union import FeedUnion, UnionStream
-from rewinddb.reql.traits import RETURNS_ROWS
+from rewinddb.reql.traits import MAY_WAIT_FOREVER, RETURNS_ROWS
 from rewinddb.reql.values import SingleSelection, as_bool, as_datum, as_integer, as_string
 
 DEFAULT_QUEUE_SIZE = 100_000
@@ -76,7 +76,7 @@ CHANGES_OPTARGS: dict[str, Any] = {
     grouped="never",
     determinism=NEVER,
     needs_path=True,
-    traits=RETURNS_ROWS,
+    traits=MAY_WAIT_FOREVER | RETURNS_ROWS,
 )
 def changes(env: Env, value: Any, *, path: Path, **optargs: Any) -> Any:
     """An endless stream of {old_val, new_val} for the rows that `value` selects."""

@@ -22,7 +22,7 @@ from rewinddb.reql.registry import NEVER, fail, term
 from rewinddb.reql.stored_tables import StoredTable
 from rewinddb.reql.terms.for_each import merge_stats
 from rewinddb.reql.terms.select import find_table
-from rewinddb.reql.traits import ADMINISTERS, NEEDS_MAIN_PROCESS, READS_NO_ROWS
+from rewinddb.reql.traits import ADMINISTERS, MAY_WAIT_FOREVER, NEEDS_MAIN_PROCESS, READS_NO_ROWS
 from rewinddb.reql.values import Db, SingleSelection, Table, as_bool, as_datum, as_integer, as_string, as_table
 
 REPAIRS = ("_debug_recommit", "unsafe_rollback", "unsafe_rollback_or_erase")
@@ -193,7 +193,7 @@ READINESS: Final = ("ready_for_outdated_reads", "ready_for_reads", "ready_for_wr
     "0..1",
     optargs={"timeout": as_integer, "wait_for": as_string},
     determinism=NEVER,
-    traits=ADMINISTERS | READS_NO_ROWS,
+    traits=MAY_WAIT_FOREVER | ADMINISTERS | READS_NO_ROWS,
 )
 def wait(env: Env, *target: Any, **optargs: Any) -> dict[str, int]:
     """Waits until the table, or all tables of the database, reach the requested readiness."""

@@ -26,6 +26,7 @@ from rewinddb.reql.traits import (
     ALL,
     CHEAP,
     INLINABLE,
+    KEY_EXPRESSION,
     NONE,
     RETURNS_NON_DATUM,
     RETURNS_OBJECT,
@@ -64,7 +65,7 @@ def make_obj(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     return compiler._compile_literal(optargs, path)
 
 
-@special(Term.MAKE_ARRAY, "make_array", "0..*", traits=CHEAP | INLINABLE | SIZE_OF_ALL)
+@special(Term.MAKE_ARRAY, "make_array", "0..*", traits=KEY_EXPRESSION | CHEAP | INLINABLE | SIZE_OF_ALL)
 def make_array(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     arguments, optargs = compiler.split(raw, path)
     for name in optargs:
@@ -377,7 +378,7 @@ _logic(Term.AND, "and", stops_at=False)
 _logic(Term.OR, "or", stops_at=True)
 
 
-@special(Term.DEFAULT, "default", "2", traits=TAKES_GROUPED_DATA | INLINABLE | SIZE_OF_ALL, lifts=ALL)
+@special(Term.DEFAULT, "default", "2", traits=KEY_EXPRESSION | TAKES_GROUPED_DATA | INLINABLE | SIZE_OF_ALL, lifts=ALL)
 def default(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     """Returns the first argument unless it is null or missing (terms/error.cc). A function receives the message."""
     nodes = _lazy_nodes(compiler, raw, path, Term.DEFAULT)

@@ -23,7 +23,7 @@ from rewinddb.reql.nodes import RawWithPath, convert_argument
 from rewinddb.reql.permissions import require_config
 from rewinddb.reql.registry import ALWAYS, NEVER, SINGLE_SERVER, fail, term
 from rewinddb.reql.stored_tables import StoredTable
-from rewinddb.reql.traits import ADMINISTERS, KEEPS_RAW, NEEDS_MAIN_PROCESS, READS_NO_ROWS
+from rewinddb.reql.traits import ADMINISTERS, KEEPS_RAW, MAY_WAIT_FOREVER, NEEDS_MAIN_PROCESS, READS_NO_ROWS
 from rewinddb.reql.values import Func, SingleSelection, Table, as_bool, as_datum, as_func, as_string, as_table
 
 TERM_NAMES: Callable[[int], str] = {int(id): id.name for id in Term}.__getitem__
@@ -278,7 +278,14 @@ def index_status(env: Env, table: Table, *names: str) -> list[Any]:
     return [index_status_row(*one, _progress(env, *one)) for one in _selected_indexes(env, table, names)]
 
 
-@term(Term.INDEX_WAIT, "sindex_wait", "1..*", takes=(as_table, as_string), determinism=NEVER, traits=ADMINISTERS)
+@term(
+    Term.INDEX_WAIT,
+    "sindex_wait",
+    "1..*",
+    takes=(as_table, as_string),
+    determinism=NEVER,
+    traits=MAY_WAIT_FOREVER | ADMINISTERS,
+)
 def index_wait(env: Env, table: Table, *names: str) -> list[Any]:
     """Waits until the indexes can be read."""
     pause_s = FIRST_POLL_S

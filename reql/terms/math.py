@@ -22,7 +22,7 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node, convert_value
 from rewinddb.reql.registry import TermSpec, fail, special, term
 from rewinddb.reql.row_sources import grouped_value, over_groups
-from rewinddb.reql.traits import ALL, CHEAP, INLINABLE, SIZE_OF_ALL, SIZE_SCALAR, SIZE_UNKNOWN
+from rewinddb.reql.traits import ALL, CHEAP, INLINABLE, KEY_EXPRESSION, SIZE_OF_ALL, SIZE_SCALAR, SIZE_UNKNOWN
 from rewinddb.reql.values import DATUM_TYPES, as_bool, as_datum, as_integer, as_number, check_array_size
 
 # ---- comparison and logic --------------------------------------------------------------------------------------
@@ -223,7 +223,14 @@ def _arithmetic(id: Term, apply: Callable[[Any, Any, Any], Any], traits: int) ->
         return total
 
     fast = _FAST.get(id)
-    _chain(id, "1..*", loop, frozenset() if fast is None else _NUMBERS, fast or operator.add, CHEAP | traits)
+    _chain(
+        id,
+        "1..*",
+        loop,
+        frozenset() if fast is None else _NUMBERS,
+        fast or operator.add,
+        CHEAP | KEY_EXPRESSION | traits,
+    )
 
 
 def _fast_add(left: Any, right: Any) -> Any:
@@ -249,7 +256,7 @@ _arithmetic(Term.DIV, divide, SIZE_SCALAR)
     "mod",
     "2",
     takes=(as_integer, as_integer),
-    traits=CHEAP | INLINABLE | SIZE_SCALAR,
+    traits=KEY_EXPRESSION | CHEAP | INLINABLE | SIZE_SCALAR,
     lifts=ALL,
     result_kind="number",
 )

@@ -25,6 +25,7 @@ from rewinddb.reql.traits import (
     CHEAP,
     ENDS_WITH_NAME,
     INLINABLE,
+    KEY_EXPRESSION,
     NAMES_FIELDS,
     PASSES_CHANGES,
     PROPAGATES_ROWS,
@@ -64,7 +65,14 @@ def _field_getter(env: Env, key: str) -> Callable[[dict[str, Any]], Any]:
 
 
 _OF_ONE_FIELD: Final = (
-    PASSES_CHANGES | NAMES_FIELDS | RETURNS_PARTS | TAKES_OBJECT | ENDS_WITH_NAME | INLINABLE | SIZE_OF_FIRST
+    KEY_EXPRESSION
+    | PASSES_CHANGES
+    | NAMES_FIELDS
+    | RETURNS_PARTS
+    | TAKES_OBJECT
+    | ENDS_WITH_NAME
+    | INLINABLE
+    | SIZE_OF_FIRST
 )
 
 obj_or_seq(Term.GET_FIELD, "get_field", "2", poly=SKIP_MAP, takes=(as_string,), traits=PROPAGATES_ROWS | _OF_ONE_FIELD)(

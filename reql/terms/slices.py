@@ -26,7 +26,7 @@ from rewinddb.reql.row_sources import (
 )
 from rewinddb.reql.terms.ordering import OrderBy
 from rewinddb.reql.terms.select import BOUNDS, open_bound
-from rewinddb.reql.traits import ALL, INLINABLE, PASSES_CHANGES, PROPAGATES_ROWS, SIZE_OF_FIRST
+from rewinddb.reql.traits import ALL, INLINABLE, KEY_EXPRESSION, PASSES_CHANGES, PROPAGATES_ROWS, SIZE_OF_FIRST
 from rewinddb.reql.values import Grouped, SingleSelection, Value, as_integer
 
 
@@ -98,7 +98,7 @@ class SliceStream(Stream):
         self.inner.close()
 
 
-@term(Term.NTH, "nth", "2", grouped="stream", traits=INLINABLE | SIZE_OF_FIRST, lifts=ALL)
+@term(Term.NTH, "nth", "2", grouped="stream", traits=KEY_EXPRESSION | INLINABLE | SIZE_OF_FIRST, lifts=ALL)
 def nth_(env: Env, value: Any, index: Any) -> Any:
     return nth(env, value, index)
 

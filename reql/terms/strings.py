@@ -17,7 +17,7 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.registry import fail, fail_limit, term
 from rewinddb.reql.terms.types import coerce_to, json_of
-from rewinddb.reql.traits import ALL, CHEAP, INLINABLE, RETURNS_OBJECT, SERIALIZES, SIZE_OF_FIRST
+from rewinddb.reql.traits import ALL, CHEAP, INLINABLE, KEY_EXPRESSION, RETURNS_OBJECT, SERIALIZES, SIZE_OF_FIRST
 from rewinddb.reql.values import as_datum, as_integer, as_string, check_array_size, wrong_type
 
 MAX_JSON_VALUES: Final = 4_000_000  # parsing cannot yield, and takes a second for this many
@@ -100,7 +100,7 @@ _UPPER: Final = re.compile("[A-Z]+")
     "upcase",
     "1",
     takes=(as_string,),
-    traits=RETURNS_OBJECT | CHEAP | INLINABLE | SIZE_OF_FIRST,
+    traits=KEY_EXPRESSION | RETURNS_OBJECT | CHEAP | INLINABLE | SIZE_OF_FIRST,
     result_kind="string",
 )
 def upcase(env: Env, text: str) -> str:
@@ -113,7 +113,7 @@ def upcase(env: Env, text: str) -> str:
     "downcase",
     "1",
     takes=(as_string,),
-    traits=RETURNS_OBJECT | CHEAP | INLINABLE | SIZE_OF_FIRST,
+    traits=KEY_EXPRESSION | RETURNS_OBJECT | CHEAP | INLINABLE | SIZE_OF_FIRST,
     result_kind="string",
 )
 def downcase(env: Env, text: str) -> str:

@@ -13,7 +13,7 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import convert_argument
 from rewinddb.reql.registry import CONSTANT_NOW, fail, term, unevaluated
 from rewinddb.reql.terms.select import BOUNDS
-from rewinddb.reql.traits import ALL, CHEAP, INLINABLE, SIZE_SCALAR
+from rewinddb.reql.traits import ALL, CHEAP, INLINABLE, KEY_EXPRESSION, SIZE_SCALAR
 from rewinddb.reql.values import as_datum, as_integer, as_number, as_string, datum_of, wrong_type
 
 
@@ -136,7 +136,14 @@ def timezone_of(env: Env, value: dict[str, Any]) -> Any:
 # ---- parts and ranges ------------------------------------------------------------------------------------------
 
 
-@term(Term.DATE, "date", "1", takes=(as_time,), traits=CHEAP | INLINABLE | SIZE_SCALAR, result_kind="time")
+@term(
+    Term.DATE,
+    "date",
+    "1",
+    takes=(as_time,),
+    traits=KEY_EXPRESSION | CHEAP | INLINABLE | SIZE_SCALAR,
+    result_kind="time",
+)
 def date(env: Env, value: dict[str, Any]) -> dict[str, Any]:
     return times.start_of_day(value)
 
@@ -148,19 +155,19 @@ def time_of_day(env: Env, value: dict[str, Any]) -> int | float:
     return times.time_of_day(value)
 
 
-def _date_part(id: Term) -> None:
+def _date_part(id: Term, traits: int) -> None:
     name = id.name.lower()
     part_of = times.portion_of(name)
 
-    @term(id, name, "1", takes=(as_time,), traits=CHEAP | INLINABLE | SIZE_SCALAR, result_kind="number")
+    @term(id, name, "1", takes=(as_time,), traits=traits | CHEAP | INLINABLE | SIZE_SCALAR, result_kind="number")
     def part(env: Env, value: dict[str, Any]) -> int | float:
         return part_of(value)
 
 
-for _id in (
-    Term.YEAR, Term.MONTH, Term.DAY, Term.DAY_OF_WEEK, Term.DAY_OF_YEAR, Term.HOURS, Term.MINUTES, Term.SECONDS,
-):  # fmt: skip
-    _date_part(_id)
+for _id in (Term.YEAR, Term.MONTH, Term.DAY):
+    _date_part(_id, KEY_EXPRESSION)
+for _id in (Term.DAY_OF_WEEK, Term.DAY_OF_YEAR, Term.HOURS, Term.MINUTES, Term.SECONDS):
+    _date_part(_id, 0)
 
 
 @term(

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
-from rewinddb.reql.feeds.channel import RowChange
+from rewinddb.reql.feeds.shared_change import RowChange
 
 Callbacks = list[Callable[[], None]]
 SERVER_FEEDS: Final = "own"  # represents the server's own feeds in a set of readers

@@ -1,3 +1,5 @@
+"""A suggested command repeats the connection and vault options of the command that prints it."""
+
 import shlex
 
 import pytest

@@ -1,0 +1,52 @@
+"""The task tree in which a profiled query records its timings."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from rewinddb.model.clocks import WallClock
+
+Task = dict[str, Any]
+"""{"description", "duration(ms)", "sub_tasks"}"""
+
+
+class Trace:
+    """The task tree of one query. `tasks` holds the subtasks of the current task, or the top-level tasks."""
+
+    __slots__ = ("_now_s", "tasks")
+
+    def __init__(self, now_s: WallClock) -> None:
+        self._now_s = now_s
+        self.tasks: list[Task] = []
+
+    @contextmanager
+    def task(self, description: str) -> Iterator[None]:
+        """Records the enclosed code as a task."""
+        outer, self.tasks = self.tasks, []
+        began_s = self._now_s()
+        try:
+            yield
+        finally:
+            outer.append(_task(description, self._now_s() - began_s, self.tasks))
+            self.tasks = outer
+
+    def access(self, description: str, table: str, index: str | None, work: Callable[[], Any]) -> tuple[Any, Task]:
+        """Times `work` and returns (result, task). Accesses of one kind share a task, as there may be one per row."""
+        began_s = self._now_s()
+        result = work()
+        spent_s = self._now_s() - began_s
+        for task in self.tasks:
+            if task["description"] == description and task.get("table") == table and task.get("index") == index:
+                task["duration(ms)"] += spent_s * 1000
+                return result, task
+        task = _task(description, spent_s, []) | {"table": table, "rows": 0}
+        if index is not None:
+            task["index"] = index
+        self.tasks.append(task)
+        return result, task
+
+
+def _task(description: str, spent_s: float, inner: list[Task]) -> Task:
+    return {"description": description, "duration(ms)": spent_s * 1000, "sub_tasks": inner}
