@@ -110,7 +110,7 @@ def lowest(tmp_path_factory):
     """RewindDB and its extras from a git URL, with the oldest libraries that they allow."""
     directory = tmp_path_factory.mktemp("lowest")
     (directory / "lowest.txt").write_text(lowest_versions())
-    package = f"rewinddb[{','.join(EXTRAS)}] @ git+file://{ROOT}"
+    package = f"rewinddb[{','.join(EXTRAS)}] @ git+file://localhost{ROOT}"  # older pip requires a host
     run(*create_environment(directory), "-c", directory / "lowest.txt", package, cwd=directory)
     return directory / "env" / "bin"
 
