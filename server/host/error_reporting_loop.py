@@ -78,6 +78,8 @@ class ErrorReportingLoop(uvloop.Loop):
             for add, watches in ((self.add_reader, self._read_watches), (self.add_writer, self._write_watches))
             if fd in watches
         ]
+        if not calls:  # the owner has removed them, and the number may belong to another socket by now
+            return
         self.remove_reader(fd)
         self.remove_writer(fd)
         for add_again in calls:

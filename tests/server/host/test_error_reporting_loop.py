@@ -1,5 +1,7 @@
 """Socket errors reach the callbacks of `add_reader` and `add_writer`, and so Twisted's protocols."""
 
+import asyncio
+import os
 import select
 import socket
 import struct
@@ -85,6 +87,31 @@ def test_callback_removed_after_the_error_stays_removed(loop, reset_socket):
     loop.add_reader(reset_socket, lambda: seen.append(loop.call_soon(loop.remove_reader, reset_socket)))
     iterate(loop)
     assert len(seen) == 1
+
+
+def test_descriptor_can_be_reused_by_a_transport_right_after_the_error(loop, reset_socket):
+    received, transports = [], []
+
+    class Recording(asyncio.Protocol):
+        connection_made, data_received = transports.append, received.append
+
+    def reuse():
+        loop.remove_reader(reset_socket)
+        number = os.dup2(own.fileno(), reset_socket.detach())
+        connecting = loop.create_connection(Recording, sock=socket.socket(fileno=number))
+        connecting.send(None)  # creates the transport, before the loop's own repair
+        pending.append(connecting)
+
+    own, peer = socket.socketpair()
+    pending = []
+    with own, peer:
+        peer.sendall(b"data")
+        loop.add_reader(reset_socket, lambda: loop.call_soon(reuse))
+        iterate(loop)
+        transports[0].close()
+        iterate(loop)
+    pending[0].close()
+    assert received == [b"data"]
 
 
 @pytest.mark.parametrize("answers", [False, True])
