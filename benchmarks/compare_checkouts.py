@@ -59,6 +59,9 @@ WORKLOADS: Final[dict[str, tuple[Callable[[int], Any], int, int]]] = {
     ),
     "updates, 64 clients": (lambda n: TABLE.get(n % ROWS).update({"price": n}), 64, 1),
     "gets, 64 clients": (lambda n: TABLE.get(n % ROWS), 64, 1),
+    "get_all, 64 clients": (lambda n: TABLE.get_all(n % ROWS), 64, 1),
+    "ranges of 20 rows": (lambda n: TABLE.between(n % ROWS, n % ROWS + 20), 8, 20),
+    "scans": (lambda n: r.table("scanned").filter({"price": n % 100}).count(), 1, ROWS),
 }
 
 
@@ -86,6 +89,8 @@ def compare(other: Path, pairs: int, seconds: float, only: Sequence[str] = (), s
         for server in servers:
             with server.connect() as conn:
                 r.table_create("docs").run(conn)
+                r.table_create("scanned").run(conn)
+                r.table("scanned").insert([make_row(number) for number in range(ROWS)]).run(conn)
                 TABLE.insert([make_row(-number) for number in range(ROWS)]).run(conn)
                 TABLE.insert([make_row(number) for number in range(ROWS)], conflict="replace").run(conn)
         if setup is not None:

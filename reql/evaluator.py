@@ -26,7 +26,6 @@ from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env, World
 from rewinddb.reql.feeds.cursor import FeedCursor
 from rewinddb.reql.feeds.row_feeds import is_shareable, projection_of
-from rewinddb.reql.get_templates import GetTemplates
 from rewinddb.reql.historical_permissions import HistoricalPermissions
 from rewinddb.reql.ids import Term
 from rewinddb.reql.index_suggestion import default_db_name
@@ -37,6 +36,7 @@ from rewinddb.reql.point_get import compile_point_get
 from rewinddb.reql.profile import STREAM, TimedData, describe, is_profile_requested
 from rewinddb.reql.query_parser import LARGE_QUERY_BYTES, parse_query
 from rewinddb.reql.query_stats import SAMPLE_MASK, Call, Entry, response_counts, rows_in
+from rewinddb.reql.query_templates import QueryTemplates
 from rewinddb.reql.query_text import ShapeTexts
 from rewinddb.reql.registry import ROOT_TERMS, has_trait
 from rewinddb.reql.responses import (
@@ -239,7 +239,7 @@ class ReqlEvaluator:
         self._shapes: dict[ShapeKey, CompiledQuery] = {}
         self._cache: dict[bytes, tuple[CompiledQuery, list[Any]]] = {}  # short queries by their bytes, to skip parsing
         self._old_cache: dict[bytes, tuple[CompiledQuery, list[Any]]] = {}
-        self._templates = GetTemplates(self._parse_known)
+        self._templates = QueryTemplates(self._parse_known)
         self._queries: dict[tuple[str, str], dict[str, WritingQuery]] = {}  # write origins, by client and text
         self._order = NoreplyOrder()
         # reused by `run` after a failed inline attempt
@@ -387,10 +387,8 @@ class ReqlEvaluator:
 
     def _find_compiled(self, body: bytes) -> tuple[CompiledQuery, list[Any]] | None:
         """Like `_parse_and_compile`, but returns None unless the shape is already compiled."""
-        if len(body) > MAX_CACHED_QUERY_BYTES:
-            return self._parse_known(body)
         parsed = self._templates.parse(body)
-        if parsed is not None:
+        if parsed is not None and len(body) <= MAX_CACHED_QUERY_BYTES:
             self._cache_query(body, parsed)
         return parsed
 
