@@ -93,9 +93,9 @@ def from_vaults(tmp_path):
     return "--config", str(file)
 
 
-@pytest.fixture(scope="session")
-def shared_servers(tmp_path_factory):
-    """Holds the server that tests share."""
+@pytest.fixture(scope="module")
+def shared_servers():
+    """Holds the server that a file's tests share. Jobs and history survive a reset, so no other file gets it."""
     held = []
     yield held
     for server in held:
@@ -104,7 +104,7 @@ def shared_servers(tmp_path_factory):
 
 @pytest.fixture
 def server(shared_servers, tmp_path_factory):
-    """The shared server, reset to its initial state: for tests that neither stop it nor read its data directory."""
+    """The shared server, without its tables and users: for tests that neither stop it nor read its data directory."""
     if not shared_servers or not shared_servers[-1].is_running:
         shared_servers.append(ServerProcess(tmp_path_factory.mktemp("lasting") / "data"))
         return shared_servers[-1]

@@ -233,7 +233,8 @@ def test_restored_key_is_erased_in_the_other_table_and_leaves_no_trace(start, co
     assert files_with([*NEEDLES, hexadecimal], tmp_path / "data") == []
 
 
-def test_erasure_in_the_destination_removes_the_key_from_the_jobs_that_filled_it(conn):
+def test_erasure_in_the_destination_removes_the_key_from_the_jobs_that_filled_it(start):
+    conn = start().connect()
     create_people(conn)
     r.table_create("staff").run(conn)
     done(conn, "restores", to="latest", tables=["test.people"], key=KEY, **{"as": {"test.people": "test.staff"}})
