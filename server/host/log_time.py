@@ -110,6 +110,7 @@ class LogTime:
         self._persisted: tuple[int, int] | None = None  # the last persisted offset, and when it was written
         self._doubted_index = next_index  # `ClockStep.doubted_index`
         self._unrecorded_steps: list[ClockStep] = []  # steps not yet recorded in the log
+        self._late_report_ms: int | None = None  # the leader's time in a report that is behind this clock
         self._is_proposing = self._is_reported = False
 
     def connect(
@@ -173,8 +174,7 @@ class LogTime:
         leader = clocks.get(self._node.leader_id or 0)
         if not self._node.is_leader and leader is not None:
             age_s, (log_ms, _) = leader
-            if self.clock.sync_to_leader(self._uptime(), log_ms * MS + round(age_s * 1e9), self._system()):
-                self._settings = [_ClockSetting(self._node.last_index + 1, log_ms, 0)]
+            self._follow(log_ms, age_s)
         else:
             self._check_system_clocks(
                 [system_ms * MS + round(age_s * 1e9) for age_s, (_, system_ms) in clocks.values()]
@@ -183,6 +183,16 @@ class LogTime:
         self._publish(self.clock.offset)
         self._persist()
         self._record_next_step()
+
+    def _follow(self, log_ms: int, age_s: float) -> None:
+        """Adopts the leader's time. A step back needs two reports, since one may have waited in a socket."""
+        leader = log_ms * MS + round(age_s * 1e9)
+        if self._uptime() + self.clock.offset - leader > TOLERANCE and self._late_report_ms in (None, log_ms):
+            self._late_report_ms = log_ms
+            return
+        self._late_report_ms = None
+        if self.clock.sync_to_leader(self._uptime(), leader, self._system()):
+            self._settings = [_ClockSetting(self._node.last_index + 1, log_ms, 0)]
 
     def _check_system_clocks(self, others: Sequence[int]) -> None:
         next_index = self._node.last_index + 1

@@ -124,3 +124,15 @@ def test_ambiguous_time_is_rejected_until_resolved():
         machine.time.check(asked_ms)
     cluster.run(UNAGREED_S)
     machine.time.check(set_ms - 550_000)
+
+
+def test_report_that_arrives_after_a_pause_is_not_a_clock_jump(monkeypatch):
+    cluster = Cluster(3)
+    cluster.run(5)
+    follower = cluster.members[1]
+    late = follower.all_of("clocks")
+    cluster.run(7)
+    monkeypatch.setattr(follower, "all_of", lambda subject: late)
+    cluster.run(3)
+    assert list(follower.time.issues()) == []
+    assert follower.time.now_ms() == cluster.leader.time.now_ms()
