@@ -20,7 +20,8 @@ from rewinddb.app.server_process import COMMAND, ServerProcess
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects
 def pytest_collection_modifyitems(config, items):
     for item in items:
-        item.add_marker(pytest.mark.timeout(4 * DEADLINE_S))
+        if config.getoption("--timeout") is None:  # a marker would override the option
+            item.add_marker(pytest.mark.timeout(4 * DEADLINE_S))
         if is_extended(item):
             item.add_marker(pytest.mark.extended)
     if config.getoption("--by-readers"):
