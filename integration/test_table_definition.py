@@ -158,6 +158,28 @@ def test_constraints_that_a_user_lifts_are_no_issue(conn):
     assert issues(conn) == []
 
 
+def test_lifted_constraints_are_in_the_result_and_the_server_log(conn):
+    table = r.table("lifted")
+    r.expr([r.table_create("lifted"), table.index_create("u"), table.index_create("at")]).run(conn)
+    table.config().update(RUNNING).run(conn)
+    assert "warnings" not in table.config().update(PAUSED).run(conn)
+    results = r.expr([table.index_drop("u"), table.config().update({"expiry": None})]).run(conn)
+    logged = SYSTEM.table("logs").filter({"level": "warn"})["message"]
+    for result, name in zip(results, ("unique constraint on `u`", "row expiry by `at`"), strict=True):
+        [warning] = result["warnings"]
+        assert name in warning
+        until(lambda warning=warning: logged.contains(warning).run(conn))
+
+
+@pytest.mark.parametrize(("field", "is_lost"), [("u", False), ("other", True)])
+def test_restore_compares_constraints_by_their_function(conn, field, is_lost):
+    r.expr([r.table_create("t"), T.index_create("u", lambda row: row["u"], unique=True)]).run(conn)
+    target = moment(conn)
+    r.expr([T.index_drop("u"), T.index_create("u", lambda row: row[field], unique=True)]).run(conn)
+    preview = done(conn, "restores", table="test.t", to=target, replace=True, dry_run=True)
+    assert ("loses the unique constraint on `u`" in str(preview.get("warnings"))) == is_lost
+
+
 def test_duplicates_that_an_earlier_release_wrote_are_an_issue_until_they_are_gone(start):
     for command, row in ((COMMAND, {"id": 1, "u": 0}), ((sys.executable, "-c", IGNORING_SERVER), {"id": 2, "u": 0})):
         server = start(command=command)

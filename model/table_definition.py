@@ -6,6 +6,7 @@ Only the code that enforces a constraint needs its stored form, `model/constrain
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
@@ -18,6 +19,7 @@ from rewinddb.model.constraints import UNIQUE as UNIQUE
 from rewinddb.model.constraints import Constraints, Expiry, Unique, constraints_of
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.features import ROW_EXPIRY, UNIQUE_INDEXES
+from rewinddb.model.rethinkdb.function_blob import encode_index_function, from_func_term, normalized
 
 MAX_SHARDS: Final = 64
 SETTINGS: Final[Mapping[str, tuple[Any, ...]]] = {
@@ -36,6 +38,13 @@ class IndexDefinition(Struct, frozen=True):
     stored: Any
     unique: Unique | None = None
     expiry: Expiry | None = None
+
+    @property
+    def is_verified_unique(self) -> bool:
+        return self.unique is not None and self.unique.state == "ready"
+
+    def has_function_of(self, other: IndexDefinition) -> bool:
+        return self.stored == other.stored or encoded_function(self.stored) == encoded_function(other.stored)
 
 
 class TableDefinition(Struct, frozen=True, kw_only=True):
@@ -103,9 +112,20 @@ class TableDefinition(Struct, frozen=True, kw_only=True):
         return fields
 
     def lifted_by(self, successor: TableDefinition) -> list[str]:
-        """Names the constraints that end if `successor` takes the table's place."""
-        unique = [name for name in self.unique_indexes if name not in successor.unique_indexes]
-        return constraint_names(unique, self.expiry_index if successor.expiry_index is None else None)
+        """Names the constraints that end if `successor` takes the table's place.
+
+        A constraint lasts while an index with the same function has it, under any name.
+        """
+        unique, expiry = [], None
+        for name, index in sorted(self.indexes.items()):
+            if index.unique is None and index.expiry is None:
+                continue
+            copies = [one for one in successor.indexes.values() if one.has_function_of(index)]
+            if index.is_verified_unique and not any(one.is_verified_unique for one in copies):
+                unique.append(name)
+            if index.expiry is not None and all(one.expiry is None for one in copies):
+                expiry = name
+        return constraint_names(unique, expiry)
 
     # -- copying it
 
@@ -137,6 +157,12 @@ class TableDefinition(Struct, frozen=True, kw_only=True):
         return effects
 
 
+def encoded_function(stored: Mapping[str, Any]) -> bytes:
+    """Encodes a `catalog.Index.definition` so that it equals that of a copy, whatever its variables are called."""
+    function = normalized(stored)["function"]
+    return encode_index_function(from_func_term(function, bool(stored.get("multi")), bool(stored.get("geo"))))
+
+
 def valid_settings(fields: Mapping[str, Any]) -> dict[str, Any]:
     """Picks the settings from a table's options, or from the fields of its configuration."""
     return {name: fields[name] for name, values in SETTINGS.items() if fields.get(name) in values}
@@ -166,6 +192,21 @@ def constraint_names(unique_indexes: Iterable[str], expiry_index: str | None) ->
 
 def lifted_notice(table_name: str, lifted: Iterable[str]) -> str:
     return f"{table_name} loses {' and '.join(lifted)}, which the table that replaces it does not have."
+
+
+def lifted_warnings(catalog: Catalog, effects: Iterable[Effect]) -> list[str]:
+    """Describes the constraints that these effects would lift from tables that remain."""
+    changes: dict[int, dict[str, Any]] = {}
+    for effect in effects:
+        if effect[0] == Kind.ALTER_TABLE and effect[1] in catalog.tables and {UNIQUE, EXPIRY} & effect[2].keys():
+            changes.setdefault(effect[1], {}).update(effect[2])
+    warnings = []
+    for table_id, options in changes.items():
+        table = catalog.tables[table_id]
+        changed = dataclasses.replace(table, options=table.options | options)
+        if lifted := TableDefinition.of(table).lifted_by(TableDefinition.of(changed)):
+            warnings.append(f"Table `{catalog.name_of(table)}` no longer has {' and '.join(lifted)}.")
+    return warnings
 
 
 def _pause_query(table_name: str, paused: str) -> str:

@@ -8,11 +8,10 @@ from typing import Any, Final, TypeVar
 from rewinddb.backup.recovery.query_scan import table_name
 from rewinddb.branches.diff.report import HookChange, IndexChange, Renaming, SettingChange, TableChanges
 from rewinddb.model.catalog import Catalog, Database, Index, Table
-from rewinddb.model.rethinkdb.function_blob import from_func_term
+from rewinddb.model.rethinkdb.function_blob import from_func_term, normalized
 from rewinddb.model.rethinkdb.pretty_query import index_query, write_hook_query
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.table_definition import TableDefinition
-from rewinddb.reql.ids import Term
 from rewinddb.reql.terms.indexes import TERM_NAMES
 
 WITHHELD: Final = "(not shown because of masking)"
@@ -58,7 +57,7 @@ def schema_changes(old: Catalog, new: Catalog, pair: TablePair, shows_functions:
         return changes
     changes.indexes = list(_index_changes({} if before is None else before.indexes, after.indexes, shown))
     hooks = None if before is None else before.write_hook, after.write_hook
-    if _normalized(hooks[0]) != _normalized(hooks[1]):
+    if normalized(hooks[0]) != normalized(hooks[1]):
         queries = [None if hook is None else shown(_hook_query(hook)) for hook in hooks]
         changes.write_hook = HookChange(before=queries[0], after=queries[1])
     was, now = _settings(before), _settings(after)
@@ -98,7 +97,7 @@ def _index_changes(
 
     for before, after in _pair(old.values(), new.values(), lambda index: index.name, identity):
         names = [None if index is None else index.name for index in (before, after)]
-        was, now = (_normalized(None if index is None else index.definition) for index in (before, after))
+        was, now = (normalized(None if index is None else index.definition) for index in (before, after))
         if names[0] == names[1] and was == now:
             continue
         name, definition = names[1] or names[0] or "", now or was
@@ -107,27 +106,4 @@ def _index_changes(
 
 
 def _hook_query(hook: Mapping[str, Any]) -> str:
-    return write_hook_query(from_func_term(_normalized(hook)["function"]), TERM_NAMES)
-
-
-def _normalized(definition: Mapping[str, Any] | None) -> Any:
-    """Numbers the variables of an index or hook from 1, since a driver numbers them differently in each run."""
-    numbers: dict[int, int] = {}
-
-    def number(variable: Any) -> int:
-        return numbers.setdefault(variable[1] if isinstance(variable, list) else variable, len(numbers) + 1)
-
-    def renumbered(term: Any) -> Any:
-        if isinstance(term, dict):
-            return {name: renumbered(value) for name, value in term.items()}
-        if not isinstance(term, list) or len(term) < 2 or not isinstance(term[1], list):
-            return term
-        kind, arguments, *options = term
-        if kind == Term.VAR:
-            return [kind, list(map(number, arguments))]
-        if kind == Term.FUNC:
-            function = from_func_term(term)
-            return [kind, [[int(Term.MAKE_ARRAY), list(map(number, function.arg_ids))], renumbered(function.body)]]
-        return [kind, list(map(renumbered, arguments)), *map(renumbered, options)]
-
-    return None if definition is None else {**definition, "function": renumbered(definition["function"])}
+    return write_hook_query(from_func_term(normalized(hook)["function"]), TERM_NAMES)

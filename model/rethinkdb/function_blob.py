@@ -90,6 +90,29 @@ def from_func_term(term: Any, multi: bool = False, geo: bool = False) -> Functio
     raise ValueError("not a function term")
 
 
+def normalized(definition: Mapping[str, Any] | None) -> Any:
+    """Numbers the variables of an index or hook from 1, since a driver numbers them differently in each run."""
+    numbers: dict[int, int] = {}
+
+    def number(variable: Any) -> int:
+        return numbers.setdefault(variable[1] if isinstance(variable, list) else variable, len(numbers) + 1)
+
+    def renumbered(term: Any) -> Any:
+        if isinstance(term, dict):
+            return {name: renumbered(value) for name, value in term.items()}
+        if not isinstance(term, list) or len(term) < 2 or not isinstance(term[1], list):
+            return term
+        kind, arguments, *options = term
+        if kind == _VAR:
+            return [kind, list(map(number, arguments))]
+        if kind == _FUNC:
+            function = from_func_term(term)
+            return [kind, [[_MAKE_ARRAY, list(map(number, function.arg_ids))], renumbered(function.body)]]
+        return [kind, list(map(renumbered, arguments)), *map(renumbered, options)]
+
+    return None if definition is None else {**definition, "function": renumbered(definition["function"])}
+
+
 def field_function(name: str, multi: bool = False, geo: bool = False) -> FunctionBlob:
     """The function of `index_create(name)` without a function argument, as RethinkDB builds it."""
     body = [_GET_FIELD, [[_VAR, [_FIELD_VARIABLE]], name]]

@@ -16,6 +16,7 @@ from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQu
 from rewinddb.model.expected_constraints import Expected, change_effects
 from rewinddb.model.features import UNIQUE_INDEXES
 from rewinddb.model.rethinkdb import function_blob, pretty_query
+from rewinddb.model.table_definition import encoded_function, lifted_warnings
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.index_functions import compile_function
@@ -138,19 +139,27 @@ def _require_table(catalog: Catalog, table: Table, table_id: int) -> Any:
 
 
 @term(Term.INDEX_DROP, "sindex_drop", "2", takes=(as_table, as_datum), determinism=NEVER, traits=ADMINISTERS)
-def index_drop(env: Env, table: Table, name: Any) -> dict[str, int]:
+def index_drop(env: Env, table: Table, name: Any) -> dict[str, Any]:
     name = as_string(env, name)
     table_id = require_configurable(env, table, _missing_index_message(table, name))
 
-    def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], None]:
+    def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Effect], dict[str, Any]]:
         found = _require_table(catalog, table, table_id)
         index = found.indexes.get(name)
         if index is None:
             raise ReqlOpFailedError(_missing_index_message(table, name))
-        return drop_index_effects(found, index.index_id), None
+        return _with_warnings(catalog, drop_index_effects(found, index.index_id), {"dropped": 1})
 
-    env.change_catalog(change)
-    return {"dropped": 1}
+    result: dict[str, Any] = env.change_catalog(change)
+    return result
+
+
+def _with_warnings(
+    catalog: Catalog, effects: list[Effect], result: dict[str, Any]
+) -> tuple[list[Effect], dict[str, Any]]:
+    """The result stays RethinkDB's unless the effects lift a constraint."""
+    warnings = lifted_warnings(catalog, effects)
+    return effects, result | ({"warnings": warnings} if warnings else {})
 
 
 @term(
@@ -162,13 +171,13 @@ def index_drop(env: Env, table: Table, name: Any) -> dict[str, int]:
     determinism=NEVER,
     traits=ADMINISTERS,
 )
-def index_rename(env: Env, table: Table, old: str, new: str, overwrite: bool = False) -> dict[str, int]:
+def index_rename(env: Env, table: Table, old: str, new: str, overwrite: bool = False) -> dict[str, Any]:
     for name in (old, new):
         if name == table.source.primary_key:
             fail(f"Index name conflict: `{name}` is the name of the primary key.")
     table_id = require_configurable(env, table, _missing_index_message(table, old))
 
-    def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], int]:
+    def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Effect], dict[str, Any]]:
         found = _require_table(catalog, table, table_id)
         indexes = found.indexes
         if old not in indexes and overwrite:
@@ -178,14 +187,15 @@ def index_rename(env: Env, table: Table, old: str, new: str, overwrite: bool = F
                 f"Index `{old}` does not exist or index `{new}` already exists on table `{display_name(table)}`."
             )
         if old == new:
-            return [], 0
+            return [], {"renamed": 0}
         effects: list[Any] = []
         if new in indexes:
             effects += _overwrite_effects(found, indexes[new], indexes[old])
         effects.append((int(Kind.RENAME_INDEX), table_id, indexes[old].index_id, new))
-        return effects, 1
+        return _with_warnings(catalog, effects, {"renamed": 1})
 
-    return {"renamed": env.change_catalog(change)}
+    result: dict[str, Any] = env.change_catalog(change)
+    return result
 
 
 def _overwrite_effects(table: CatalogTable, replaced: Index, successor: Index) -> list[Effect]:
@@ -193,7 +203,7 @@ def _overwrite_effects(table: CatalogTable, replaced: Index, successor: Index) -
     constraints = constraints_of(table)
     index_ids = {one: one for one in indexes_by_id(table)}
     own, other = (constraints.unique.get(index.index_id) for index in (replaced, successor))
-    is_copy = _encoded_function(replaced) == _encoded_function(successor)
+    is_copy = encoded_function(replaced.definition) == encoded_function(successor.definition)
     if own is not None and not (other.state == "ready" if other is not None else is_copy and own.state == "ready"):
         raise ReqlOpFailedError(
             f"Index `{replaced.name}` is unique, but `{successor.name}` is not.  Make that one unique first, or drop "
@@ -214,10 +224,6 @@ def _function_blob(index: Index) -> Any:
     return function_blob.from_func_term(
         definition["function"], multi=bool(definition.get("multi")), geo=bool(definition.get("geo"))
     )
-
-
-def _encoded_function(index: Index) -> bytes:
-    return function_blob.encode_index_function(_function_blob(index))
 
 
 @term(

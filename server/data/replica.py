@@ -9,6 +9,7 @@ Runs on the reactor thread, inside fibers.
 
 from __future__ import annotations
 
+import logging
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
@@ -21,6 +22,7 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, e
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError
 from rewinddb.model.lineage import with_lineage_effects
 from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, WritingQuery, catalog_mark
+from rewinddb.model.table_definition import lifted_warnings
 from rewinddb.reql.commit import Subscribe
 from rewinddb.reql.env import CatalogChange, Data
 from rewinddb.reql.forwarding_data import ForwardingData
@@ -33,6 +35,8 @@ from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows, Repli
 from rewinddb.server.data.transactions import Transactions, attempt_seconds
 from rewinddb.server.data.unique import UniqueIndexes
 from rewinddb.server.data.unique_builds import UniqueBuilds
+
+log = logging.getLogger("rewinddb.server")
 
 T = TypeVar("T")
 
@@ -348,16 +352,21 @@ class Replica:
 
     def change_catalog(self, change: CatalogChange, query: WritingQuery | None = None) -> Any:
         """Runs `change` under the catalog lock and commits its effects. Returns its result once they are applied."""
+        lifted: list[str] = []
 
         def propose() -> tuple[tuple[int, int] | None, Any]:
             effects, result = change(self.catalog, count(self.catalog.next_id).__next__)
             if not effects:
                 return None, result
             refuse_row_effects(effects)
+            lifted.extend(lifted_warnings(self.catalog, effects))
             effects = with_lineage_effects(self.catalog, with_permission_effects(self.catalog, effects))
             return self._propose(effects, query, are_rows=False), result
 
-        return self._under_catalog_lock(propose)
+        result = self._under_catalog_lock(propose)
+        for warning in lifted:
+            log.warning("%s", warning)
+        return result
 
     def erase_rows(self, plan: Callable[[Catalog], list[Effect]], query: WritingQuery, is_inherited: bool) -> None:
         """Like `change_catalog`, for an entry that also deletes rows. It is the next entry when `plan` returns.

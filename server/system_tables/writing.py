@@ -17,6 +17,7 @@ from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, ReqlPermissionError, ReqlRuntimeError, RewindError
 from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.table_definition import lifted_warnings
 from rewinddb.reql.env import Env
 from rewinddb.reql.row_writer import ALWAYS_CHANGES, WriteStats, check_row
 from rewinddb.server.system_tables.table import RowChange, SystemTableSource, refuse_writes
@@ -52,7 +53,7 @@ class SystemTableWriter:
         attempt = _RowWrite(self, key_from_bytes(key), key, decide, is_key_generated)
         try:
             if self._source.definition.changes_catalog:
-                self._env.change_catalog(attempt.make)
+                stats.warnings += self._env.change_catalog(attempt.make)
             else:
                 attempt.make(self._env.data.catalog, None)
             if attempt.change is not None and attempt.change.after is not None:
@@ -107,7 +108,8 @@ class _RowWrite:
         self.result: Row | None = None
         self.change: RowChange | None = None
 
-    def make(self, catalog: Catalog, unused: Any) -> tuple[list[Effect], None]:
+    def make(self, catalog: Catalog, unused: Any) -> tuple[list[Effect], list[str]]:
+        """Returns the effects, and warnings about them."""
         writer = self._writer
         env, source = writer._env, writer._source
         self.old = old = source.row(env, self._datum)
@@ -118,7 +120,7 @@ class _RowWrite:
             env, self._datum, old, new, self._key_is_made, writer._identifier_format, catalog, unused
         )
         self.result = writer._write(change)
-        return change.effects, None
+        return change.effects, lifted_warnings(catalog, change.effects)
 
 
 class WritableSystemTableSource(SystemTableSource):

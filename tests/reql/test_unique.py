@@ -282,3 +282,30 @@ def test_moving_many_keys_decodes_each_row_a_few_times(monkeypatch, is_applied, 
     server.run_until(lambda: take.is_done or len(server.log.pending.copy_staged()) > (not is_applied), applies=False)
     assert server.finish(take)["inserted"] == 1
     assert len(decoded) < 20
+
+
+@pytest.mark.usefixtures("users")
+@pytest.mark.parametrize(
+    "lift",
+    [
+        T.index_drop("u"),
+        T.index_rename("other", "u", overwrite=True),
+        T.config().update({"unique_indexes": ["other"]}),
+        T.config().replace(lambda config: config.without("unique_indexes").merge({"unique_indexes": ["other"]})),
+        r.expr(["u"]).for_each(lambda name: T.index_drop(name)),
+    ],
+    ids=["drop", "overwrite", "update", "replace", "for_each"],
+)
+def test_query_that_lifts_a_constraint_warns(run, lift):
+    run(T.index_create("other", unique=True))
+    assert run(lift)["warnings"] == ["Table `test.t` no longer has the unique constraint on `u`."]
+    assert run(T.insert({"u": "a"}))["inserted"] == 1
+
+
+@pytest.mark.usefixtures("users")
+def test_result_is_rethinkdbs_if_no_constraint_ends(run):
+    for name, is_unique in (("plain", False), ("copy", False), ("twin", True)):
+        run(T.index_create(name, T.index_status("u")[0]["function"], unique=is_unique))
+    assert run(T.index_drop("plain")) == run(T.index_drop("twin")) == {"dropped": 1}
+    assert run(T.index_rename("copy", "u", overwrite=True)) == run(T.index_rename("u", "v")) == {"renamed": 1}
+    assert "warnings" not in run(T.config().update({"durability": "soft"}))

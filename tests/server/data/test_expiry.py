@@ -115,7 +115,7 @@ def test_expiry_follows_a_rename_and_ends_with_its_index():
     assert server.run(T.config()["expiry"]) == {"index": "until", "paused": False}
     with pytest.raises(ReqlOpFailedError, match="determines when rows expire"):
         server.run(T.index_rename("n", "until", overwrite=True))
-    server.run(T.index_drop("until"))
+    assert server.run(T.index_drop("until"))["warnings"] == ["Table `test.t` no longer has the row expiry by `until`."]
     server.run(T.index_create("until", r.row["at"]))
     server.run(T.index_wait())
     server.insert([1])
