@@ -2,7 +2,8 @@
 
 The archive is streamed, not unpacked to disk. In RethinkDB's archives a table's .info may follow its rows. A file is
 then read twice, first for the .info members only. From a pipe, such rows are buffered compressed in memory, and beyond
-SPOOL_BYTES in an unnamed file.
+SPOOL_BYTES in an unnamed file. Rows for existing tables with unique indexes are also read in advance (`key_exchange`),
+for which a piped archive is copied to such a file.
 
 Whatever can be checked before the server is changed is checked then, and the rest before success is reported.
 """
@@ -10,11 +11,12 @@ Whatever can be checked before the server is changed is checked then, and the re
 from __future__ import annotations
 
 import hashlib
+import shutil
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterator
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, cast
@@ -41,6 +43,7 @@ from rewinddb.dump.codec import CountingReader, open_decompressed
 from rewinddb.dump.csv_rows import csv_rows
 from rewinddb.dump.driver_client import DriverSession, server_version
 from rewinddb.dump.json_splitter import json_rows
+from rewinddb.dump.key_exchange import KeyExchange
 from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.schema import (
@@ -99,8 +102,12 @@ def restore(options: RestoreOptions, notify: Callable[[str], None], warn: Callab
         size = options.file.stat().st_size if options.file is not None else None
         with ProgressBar("restore", size, options.show_progress) as bar:
             created = CreatedObjects()
-            with drop_on_failure(options.target, created, options.keep_partial, warn):
-                run = _ArchiveRestore(options, session, version, bar, created, notify, warn)
+            with (
+                closing(KeyExchange(session, options)) as exchange,
+                _standard_input(options, is_reread=bool(exchange.tables)) as piped,
+                drop_on_failure(options.target, created, options.keep_partial, warn),
+            ):
+                run = _ArchiveRestore(options, session, version, bar, created, exchange, piped, notify, warn)
                 run.read()
                 summary = run.finish()
     finally:
@@ -115,8 +122,25 @@ def restore(options: RestoreOptions, notify: Callable[[str], None], warn: Callab
     return summary
 
 
+@contextmanager
+def _standard_input(options: RestoreOptions, is_reread: bool) -> Iterator[IO[bytes] | None]:
+    """Yields a copy of a piped archive if it must be read more than once, and otherwise None."""
+    if options.file is not None or not is_reread:
+        yield None
+        return
+    with tempfile.TemporaryFile(dir=options.temp_dir) as copy:
+        try:
+            shutil.copyfileobj(sys.stdin.buffer, copy, _READ_BYTES)
+            copy.flush()
+        except OSError as error:
+            raise ToolFailed(
+                f"Cannot buffer standard input: {error.strerror or error}.", "Choose a directory with --temp-dir."
+            ) from error
+        yield copy
+
+
 class _ArchiveRestore:
-    """The state of one restore."""
+    """The state of one restore. `piped` is a copy of standard input."""
 
     def __init__(
         self,
@@ -125,6 +149,8 @@ class _ArchiveRestore:
         version: tuple[int, ...],
         bar: ProgressBar,
         created: CreatedObjects,
+        exchange: KeyExchange,
+        piped: IO[bytes] | None,
         notify: Callable[[str], None],
         warn: Callable[[str], None],
     ) -> None:
@@ -133,6 +159,8 @@ class _ArchiveRestore:
         self._version = version
         self._bar = bar
         self._created = created
+        self._exchange = exchange
+        self._piped = piped
         self._notify = notify
         self._warn = warn
         self._infos: dict[TableName, TableInfo] = {}
@@ -147,6 +175,8 @@ class _ArchiveRestore:
     def read(self) -> None:
         """Reads all members of the archive, passing rows to the writers as they arrive."""
         try:
+            if self._exchange.tables:
+                self._exchange.plan(self._read_rows_for)
             if self._options.file is not None and not self._begins_with_contents():
                 self._read_infos()
             for path, member in self._members():
@@ -195,7 +225,9 @@ class _ArchiveRestore:
     @contextmanager
     def _stream(self, bar: ProgressBar | None) -> Iterator[IO[bytes]]:
         if self._options.file is None:
-            yield open_decompressed(sys.stdin.buffer, "Standard input")
+            if self._piped is not None:
+                self._piped.seek(0)
+            yield open_decompressed(self._piped or sys.stdin.buffer, "Standard input")
             return
         try:
             with self._options.file.open("rb") as raw:
@@ -245,6 +277,28 @@ class _ArchiveRestore:
         self._check_selection()
         self._plan()
 
+    def _read_rows_for(self, targets: Collection[TableName]) -> Iterator[tuple[TableName, list[bytes]]]:
+        """A `key_exchange.ReadRows`."""
+        rename = self._options.renames.table
+        try:
+            for path, member in self._members(bar=False):
+                if path.kind == "contents":
+                    names = parse_contents(member.read_all(MAX_MANIFEST_BYTES)).rows
+                    if not any(rename(TableName(*name.split(".", 1))) in targets for name in names if "." in name):
+                        return
+                elif path.kind != "info" and path.table is not None and (target := rename(path.table)) in targets:
+                    yield from ((target, batch) for batch in self._batches(path, member.read))
+        except UnfitArchive:
+            if not self._options.keep_partial:  # otherwise the load reports it, after the rows before the damage
+                raise
+
+    def _batches(self, path: ArchivePath, read: Callable[[int], bytes]) -> Iterator[list[bytes]]:
+        file = f"{path.table}{path.kind}"
+        text = TextDecoder(read, file, suggest_encoding=False)
+        if path.kind == ".csv":
+            return csv_rows(text.read, file)
+        return json_rows(text.read, file, self._options.row_bytes_max)
+
     def _read_contents(self, contents: DumpContents) -> None:
         self._contents = contents
         holds = self._options.selection.holds
@@ -290,14 +344,8 @@ class _ArchiveRestore:
             size += len(chunk)
             return chunk
 
-        file = f"{name}{path.kind}"
-        text = TextDecoder(counted, file, suggest_encoding=False)
-        batches = (
-            csv_rows(text.read, file)
-            if path.kind == ".csv"
-            else json_rows(text.read, file, self._options.row_bytes_max)
-        )
-        for batch in batches:
+        self._exchange.free_keys(table, lambda text: self._notify(f"NOTE: {text}"))
+        for batch in self._batches(path, counted):
             self._loader.put(table, batch)
         self._checksums[name] = TableChecksum(table.rows_read, size, digest.hexdigest())
 

@@ -49,7 +49,7 @@ def test_restore_into_moves_unique_keys_between_rows(conn, restore_into):
 
 
 def test_restore_into_exchanges_more_keys_than_an_atomic_query_can(conn, restore_into, monkeypatch):
-    monkeypatch.setattr("rewinddb.migration.restore_into.remote_table.MAX_ATOMIC_BYTES", 10)
+    monkeypatch.setattr("rewinddb.dump.unique_keys.MAX_ATOMIC_BYTES", 10)
     create(conn)
     T.insert(r.range(3).map(lambda at: {"id": at, "u": at})).run(conn)
     before, target = rows(conn), moment(conn)
@@ -102,6 +102,41 @@ def test_forced_load_keeps_the_indexes_that_constraints_depend_on(conn, cli, tmp
     assert "unique constraint on `u`" in warnings
     assert "row expiry by `at`" in warnings
     assert constraints(conn) == RUNNING
+
+
+@pytest.mark.parametrize("way", ["file", "pipe", "beyond the atomic limit"])
+def test_forced_load_moves_unique_keys_between_rows(conn, cli, server, tmp_path, monkeypatch, way):  # noqa: F811
+    create(conn)
+    T.insert(r.range(5).map(lambda at: {"id": at, "u": at})).run(conn)
+    T.insert({"id": 5}).run(conn)
+    before, file = rows(conn), tmp_path / "dump.tar.gz"
+    cli("dump", "-e", "test.t", "-f", file)
+    T.between(0, 3).update({"u": (r.row["u"] + 1) % 3}).run(conn, atomic=True)
+    r.expr([T.get(3).delete(), T.get(5).update({"u": 3}), T.insert({"id": 6, "u": 6})]).run(conn)
+    T.set_write_hook(lambda context, old, new: r.error("not for restored rows")).run(conn)
+    flags = ["--force", "--batch-size", "1"]
+    if way == "pipe":
+        command = [*COMMAND, "restore", "-", *flags, "-c", f"127.0.0.1:{server.port}"]
+        subprocess.run(command, input=file.read_bytes(), check=True, timeout=DEADLINE_S)
+    else:
+        if way != "file":
+            monkeypatch.setattr("rewinddb.dump.unique_keys.MAX_ATOMIC_BYTES", 10)
+        output = cli("restore", file, *flags).output
+        assert ("6 rows imported" in output, "inserted again" in output) == (True, way != "file")
+    assert (rows(conn), constraints(conn)) == ([*before, {"id": 6, "u": 6}], RUNNING)
+
+
+@pytest.mark.parametrize("stored", [[], [{"id": 9, "u": 1}]], ids=["within the archive", "with a stored row"])
+def test_forced_load_refuses_duplicates_before_it_changes_any_table(conn, cli, tmp_path, stored):  # noqa: F811
+    r.expr([r.table_create(name) for name in ("a", "b", "old")]).run(conn)
+    r.table("a").insert({"id": 1}).run(conn)
+    r.table("old").insert([{"id": 0, "u": 0}, {"id": 1, "u": 1}, {"id": 2, "u": 2 if stored else 1}]).run(conn)
+    cli("dump", "-e", "test", "-f", tmp_path / "dump.tar.gz")
+    create(conn)
+    r.expr([r.table("a").delete(), r.table_drop("b"), T.insert(stored)]).run(conn)
+    flags = ("--as", "test.old=test.t", "--force", "--keep-partial")
+    assert "`u`. Nothing was written" in cli("restore", tmp_path / "dump.tar.gz", *flags, expect=1).stderr
+    assert (rows(conn), rows(conn, r.table("a")), r.table_list().contains("b").run(conn)) == (stored, [], False)
 
 
 def test_restore_and_its_dry_run_report_the_rows_and_constraints_that_are_lost(conn, cli):  # noqa: F811

@@ -19,7 +19,7 @@ from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.schema import TableLoadPlan, prepare_tables, restore_expiry, restore_hooks, restore_indexes
 from rewinddb.dump.stored_functions import is_same_index
 from rewinddb.migration.restore_into.remote_table import RemoteTable
-from rewinddb.migration.restore_into.table_diff import RANGE_ROWS, RangeDiff, diff_keys, diff_ranges
+from rewinddb.migration.restore_into.table_diff import RangeDiff, diff_keys, diff_ranges
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
 from rewinddb.migration.restore_into.unique_keys import find_blockers
 from rewinddb.model.errors import ToolFailed
@@ -188,14 +188,7 @@ class RemoteRestore:
         for change in self._changes(plan) if plan.deleted else ():
             if change.deleted:
                 target.delete(change.deleted, ignores_hook)
-        batches = [blockers[at : at + RANGE_ROWS] for at in range(0, len(blockers), RANGE_ROWS)]
-        if batches and not target.replace_atomically(map(plan.past.side.rows, batches), ignores_hook):
-            warn(
-                f"{len(blockers):,} rows of {plan.name} exchange unique keys, which is too much for one atomic query. "
-                "They are deleted and inserted again."
-            )
-            for batch in batches:
-                target.delete(batch, ignores_hook)
+        target.free_keys(blockers, plan.past.side.rows, ignores_hook, warn)
 
     def _changes(self, plan: TablePlan) -> Iterable[RangeDiff]:
         if self._keys is not None:
