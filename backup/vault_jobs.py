@@ -23,6 +23,7 @@ from rewinddb.backup.vault_requests import (
     CapturedImage,
     CaptureImage,
     CheckAccess,
+    ConfirmImage,
     ConsolidateImages,
     ConsolidationReport,
     DeleteImages,
@@ -49,8 +50,11 @@ from rewinddb.backup.vaults.erasure_list import read_erasures
 from rewinddb.backup.vaults.inventory import VaultListing, list_vault
 from rewinddb.backup.vaults.locations import local_directory
 from rewinddb.backup.vaults.manifest import ImageSummary, image_name, summarize_image
+from rewinddb.backup.vaults.restorable import confirm_written
+from rewinddb.backup.vaults.sealing import digest
 from rewinddb.backup.vaults.vault import Label, Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import IMAGES
+from rewinddb.backup.vaults.vault_contents import IMAGES, finished_name, list_contents, manifest_name
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.backup.vaults.writers import writing_to
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
@@ -81,15 +85,31 @@ def capture(request: CaptureImage, pipe: WorkerPipe[VaultOpened, WriteImage]) ->
                 captured, reason = capture_incremental(
                     checkpoint, vault, command.image, command.incremental, pipe.progress
                 )
-        if command.hold:
-            try:
-                holds.hold(vault, command.image.image)
-            except RewindError:
-                with suppress(RewindError):  # a backup that is reported as failed must not be listed
-                    delete_image(vault, command.image.image)
-                raise
-        _check_erasure_list(vault, command.image.image)
+        _finish_image(vault, command.image.image, command.hold)
         return CapturedImage(summarize_image(captured.manifest), captured.sha256, reason)
+
+
+def confirm_image(request: ConfirmImage, pipe: SimplePipe) -> CapturedImage | None:
+    vault = request.writer.attach(request.vault.open())  # the lease is needed only if something remains to be written
+    for image in reversed(list_contents(vault).images):
+        if (image.log_index, list(image.selection), image.parent) == (request.log_index, request.selection, None):
+            confirm_written(vault, image)
+            if not vault.exists(finished_name(image.image)):
+                vault.put(finished_name(image.image), b"")
+            _finish_image(vault, image.image, request.hold)
+            return CapturedImage(summarize_image(image), digest(vault.get_stored(manifest_name(image.image))))
+    return None
+
+
+def _finish_image(vault: WritableVault, image: str, is_held: bool) -> None:
+    if is_held:
+        try:
+            holds.hold(vault, image)
+        except RewindError:
+            with suppress(RewindError):  # a backup that is reported as failed must not be listed
+                delete_image(vault, image)
+            raise
+    _check_erasure_list(vault, image)
 
 
 def check_access(request: CheckAccess, pipe: SimplePipe) -> None:

@@ -272,6 +272,14 @@ class ListVault(VaultRequest[VaultListing], tag="look", frozen=True, kw_only=Tru
     pass
 
 
+class ConfirmImage(WriteRequest[CapturedImage | None], tag="confirm_image", frozen=True, kw_only=True):
+    """Finds the base backup of an interrupted job, and does what follows its manifest. None if it is incomplete."""
+
+    log_index: int
+    selection: list[str]
+    hold: bool
+
+
 class CheckAccess(VaultRequest[None], tag="check_access", frozen=True, kw_only=True):
     """Checks, without writing, that this server could write to the vault that has the leader's `label`."""
 

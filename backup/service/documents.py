@@ -122,9 +122,8 @@ class BackupJob(JobDocument, frozen=True, kw_only=True):
         return replace(super().without_progress(), server=None, images=[])
 
     def describe_failure(self, reason: str) -> str:
-        if reason not in (INTERRUPTED, STEPPED_DOWN):
-            return reason
-        return f"{reason} If its base backup was complete by then, `rewinddb backups` lists it, and it can be restored."
+        note = f" (It is complete in vault {', '.join(image.vault for image in self.images)}.)" if self.images else ""
+        return reason.removesuffix(note) + note
 
 
 class TaskJob(JobDocument, frozen=True, kw_only=True):

@@ -47,7 +47,7 @@ from rewinddb.server import VERSION
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.context import ServerContext
-from rewinddb.server.jobs.queue import Job, JobQueue
+from rewinddb.server.jobs.queue import Job, JobQueue, Work
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.storage.compactions import COMPACTIONS
 
@@ -145,7 +145,14 @@ class BackupService:
 
     def _create_queues(self) -> None:
         documents, seconds = self.documents, self.launcher.seconds
-        self.backup_queue = JobQueue(BACKUPS, documents, seconds=seconds, work=self._back_up, describe=describe_backup)
+        self.backup_queue = JobQueue(
+            BACKUPS,
+            documents,
+            seconds=seconds,
+            work=self._back_up,
+            describe=describe_backup,
+            recover=self._recover_backup,
+        )
         self.task_queue = JobQueue(TASKS, documents, seconds=seconds, work=self.tasks.run_task, describe=describe_task)
         self.restore_queue = JobQueue(
             RESTORES, documents, seconds=seconds, work=self.restores.restore, describe=describe_restore
@@ -266,8 +273,16 @@ class BackupService:
     # -- internals
 
     async def _back_up(self, job: Job[BackupJob]) -> BackupJob:
+        return await self._with_retention(job, self._backups.back_up)
+
+    async def _recover_backup(self, job: Job[BackupJob]) -> BackupJob:
+        if self._image_requests is not None:
+            self._image_requests.tick()  # abandons this backup, if this server was taking it for the former leader
+        return await self._with_retention(job, self._backups.recover)
+
+    async def _with_retention(self, job: Job[BackupJob], work: Work[BackupJob]) -> BackupJob:
         try:
-            return await self._backups.back_up(job)
+            return await work(job)
         finally:  # apply retention to the vaults that succeeded, or they would fill up while another keeps failing
             for image in job.row.images:
                 self.tasks.after_new_image(image.vault)

@@ -43,14 +43,13 @@ from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure
-from rewinddb.server.jobs.launcher import Worker, WorkerFailed, kill_stalled
+from rewinddb.server.jobs.launcher import Worker, WorkerFailed, wait_unless_stalled
 from rewinddb.server.jobs.messages import Progress, ResultT, SimpleRequest
 from rewinddb.server.jobs.queue import RUNNING, SUCCESSFUL, Job
 
 log = logging.getLogger("rewinddb.backup")
 
 RETENTION_USER: Final = "retention"  # `requested_by` of the expiry task that follows a backup
-STALL_CHECK_INTERVAL_S: Final = 1.0
 
 TaskResult = (
     VaultListing
@@ -214,15 +213,7 @@ class VaultTaskRunner:
 
     async def wait_for(self, worker: Worker[ResultT, Never]) -> ResultT:
         """Waits for a worker's result, killing the worker if it stalls."""
-        launcher = self._context.launcher
-
-        def watch() -> None:
-            if not worker.done.called:
-                kill_stalled([worker], launcher.seconds(), self._context.stall_s)
-                launcher.call_later(STALL_CHECK_INTERVAL_S, watch)
-
-        watch()
-        return await worker.done
+        return await wait_unless_stalled(self._context.launcher, worker, self._context.stall_s)
 
 
 def _problems(result: TaskResult) -> list[str]:

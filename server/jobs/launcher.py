@@ -12,7 +12,7 @@ import os
 import sys
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any, Final, Generic
+from typing import Any, Final, Generic, Never
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -38,6 +38,7 @@ log = logging.getLogger("rewinddb.backup")
 COMMAND: Final = (sys.executable, "-m", "rewinddb.app.worker")
 MAX_LINE_BYTES: Final = 64 << 20
 MAX_STDERR_BYTES: Final = 4096
+STALL_CHECK_INTERVAL_S: Final = 1.0
 KILL_TIMEOUT_S: Final = 10.0  # how long to wait for a killed process to exit
 MALLOC_ENVIRONMENT: Final = {"MALLOC_MMAP_THRESHOLD_": str(64 << 20), "MALLOC_TRIM_THRESHOLD_": str(256 << 20)}
 """glibc malloc settings.
@@ -250,3 +251,15 @@ def _describe_exit(code: int | None) -> str:
     if code is not None and code < 0:
         return f"The worker process was killed by signal {-code}."
     return f"The worker process ended with exit code {code} and no result."
+
+
+async def wait_unless_stalled(launcher: WorkerLauncher, worker: Worker[ResultT, Never], stall_s: float) -> ResultT:
+    """Waits for a worker's result, killing the worker if it stalls."""
+
+    def watch() -> None:
+        if not worker.done.called:
+            kill_stalled([worker], launcher.seconds(), stall_s)
+            launcher.call_later(STALL_CHECK_INTERVAL_S, watch)
+
+    watch()
+    return await worker.done

@@ -4,7 +4,8 @@ Invariant: a job's row agrees with the data. A job commits its state in the entr
 `Job.finish`), and can do so only while the log still has its row. Deleting the row therefore cancels the job.
 
 A job succeeds only if its work returns normally or has committed its success. Anything else, including a server crash,
-fails it with a reason. After a leader change, scheduled jobs are started again and resumable jobs continue.
+fails it with a reason. After a leader change, scheduled jobs are started again and resumable jobs continue. A job whose
+effect is outside the log is first compared with that effect (`recover`).
 """
 
 from __future__ import annotations
@@ -163,6 +164,9 @@ class Job(Generic[JobT]):
             raise RewindError(self.cancelled or INTERRUPTED)
 
 
+Work = Callable[[Job[JobT]], Coroutine[Any, Any, JobT]]
+
+
 class JobQueue(Generic[JobT]):
     """The queue of one job table. It registers itself in `documents.queues`, which drives it.
 
@@ -171,6 +175,8 @@ class JobQueue(Generic[JobT]):
         work: runs a job and returns its final document. Raises RewindError on failure.
         describe: returns the event log's row for a finished job.
         is_resumable: whether `work` can resume from a job's committed state.
+        recover: like `work`, for an interrupted job: finds out whether it had succeeded. If not, it raises a
+            RewindError that begins with INTERRUPTED.
     """
 
     def __init__(
@@ -179,9 +185,10 @@ class JobQueue(Generic[JobT]):
         documents: SystemDocuments,
         *,
         seconds: MonotonicClock,
-        work: Callable[[Job[JobT]], Coroutine[Any, Any, JobT]],
+        work: Work[JobT],
         describe: Callable[[JobT], LogEvent],
         is_resumable: bool = False,
+        recover: Work[JobT] | None = None,
     ) -> None:
         self.collection = collection
         self.documents = documents
@@ -189,6 +196,7 @@ class JobQueue(Generic[JobT]):
         self.running: Job[JobT] | None = None
         self.holds = 0  # no job starts while this is positive
         self._work = work
+        self._recover = recover
         self._describe = describe
         self._is_resumable = is_resumable
         self._waiters: dict[str, list[Callable[..., None]]] = {}
@@ -341,6 +349,9 @@ class JobQueue(Generic[JobT]):
         for row in self.documents.all(self.collection).values():
             if row.finished is not None or self._is_running(row.id):
                 continue
+            if row.state == RUNNING and self._recover is not None and row.started is not None:
+                self._start_recovery(row, row.started, self._recover)
+                continue
             if row.state == RUNNING:
                 ended = replace(row, state=FAILED, finished=self._now(), error=INTERRUPTED)
             elif row.state == SUCCESSFUL and row.started is not None:  # it had its effect, and was only cleaning up
@@ -352,12 +363,22 @@ class JobQueue(Generic[JobT]):
     def _start(self, row: JobT) -> None:
         self.running = job = Job(replace(row, state=RUNNING, started=self._now()), self, self.seconds())
         self.documents.changed()
-        ensureDeferred(self._run(job, row)).addErrback(self._log_crash)
+        ensureDeferred(self._run(job, self._outcome(job, row))).addErrback(self._log_crash)
 
-    async def _run(self, job: Job[JobT], queued: JobT) -> None:
+    def _start_recovery(self, row: JobT, started: Timestamp, recover: Work[JobT]) -> None:
+        if self.running is not None:
+            self._has_recovered = False  # checked again when that one has ended
+            return
+        age_s = max(self._now().epoch_time - started.epoch_time, 0.0)
+        self.running = job = Job(row, self, self.seconds() - age_s)
+        ensureDeferred(self._run(job, self._result(job, recover))).addErrback(self._log_crash)
+
+    async def _run(self, job: Job[JobT], outcome: Coroutine[Any, Any, JobT | None]) -> None:
         try:
-            row = await self._outcome(job, queued)
-            if row is not None and not self._is_stopped:
+            row = await outcome
+            if row is not None and row.error == STEPPED_DOWN and self._recover and self.documents.is_leader():
+                self._has_recovered = False  # this server leads again, and recovers the job as any other leader would
+            elif row is not None and not self._is_stopped:
                 await self._end(row, job.outcome)
         finally:
             self.running = None
@@ -384,10 +405,14 @@ class JobQueue(Generic[JobT]):
             return None
         if not is_queued:
             return None
+        return await self._result(job, self._work)
+
+    async def _result(self, job: Job[JobT], work: Work[JobT]) -> JobT:
+        """Runs a job that the log has as running, and returns its final document."""
         job.is_stored = True
         try:
             job.check_cancelled()  # while that write was in flight, there was no work to interrupt yet
-            row = await self._work(job)
+            row = await work(job)
             job.check_cancelled()
         except Exception as error:
             if not isinstance(error, RewindError):
@@ -397,7 +422,7 @@ class JobQueue(Generic[JobT]):
 
     async def _end(self, row: JobT, proposed: JobT | None = None) -> None:
         """Commits a job's outcome and notifies its waiters. The job may have committed `proposed` itself."""
-        may_retry = row.error in (INTERRUPTED, STEPPED_DOWN) and (row.attempt or 1) < MAX_ATTEMPTS
+        may_retry = (row.error or "").startswith((INTERRUPTED, STEPPED_DOWN)) and (row.attempt or 1) < MAX_ATTEMPTS
         if self._is_resumable and may_retry:
             await self._requeue(row)
             return

@@ -1,7 +1,8 @@
 """Runs the jobs of the table `backups`: one base backup in each vault, taken by the first server that can.
 
 The leader owns the job. If the server that takes the backup is lost, its work is discarded and the next one starts over
-under a new name.
+under a new name. The job commits the backup's log index before anything is written, so that a later leader can look for
+it in the vaults.
 """
 
 from __future__ import annotations
@@ -13,20 +14,31 @@ from typing import Final
 from rewinddb.backup.service.archiver import REFUSED, Archiver
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.documents import VAULTS, BackupJob, StoredImage, VaultDocument, find_vault
-from rewinddb.backup.service.images.image_servers import ImageServer, ImageServerLost, LocalImageServer
-from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S, ServerData
+from rewinddb.backup.service.images.image_servers import (
+    MEMBER_TIMEOUT_S,
+    ImageServer,
+    ImageServerLost,
+    LocalImageServer,
+)
+from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S, ServerData, image_outcome
 from rewinddb.backup.service.images.messages import ImageDestination, ImageOutcome, ImageSpec
+from rewinddb.backup.vault_requests import ConfirmImage
+from rewinddb.backup.vaults.access import VaultRef
 from rewinddb.backup.vaults.manifest import FULL, INCREMENTAL, image_name
 from rewinddb.backup.vaults.vault import Label
+from rewinddb.backup.vaults.writers import ServerJob
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure
-from rewinddb.server.jobs.queue import SUCCESSFUL, Job
+from rewinddb.server.jobs.launcher import WorkerFailed, wait_unless_stalled
+from rewinddb.server.jobs.queue import INTERRUPTED, SUCCESSFUL, Job
 
 log = logging.getLogger("rewinddb.backup")
 
 LABEL_TIMEOUT_S: Final = 5.0  # how long to wait for the label of a new vault
 LEASE_POLL_INTERVAL_S: Final = 0.2
+RECOVERED: Final = "the job was interrupted, but its base backup was complete"
+INCOMPLETE: Final = "the base backup was not completed"
 
 
 class BackupRunner:
@@ -57,7 +69,46 @@ class BackupRunner:
                 log.warning("backup %s was %s", job.row.name, skipped[-1])
         raise RewindError("No server could take the backup: " + "; ".join(skipped))
 
+    async def recover(self, job: Job[BackupJob]) -> BackupJob:
+        """Gives an interrupted job the outcome that its vaults show."""
+        if (log_index := job.row.log_index) is None:
+            raise RewindError(INTERRUPTED)
+        vaults = self._vaults(job.row)
+        found = [await self._confirm(job, vault, log_index) for vault in vaults]
+        if job.row.server != self._own_name() and any(outcome.error for _, outcome in found):
+            for _ in range(round(MEMBER_TIMEOUT_S)):  # that server may not have noticed the leader change yet
+                job.check_cancelled()
+                await self._context.sleeper.sleep(1)
+            found = [await self._confirm(job, vault, log_index) for vault in vaults]
+        image = max(name for name, _ in found)
+        outcomes = [(vault, outcome) for vault, (_, outcome) in zip(vaults, found, strict=True)]
+        try:
+            return self._record_outcomes(job, image, outcomes, [RECOVERED])
+        except RewindError as error:
+            raise RewindError(f"{INTERRUPTED} Checked afterwards, {error}") from error
+
     # -- internals
+
+    async def _confirm(self, job: Job[BackupJob], vault: VaultDocument, log_index: int) -> tuple[str, ImageOutcome]:
+        """Returns the name of the job's base backup in a vault, or "", and the outcome there."""
+        context, status = self._context, self._statuses.get(vault.id)
+        request = ConfirmImage(
+            vault=VaultRef(vault.access, vault.claimed, context.cluster_id),
+            writer=ServerJob(context.data_dir, "" if status is None else status.lease_token),
+            log_index=log_index,
+            selection=[*job.row.databases, *job.row.tables],
+            hold=job.row.hold,
+        )
+        job.check_cancelled()
+        worker = context.launcher.start(request)
+        job.on_cancel = worker.kill
+        try:
+            captured = await wait_unless_stalled(context.launcher, worker, context.stall_s)
+        except WorkerFailed as error:
+            return "", ImageOutcome(f"the base backup could not be confirmed: {error}")
+        finally:
+            job.on_cancel = None
+        return ("", ImageOutcome(INCOMPLETE)) if captured is None else (captured.summary.image, image_outcome(captured))
 
     def _vaults(self, job: BackupJob) -> list[VaultDocument]:
         return [find_vault(self._context.documents.catalog(), name) for name in job.vaults]
@@ -104,6 +155,7 @@ class BackupRunner:
             # Use the leader's clock, which stamped the entries, so that the backup is not older than any of them.
             time_ms = self._context.documents.now_ms()
             job.row = replace(job.row, log_index=log_index)
+            await self._context.documents.change(lambda catalog: job.record(job.row, catalog))
             image = image_name(time_ms, log_index)
             outcomes = await server.take_image(image, time_ms, progress)
         finally:
@@ -154,8 +206,7 @@ class BackupRunner:
                 self._clear_missing(vault)
         errors = [error for vault, error in failed if vault.required]
         if errors or not complete:
-            note = f" (It is complete in vault {', '.join(image.vault for image in images)}.)" if images else ""
-            raise RewindError("; ".join(errors or [error for _, error in failed]) + note)
+            raise RewindError(job.row.describe_failure("; ".join(errors or [error for _, error in failed])))
         totals = complete[-1][1]
         warnings += [error for _, error in failed]
         return replace(job.row, rows=totals.rows, bytes=totals.bytes, warnings=warnings, tables_done=totals.tables)

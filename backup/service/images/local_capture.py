@@ -74,6 +74,20 @@ class ServerData:
         return self._store.term(log_index)
 
 
+def image_outcome(captured: CapturedImage) -> ImageOutcome:
+    summary = captured.summary
+    return ImageOutcome(
+        rows=summary.rows,
+        bytes=summary.bytes,
+        stored_bytes=summary.stored_bytes,
+        tables=[f"{table.db}.{table.table}" for table in summary.tables],
+        selection=summary.selection,
+        manifest_sha256=captured.manifest_sha256,
+        depends_on=summary.depends_on,
+        full_because=captured.full_because,
+    )
+
+
 class VaultCapture:
     """The worker that writes a backup to one vault, and what it has reported so far."""
 
@@ -93,17 +107,7 @@ class VaultCapture:
         self.rows, self.bytes = report.rows, report.bytes
 
     def _on_captured(self, captured: CapturedImage) -> None:
-        summary = captured.summary
-        self.outcome = ImageOutcome(
-            rows=summary.rows,
-            bytes=summary.bytes,
-            stored_bytes=summary.stored_bytes,
-            tables=[f"{table.db}.{table.table}" for table in summary.tables],
-            selection=summary.selection,
-            manifest_sha256=captured.manifest_sha256,
-            depends_on=summary.depends_on,
-            full_because=captured.full_because,
-        )
+        self.outcome = image_outcome(captured)
 
     def _on_failed(self, failure: Failure) -> None:
         self.outcome = ImageOutcome(str(failure.value))

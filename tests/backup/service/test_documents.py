@@ -4,11 +4,12 @@ import pytest
 
 from rewinddb.backup.service.documents import VAULTS, parse_backup, parse_schedule, parse_task, parse_vault
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.documents import to_datum
+from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.server.jobs.documents import time_at
 from rewinddb.server.jobs.queue import INTERRUPTED
+from tests.backup.service.kit import stored_image
 
 NOW_MS = 86_400_000
 CRON = {"cron": "0 3 * * *"}
@@ -137,7 +138,8 @@ def test_interrupted_job_does_not_deny_its_work_in_the_vault(catalog):
         parse_task("k", row, catalog, NOW_MS, "admin")[0]
         for row in ({"task": "expire"}, {"task": "expire", "dry_run": True}, {"task": "drill"})
     )
+    assert "`rewinddb backups`" in expiry.describe_failure(INTERRUPTED)
+    assert "complete in vault main" in replace(backup, images=[stored_image("i")]).describe_failure("It was cancelled.")
     for job in (backup, expiry):
-        assert "`rewinddb backups`" in job.describe_failure(INTERRUPTED)
         assert job.describe_failure("The vault is missing.") == "The vault is missing."
     assert preview.describe_failure(INTERRUPTED) == drill.describe_failure(INTERRUPTED) == INTERRUPTED

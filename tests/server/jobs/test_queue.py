@@ -35,10 +35,10 @@ def document(name, state=QUEUED, at_ms=0, **fields):
 class Server(LateLog):
     """A queue whose jobs end when the test says so. `started` holds (job, the Deferred that its work awaits)."""
 
-    def __init__(self, is_resumable=False):
+    def __init__(self, is_resumable=False, recovers=False):
         super().__init__()
         self.started, self.outcomes = [], []
-        self.is_resumable = is_resumable
+        self.is_resumable, self.recovers = is_resumable, recovers
         self.restart()
 
     def restart(self):
@@ -49,6 +49,7 @@ class Server(LateLog):
             work=self._work,
             describe=lambda job: LogEvent(job.state, f"{job.name} {job.state}", {}),
             is_resumable=self.is_resumable,
+            recover=self._work if self.recovers else None,
         )
 
     async def _work(self, job):
@@ -158,6 +159,31 @@ def test_job_left_running_by_an_earlier_leader_fails(server):
     job = server.all(JOBS)["a"]
     assert (job.state, job.error, server.events(), server.started) == (FAILED, INTERRUPTED, [FAILED], [])
     assert job.finished is not None
+
+
+@pytest.mark.parametrize(
+    ("error", "states"), [(None, [SUCCESSFUL]), (RewindError(f"{INTERRUPTED} Nothing is there."), [FAILED, RUNNING])]
+)
+def test_recovery_decides_the_outcome_and_the_retry_of_a_scheduled_job(error, states):
+    server = Server(recovers=True)
+    server.add("a", RUNNING, started=Timestamp.at(0), schedule="nightly")
+    server.tick()
+    assert server.states() == {"a": RUNNING}
+    server.finish(error)
+    assert (list(server.states().values()), server.events()) == (states, states[:1])
+
+
+def test_reelected_leader_recovers_its_own_job_before_the_next():
+    server = Server(recovers=True)
+    server.add("a", at_ms=1)
+    server.add("b", at_ms=2)
+    server.wait_for("a")
+    server.tick(is_leader=False)
+    server.tick()
+    server.finish()
+    assert (server.started_ids(), server.states()) == (["a", "a"], {"a": RUNNING, "b": QUEUED})
+    server.finish()
+    assert (server.outcomes, server.states()) == ([SUCCESSFUL], {"a": SUCCESSFUL, "b": RUNNING})
 
 
 def test_stepping_down_cancels_the_job_and_its_result_is_discarded(server):

@@ -6,13 +6,15 @@ import pytest
 from twisted.internet.defer import ensureDeferred
 
 from rewinddb.backup.service.archiver import OK, REFUSED, STARTING, ArchiveStatus
+from rewinddb.backup.service.documents import BackupJob
 from rewinddb.backup.service.images.backup_runner import LABEL_TIMEOUT_S, BackupRunner, describe_backup
-from rewinddb.backup.service.images.image_servers import ImageServerLost
+from rewinddb.backup.service.images.image_servers import MEMBER_TIMEOUT_S, ImageServerLost
 from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S
 from rewinddb.backup.service.images.messages import ImageOutcome
-from rewinddb.model.documents import replace
+from rewinddb.model.documents import Collection, replace
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import RewindError
+from rewinddb.server.jobs.queue import INTERRUPTED, RUNNING
 from tests.backup.service.images.kit import LABEL, CaptureServer, complete, open_vault, report_rows
 from tests.backup.service.kit import backup_job, outcome_of, stored_image
 
@@ -58,11 +60,14 @@ class Leader(CaptureServer):
         self.statuses[name] = ArchiveStatus(self.vault(name), 0.0)
         self.statuses[name].label = LABEL
 
-    def back_up(self, *members, **fields):
+    def back_up(self, *members, work=BackupRunner.back_up, **fields):
         runner = BackupRunner(self.context, self, SimpleNamespace(statuses=self.statuses))
         runner.set_servers(lambda: "s1", lambda: members)
-        self.job = self.running_job(backup_job(**fields))
-        return ensureDeferred(runner.back_up(self.job))
+        self.job = self.running_job(backup_job(state=RUNNING, **fields))
+        self.put(Collection("jobs", BackupJob), self.job.row)
+        done = ensureDeferred(work(runner, self.job))
+        self.apply_all()
+        return done
 
 
 @pytest.fixture
@@ -198,10 +203,33 @@ def test_cancellation_kills_local_workers(leader):
 def test_stall_timeout_starts_once_there_is_a_checkpoint(leader):
     leader.overloads = 50
     done = leader.back_up()
-    leader.clock.pump([1] * (50 + 59))
+    for _ in range(50 + 59):
+        leader.advance(1)
     assert not done.called
     leader.clock.pump([1] * 3)
     assert leader.workers[0].is_killed and isinstance(outcome_of(done), RewindError)
+
+
+def test_recovery_waits_for_a_member_that_may_still_be_writing(leader):
+    done = leader.back_up(work=BackupRunner.recover, server="s2", log_index=100)
+    leader.workers[0].done.callback(None)
+    leader.clock.pump([1] * int(MEMBER_TIMEOUT_S))
+    complete(leader.workers[1], 6)
+    job = outcome_of(done)
+    assert (job.rows, job.images) == (6, [stored_image("i", manifest_sha256="m1")])
+
+
+def test_recovery_reports_each_vault(leader):
+    for name in ("far", "gone"):
+        leader.add_vault(name)
+    done = leader.back_up(work=BackupRunner.recover, server="s1", log_index=100, vaults=["main", "far", "gone"])
+    complete(leader.workers[0], 6)
+    leader.workers[1].done.callback(None)
+    leader.workers[2].fail("no answer")
+    error = str(outcome_of(done))
+    assert error.startswith(INTERRUPTED), "a scheduled backup is retried"
+    for part in ("complete in vault main", "far: the base backup was not completed", "not be confirmed: no answer"):
+        assert part in error
 
 
 def set_leases(leader, **states):
@@ -220,6 +248,7 @@ def test_backup_waits_while_the_lease_is_uncertain(leader, state):
     assert not done.called
     set_leases(leader, far=state)
     leader.advance(1)
+    leader.apply_all()
     outcome = outcome_of(done)
     assert (
         outcome.rows == 5 if state == OK else "main is leased" in outcome.message and "far is leased" in outcome.message
