@@ -4,6 +4,9 @@
 
 The file ORDER holds [table, job ID, n]. Entry 0 is the one that inserts the job. The server stops after entry n or the
 job's last one, and first renames the file to `last` or `earlier` to say which.
+
+If n is "effect", it stops after the entry that reports success. If it is "vault", it stops once
+the job's base backup is complete, before the job records that.
 """
 
 import json
@@ -18,19 +21,31 @@ from rewinddb.cli.main import main
 
 def pause_as_ordered(order):
     from rewinddb.app.assembly import Assembly
+    from rewinddb.backup.service.images.local_capture import VaultCapture
 
-    applied, inserted_at = Assembly._applied, {}
+    applied, on_captured, inserted_at = Assembly._applied, VaultCapture._on_captured, {}
+
+    def pause(name):
+        order.rename(order.with_name(name))
+        os.kill(os.getpid(), signal.SIGSTOP)
 
     def pause_after(server, log_index):
         if order.exists():
             table, job_id, entry = json.loads(order.read_text())
             job = server.machine.catalog.documents(table).get(job_id)
-            if job is not None and (log_index >= inserted_at.setdefault(job_id, log_index) + entry or job["finished"]):
-                order.rename(order.with_name("last" if job["finished"] else "earlier"))
-                os.kill(os.getpid(), signal.SIGSTOP)
+            if job is not None and entry != "vault":
+                first = inserted_at.setdefault(job_id, log_index)
+                is_due = job["state"] == "successful" if entry == "effect" else log_index >= first + entry
+                if is_due or job["finished"]:
+                    pause("last" if job["finished"] else "earlier")
         applied(server, log_index)
 
-    Assembly._applied = pause_after
+    def pause_before_outcome(capture, captured):
+        if order.exists() and json.loads(order.read_text())[2] == "vault":
+            pause("earlier")
+        on_captured(capture, captured)
+
+    Assembly._applied, VaultCapture._on_captured = pause_after, pause_before_outcome
 
 
 if __name__ == "__main__":

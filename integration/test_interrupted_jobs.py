@@ -1,22 +1,24 @@
-"""After each log entry of each kind of job, the server is killed or the client leaves. The report must match the data.
-
-Cutovers need a source, so `test_cutover_crashes.py` covers them.
-"""
+"""After each log entry of each kind of job, the server is killed or the client leaves. Its report must be true."""
 
 import json
 import os
 import signal
 import sys
+from contextlib import ExitStack, suppress
+from functools import partial
 from hashlib import sha256
 from itertools import count
 
 import psutil
 import pytest
-from rethinkdb import r
+from rethinkdb import errors, r
 
 from integration import ROOT
 from integration.backup_kit import SYSTEM, add_vault, done, job, until, vault
+from integration.cluster_kit import free_port
+from integration.cutover_kit import CUT_OVERS, Front, compare, prepared
 from integration.erasure_kit import files_with
+from integration.replication_kit import SHOP, Rewind
 
 TABLE = r.table("t")
 ROWS = 20
@@ -29,12 +31,15 @@ class World:
     def __init__(self, start, directory):
         self.directory, self._start = directory, start
         self.start()
+        self.prepare()
+
+    def prepare(self):
         r.table_create("t").run(self.conn)
         TABLE.index_create("v").run(self.conn)
 
     def start(self):
         command = (sys.executable, "-m", "integration.pausing_server", str(self.directory / "order"))
-        self.server = self._start("--readers", "0", command=command, cwd=ROOT)
+        self.server = self._start(command=command, cwd=ROOT)
         self.conn = self.server.connect()
 
     def fill(self, value, **options):
@@ -45,13 +50,14 @@ class World:
     def count(self, value, table=TABLE):
         return table.filter({"v": value}).count().run(self.conn)
 
-    def interrupt(self, table, request, entry, fault):
+    def interrupt(self, table, request, entry, fault, while_paused=lambda: None):
         """Runs a job and interrupts it after one of its entries. Returns whether that was its last."""
         name, client = request["id"], self.server.connect()
         (self.directory / "next").write_text(json.dumps([table, name, entry]))
         (self.directory / "next").rename(self.directory / "order")
         SYSTEM.table(table).insert({**request, "wait": True}).run(client, noreply=True)
         until(lambda: psutil.Process(self.server.pid).status() == psutil.STATUS_STOPPED)
+        while_paused()
         if fault == CANCEL:
             SYSTEM.table(table).get(name).delete().run(client, noreply=True)
         client.close(noreply_wait=False)
@@ -160,10 +166,13 @@ def purge(world, name):
 
 def backup(world, name):
     world.fill("old")
-    is_successful, _ = yield "backups", {}
-    if is_successful:
-        [event] = SYSTEM.table("backup_log").filter({"name": name}).run(world.conn)
-        assert event["where"][0]["image"] in world.images()
+    before = {path.name for path in (world.directory / "vault").glob("images/*")}
+    is_successful, text = yield "backups", {}
+    added = {image for image, listed in world.images().items() if image not in before and listed["selection"] == []}
+    events = SYSTEM.table("backup_log").filter({"name": name}).has_fields("where")
+    reported = set(events.concat_map(r.row["where"])["image"].run(world.conn))
+    assert reported <= added
+    assert (reported, is_successful) == (added, bool(added)) or "cancelled" in text
 
 
 def hold(world, name):
@@ -188,7 +197,7 @@ KINDS = [
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_report_agrees_with_the_data_after_every_entry(start, tmp_path, kind):
-    world = World(start, tmp_path)
+    world = World(partial(start, "--readers", "0"), tmp_path)
     if kind in (purge, backup, hold):
         add_vault(world.conn, (tmp_path / "vault").as_uri())
     if kind is purge:
@@ -208,3 +217,121 @@ def test_report_agrees_with_the_data_after_every_entry(start, tmp_path, kind):
                 (tmp_path / "last").unlink()
                 break
         assert entry >= 2, "a job is queued, runs and ends"
+
+
+def test_backup_that_is_complete_in_the_vault_is_successful_after_a_kill(start, tmp_path):
+    world = World(partial(start, "--readers", "0"), tmp_path)
+    add_vault(world.conn, (tmp_path / "vault").as_uri())
+    TABLE.insert(r.range(ROWS, 100 * ROWS).map(lambda n: {"id": n})).run(world.conn)
+    done(world.conn)
+    world.fill("old")
+
+    def remove_hold():  # as if the worker had been killed just before it wrote that
+        [hold] = (tmp_path / "vault" / "holds").iterdir()
+        hold.unlink()
+
+    world.interrupt("backups", {"id": "b", "name": "b", "hold": True}, "vault", KILL, while_paused=remove_hold)
+
+    assert world.report("backups", "b")[0]
+    row = SYSTEM.table("backups").get("b").run(world.conn)
+    [stored] = row["images"]
+    assert (row["rows"], stored["kind"]) == (100 * ROWS, "incremental")
+    manifest = tmp_path / "vault" / "images" / stored["image"] / "manifest"
+    assert stored["manifest_sha256"] == sha256(manifest.read_bytes()).hexdigest()
+    assert world.images()[stored["image"]]["held"]
+
+
+class CutoverWorld(World):
+    """The server proxies and replicates a source that has the table `shop.rows`."""
+
+    def __init__(self, source, directory, stack):
+        self.source, self.written, self.is_cut_over, port = source, [], False, free_port()
+
+        def start(**options):
+            front = Front(directory / "front", source, port, **options)
+            stack.callback(front.kill)
+            return front
+
+        super().__init__(start, directory)
+
+    def prepare(self):
+        with self.source.connect() as there:
+            r.expr([r.db_create("shop"), SHOP.table_create("rows")]).run(there)
+        prepared(self.conn, self.source, self.directory, "shop.rows")
+
+    def try_write(self, server):
+        with server.connect() as conn, suppress(errors.ReqlError):
+            return not SHOP.table("rows").insert({"id": len(self.written)}, conflict="replace").run(conn)["errors"]
+        return False
+
+    def settle(self):
+        """Writes a row through the server, and returns whether the source is fenced then."""
+        until(lambda: self.try_write(self.server))
+        self.written.append(len(self.written))
+        with self.server.connect() as conn:
+            assert sorted(SHOP.table("rows")["id"].run(conn)) == self.written
+        self.is_cut_over = SYSTEM.table("sources").get("main")["state"].run(self.conn) == "replaced"
+        assert self.try_write(self.source) != self.is_cut_over, "the source is fenced exactly if it was replaced"
+
+    def move(self, action):
+        if action == "cut_over":
+            compare(self.conn, "shop.rows")
+        done(self.conn, "cut_overs", action=action, accept=True)
+        self.settle()
+
+    def check(self, action, entry, fault):
+        """Interrupts a job and checks its report. Returns whether that entry was its last, and whether it succeeded."""
+        if action == "cut_over":
+            compare(self.conn, "shop.rows")
+        name, log = f"{action} {fault} {entry}", SYSTEM.table("backup_log").filter({"name": action.replace("_", "-")})
+        earlier = set(log["id"].run(self.conn))
+        is_last = self.interrupt("cut_overs", {"id": name, "action": action, "accept": True}, entry, fault)
+        (self.directory / "last").unlink(missing_ok=True)
+        job(self.conn, "cut_overs", action="finish" if action != "finish" else "cut_over", dry_run=True)  # a barrier
+        until(lambda: CUT_OVERS.filter(r.row["finished"].eq(None)).is_empty().run(self.conn))
+        events = [event for event in log.order_by("id").run(self.conn) if event["id"] not in earlier]
+        is_successful, row = events[-1]["event"].endswith("successful"), CUT_OVERS.get(name).run(self.conn)
+        print(f"{name}: {events[-1]['message']}")  # noqa: T201
+        assert len(events) == 1 or (events[0]["event"], len(events), is_successful) == ("cancelled", 2, False), events
+        assert row is None or (row["state"] == "successful") == is_successful
+        assert is_successful or not (is_last or fault == LEAVE), events
+        if action == "finish":
+            can_roll_back = SYSTEM.table("sources").get("main").run(self.conn) is not None
+            assert can_roll_back != is_successful
+        else:
+            self.settle()
+            assert self.is_cut_over == (is_successful == (action == "cut_over"))
+        return is_last, is_successful
+
+
+@pytest.fixture
+def cutovers(tmp_path):
+    with ExitStack() as stack:
+        source = Rewind(tmp_path / "source")
+        stack.callback(source.kill)
+        yield CutoverWorld(source, tmp_path, stack)
+
+
+def test_cutover_and_rollback_are_successful_if_killed_as_they_take_effect(cutovers):
+    for action in ("cut_over", "cut_back"):
+        assert cutovers.check(action, "effect", KILL) == (False, True)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("fault", [LEAVE, CANCEL, KILL])
+def test_cutover_report_agrees_with_the_owner_after_every_entry(cutovers, fault):
+    """Cutovers and rollbacks alternate, so that a successful one prepares the next."""
+    entries = {"cut_over": 0, "cut_back": 0}
+    while entries:
+        action = "cut_back" if cutovers.is_cut_over else "cut_over"
+        if action not in entries:
+            cutovers.move(action)
+        elif cutovers.check(action, entries[action], fault)[0]:
+            assert entries.pop(action) >= 4, "it is queued, runs, holds the clients, takes effect and ends"
+        else:
+            entries[action] += 1
+    if not cutovers.is_cut_over:
+        cutovers.move("cut_over")
+    for entry in count(1):  # a finish cannot be repeated, and one that is interrupted while queued would succeed
+        if cutovers.check("finish", entry, fault)[1]:
+            break
