@@ -22,7 +22,7 @@ REASONS: Final = {
 }
 ALWAYS_NAMED: Final = (Relation.COPY, Relation.SOURCE, Relation.NAMESAKE)  # if live; others only if they have a key
 
-Row = tuple[int, bytes]
+RowId = tuple[int, bytes]
 """(table ID, key)"""
 
 
@@ -39,8 +39,8 @@ class Findings:
         graph: TableGraph,
         planned: Sequence[Coverage],
         keys: Sequence[bytes],
-        past: Mapping[Row, int],
-        current: Collection[Row],
+        past: Mapping[RowId, int],
+        current: Collection[RowId],
     ) -> None:
         self._graph = graph
         self._keys = keys
