@@ -24,7 +24,7 @@ from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, Output
 from rewinddb.cli.row_commands import add_remove_command, add_update_command
 from rewinddb.cli.suggested_commands import complete_commands
 from rewinddb.cli.vault_arguments import VaultArguments, pop_retention, retention_options, split_names, vault_options
-from rewinddb.cli.vault_listing import format_status
+from rewinddb.cli.vault_listing import format_state, format_status
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_size, plural
 from rewinddb.os_calls import sync_file
@@ -82,7 +82,7 @@ def add(name: str, url: str, environment: tuple[str, ...], level: int | None, op
         if row["state"] in UNUSABLE:
             output.failed(f"vault {name} {UNUSABLE[row['state']]}, and is not added: {reason}", row)
         if row["state"] != OK:
-            output.warn(f"vault {name} is added, but its state is {row['state']}: {reason}")
+            output.warn(f"vault {name} is added, but its state is {format_state(row)}: {reason}")
         for server, state in row.get("servers", {}).items():
             if state not in (OK, CHECKING):
                 output.warn(f"server {server} cannot reach vault {name}, and could not archive as leader: {state}")
@@ -170,7 +170,7 @@ def _format_check(label: str, reason: str) -> str:
 def _check_server_vault(client: AdminClient, row: Row) -> list[Check]:
     name, missing = row["name"], row["missing"]
     checks = [
-        (f"{name}: log is shipped", "" if row["state"] == OK else f"{row['state']}, {row['error'] or ''}"),
+        (f"{name}: log is shipped", "" if row["state"] == OK else f"{format_state(row)}, {row['error'] or ''}"),
         (f"{name}: log without holes", f"lacks entries {missing[0]} to {missing[1]}" if missing else ""),
     ]
     try:

@@ -21,6 +21,7 @@ from rewinddb.backup.vaults.vault_time import log_end_ms
 from rewinddb.cli.admin_client import POLL_INTERVAL_S, AdminClient, Row
 from rewinddb.cli.click_classes import VAULT, PathArgument, SectionOption
 from rewinddb.cli.options import combine
+from rewinddb.cli.vault_listing import format_state
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
 from rewinddb.model.escaping import escape_line
@@ -167,7 +168,7 @@ def _wait_for_vault(client: AdminClient, name: str, target: RecoveryTarget) -> R
     missing = "some changes" if row["gap"] is None else f"the changes of the last {row['gap']:.0f} seconds"
     index = row["shipped_index"]
     raise ToolFailed(
-        f"The vault {name} ({row['state']}) lacks {missing}, so {target.text!r} cannot be restored from it.",
+        f"The vault {name} ({format_state(row)}) lacks {missing}, so {target.text!r} cannot be restored from it.",
         f"Let the vault catch up (`rewinddb vault resume {name}` if it is paused), or restore into the running server."
         + ("" if index is None else f" The latest target in the vault is `--to index:{index}`."),
     )

@@ -113,9 +113,14 @@ def format_vault(summary: Row) -> list[str]:
     return lines
 
 
+def format_state(vault: Row) -> str:
+    """Words the `state` of a vault for a message. The field itself must not change, because scripts compare it."""
+    return str(vault["state"]).replace("a new image", "a new base backup")
+
+
 def format_status(vault: Row) -> str:
     """Formats the state of log archiving, from a row of `vaults` or a vault's summary."""
-    parts = [str(vault["state"]).replace("a new image", "a new base backup")]
+    parts = [format_state(vault)]
     if vault["error"]:
         parts.append(str(vault["error"]))
     if vault["shipped_index"] is not None:

@@ -17,7 +17,7 @@ from rewinddb.backup.recovery.local_log import LocalLogInfo
 from rewinddb.backup.recovery.sources import AvailableHistory, RestoreSource, server_vault_history, vault_history
 from rewinddb.backup.vaults.history_choice import history_at
 from rewinddb.backup.vaults.plan import NoBaseImage, ReplayPlan
-from rewinddb.backup.vaults.recovery_target import LogWalk, RecoveryTarget, find_image, plan_recovery
+from rewinddb.backup.vaults.recovery_target import LogWalk, RecoveryTarget, describe_target, find_image, plan_recovery
 from rewinddb.backup.vaults.replication_gaps import ReplicationGaps
 from rewinddb.backup.vaults.restorable import (
     older_base,
@@ -91,7 +91,7 @@ class RestorePlan:
             count = len(self.plan.replays)
             together = f"replay {count} log segments: entries {first.first_index} to {last.last_index}"
             steps = [steps[0], together, *steps[1 + count :]]
-        lines = [f"recovery target: {self.target.text}", *steps]
+        lines = [f"recovery target: {describe_target(self.target.text)}", *steps]
         lines += [f"skipped as damaged: {name} ({why})" for name, why in self._skipped()]
         return lines
 

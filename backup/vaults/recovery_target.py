@@ -92,6 +92,12 @@ def parse_recovery_target(text: str, now_ms: int) -> RecoveryTarget:
     return RecoveryTarget(text, time_ms=check_time_range(parse_time_ms(text)))
 
 
+def describe_target(text: str) -> str:
+    """Words a recovery target for a message."""
+    name = text.removeprefix("image:")
+    return text if name == text else f"base backup {name}"
+
+
 def check_time_range(time_ms: int) -> int:
     """Returns the time, or raises BadSetting if it is outside the years 1970 to 9999."""
     if not 0 <= time_ms <= MAX_TIME_MS:

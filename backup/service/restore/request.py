@@ -15,7 +15,7 @@ from rewinddb.backup.recovery.definitions import check_definitions
 from rewinddb.backup.recovery.target_scan import PastTable
 from rewinddb.backup.service.documents import check_key_and_name, vault_names
 from rewinddb.backup.vaults.access import access_for_url, check_no_secrets, parse_access
-from rewinddb.backup.vaults.recovery_target import check_time_range, parse_recovery_target
+from rewinddb.backup.vaults.recovery_target import check_time_range, describe_target, parse_recovery_target
 from rewinddb.backup.vaults.replication_gaps import GapReport
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
@@ -278,4 +278,4 @@ def restore_origin(job: RestoreJob, targets: Sequence[TableToRestore]) -> Writin
     names = ", ".join(str(target.name) for target in targets[:SHOWN_TARGETS])
     more = f" and {len(targets) - SHOWN_TARGETS} more" if len(targets) > SHOWN_TARGETS else ""
     what = names + more if job.keys is None else f"{plural(len(job.keys), 'row', 'rows')} of {names}"
-    return WritingQuery(job.requested_by, job.requested_from, f"restore of {what} to {job.to}")
+    return WritingQuery(job.requested_by, job.requested_from, f"restore of {what} to {describe_target(job.to)}")

@@ -167,6 +167,8 @@ def test_origin_text() -> None:
     assert (query.client, query.text) == (("ann", ""), "restore of shop.a, shop.b, shop.c and 2 more to latest")
     query = restore_origin(replace(document, requested_from="10.0.0.7", keys=[1, 2]), targets[:1])
     assert (query.client, query.text) == (("ann", "10.0.0.7"), "restore of 2 rows of shop.a to latest")
+    query = restore_origin(replace(document, to="image:nightly-7"), targets[:1])
+    assert query.text == "restore of shop.a to base backup nightly-7"
 
 
 def test_fields_and_defaults() -> None:
