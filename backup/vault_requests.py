@@ -6,13 +6,13 @@ The results of tasks are stored in `rethinkdb.backup_tasks` and printed by `--js
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.vaults.access import VaultRef
 from rewinddb.backup.vaults.inventory import VaultListing
 from rewinddb.backup.vaults.manifest import CaptureRequest, ImageSummary
+from rewinddb.backup.vaults.replication_gaps import GapReport
 from rewinddb.backup.vaults.retention import RetentionPolicy
 from rewinddb.backup.vaults.vault import Label
 from rewinddb.backup.vaults.writers import ServerJob, Writer
@@ -210,7 +210,7 @@ class DrillReport(Struct, frozen=True, kw_only=True):
     index_seconds: float
     compared_with_log: bool
     problems: list[str]
-    not_in_step: list[Any] | UnsetType = UNSET
+    not_in_step: list[GapReport] | UnsetType = UNSET
 
 
 class DeletionReport(Struct, frozen=True, kw_only=True):

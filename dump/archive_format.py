@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import re
 from codecs import BOM_UTF8
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
@@ -148,7 +148,7 @@ def parse_info(data: bytes, table: TableName) -> TableInfo:
 
 
 def encode_info(
-    info: dict[str, Any], indexes: list[dict[str, Any]], hook: dict[str, Any] | None, settings: dict[str, Any]
+    info: dict[str, Any], indexes: list[dict[str, Any]], hook: Mapping[str, Any] | None, settings: dict[str, Any]
 ) -> bytes:
     """Encodes a table's .info from its `info()`, `index_status()`, `get_write_hook()` and settings."""
     whole = {**info, "indexes": indexes, "write_hook": hook, "rewinddb": {"settings": settings}}

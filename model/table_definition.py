@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -30,6 +30,20 @@ SETTINGS: Final[Mapping[str, tuple[Any, ...]]] = {
 DEFAULT_SETTINGS: Final = {name: values[0] for name, values in SETTINGS.items()}
 DUMPED_FIELDS: Final = (*SETTINGS, EXPIRY)
 """The fields of `table_config` that a dump stores. It records uniqueness with each index."""
+
+
+class GapPeriod(TypedDict):
+    """When a replicated table was out of sync. `since` is None for the initial copy, and `until` if it is unknown."""
+
+    since: str | None
+    until: str | None
+
+
+class ExpiryConfig(TypedDict):
+    """The field `expiry` of `table_config`."""
+
+    index: str
+    paused: bool
 
 
 class IndexDefinition(Struct, frozen=True):
@@ -108,7 +122,7 @@ class TableDefinition(Struct, frozen=True, kw_only=True):
             fields[UNIQUE] = names
         for name, index in self.indexes.items():
             if index.expiry is not None:
-                fields[EXPIRY] = {"index": name, "paused": index.expiry.paused}
+                fields[EXPIRY] = ExpiryConfig(index=name, paused=index.expiry.paused)
         return fields
 
     def lifted_by(self, successor: TableDefinition) -> list[str]:

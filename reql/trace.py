@@ -4,12 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, NotRequired, TypedDict
 
 from rewinddb.model.clocks import WallClock
 
-Task = dict[str, Any]
-"""{"description", "duration(ms)", "sub_tasks"}"""
+ProfileTask = TypedDict(
+    "ProfileTask",
+    {
+        "description": str,
+        "duration(ms)": float,
+        "sub_tasks": list["ProfileTask"],
+        "table": NotRequired[str],
+        "index": NotRequired[str],
+        "rows": NotRequired[int],
+    },
+)
 
 
 class Trace:
@@ -19,7 +28,7 @@ class Trace:
 
     def __init__(self, now_s: WallClock) -> None:
         self._now_s = now_s
-        self.tasks: list[Task] = []
+        self.tasks: list[ProfileTask] = []
 
     @contextmanager
     def task(self, description: str) -> Iterator[None]:
@@ -32,7 +41,9 @@ class Trace:
             outer.append(_task(description, self._now_s() - began_s, self.tasks))
             self.tasks = outer
 
-    def access(self, description: str, table: str, index: str | None, work: Callable[[], Any]) -> tuple[Any, Task]:
+    def access(
+        self, description: str, table: str, index: str | None, work: Callable[[], Any]
+    ) -> tuple[Any, ProfileTask]:
         """Times `work` and returns (result, task). Accesses of one kind share a task, as there may be one per row."""
         began_s = self._now_s()
         result = work()
@@ -41,12 +52,13 @@ class Trace:
             if task["description"] == description and task.get("table") == table and task.get("index") == index:
                 task["duration(ms)"] += spent_s * 1000
                 return result, task
-        task = _task(description, spent_s, []) | {"table": table, "rows": 0}
+        task = _task(description, spent_s, [])
+        task["table"], task["rows"] = table, 0
         if index is not None:
             task["index"] = index
         self.tasks.append(task)
         return result, task
 
 
-def _task(description: str, spent_s: float, inner: list[Task]) -> Task:
+def _task(description: str, spent_s: float, inner: list[ProfileTask]) -> ProfileTask:
     return {"description": description, "duration(ms)": spent_s * 1000, "sub_tasks": inner}

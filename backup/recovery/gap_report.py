@@ -21,6 +21,7 @@ from rewinddb.backup.vaults.replication_gaps import COPY_STATES, GapReport, Repl
 from rewinddb.model.effect import decode_stored
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_time
+from rewinddb.model.table_definition import GapPeriod
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -86,8 +87,7 @@ def format_gaps(
     ]
 
 
-def format_gap(gap: ReplicationGap) -> GapReport:
-    """Formats a gap as {"since", "until"}."""
+def format_gap(gap: ReplicationGap) -> GapPeriod:
     return {
         "since": format_time(gap.since_ms) if gap.since_ms else None,
         "until": None if gap.until_ms is None else format_time(gap.until_ms),

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import lru_cache
-from typing import Final
+from typing import Final, TypedDict
 from uuid import uuid4
 
 from rewinddb.backup.service.cron import next_due_ms
@@ -33,6 +33,12 @@ from rewinddb.server.jobs.queue import ACTIVE, JobDocument
 
 SCHEDULER: Final = "schedule"  # `requested_by` of scheduled jobs
 MAX_AHEAD_MS: Final = 86_400_000  # a last run further in the future than this is reset to now
+
+
+class ScheduleStatus(TypedDict):
+    """What a row of `backup_schedules` adds to its document."""
+
+    next_run: Row | None
 
 
 class BackupScheduler:
@@ -70,7 +76,7 @@ class BackupScheduler:
                 name: value for name, value in SCHEDULES.row(catalog, key, schedule).items() if name != "last_due_ms"
             }
             due_ms = _due_ms(schedule)
-            yield {**row, "next_run": None if due_ms is None else time_at(due_ms)}
+            yield {**row, **ScheduleStatus(next_run=None if due_ms is None else time_at(due_ms))}
 
     def _first_due(self, catalog: Catalog) -> ScheduleDocument | None:
         """Returns a schedule that is due, or whose last run must be reset."""

@@ -17,14 +17,17 @@ from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.table_definition import GapPeriod
 
 MAX_LISTED_GAPS: Final = 3  # maximum gaps listed per table; more are summarized
 COPY_STATES: Final = "copy_states"  # collection of system documents, keyed by table ID
 HEARTBEAT_KEY: Final = "seen"  # key of {"seen_ms"}, the last time that the replicating server was known to be up
 
 
-GapReport = dict[str, Any]
-"""A gap as reported to users: {"table", "since", "until"}, with times as text. `until` is None if unknown."""
+class GapReport(GapPeriod):
+    """A gap as reported to users."""
+
+    table: str
 
 
 @dataclass(slots=True)

@@ -13,7 +13,7 @@ from rewinddb.dump.driver_client import ConnectionParams, DriverSession, r
 from rewinddb.migration.restore_into.remote_table import RemoteTable
 from rewinddb.migration.restore_into.table_diff import RowSource
 from rewinddb.model.selection import Selection, TableName
-from rewinddb.model.table_definition import dumped_fields
+from rewinddb.model.table_definition import GapPeriod, dumped_fields
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ def tables_at(server: ConnectionParams, moment: str, selection: Selection) -> li
         indexes = session.run(f"indexes of {name}", table.index_status(), binary_format="raw")
         hook = session.run(f"write hook of {name}", table.get_write_hook(), binary_format="raw")
         described = parse_info(encode_info(info, indexes, hook, dumped_fields(info)), name)
-        gap = info.get("not_in_step")
+        gap: GapPeriod | None = info.get("not_in_step")
         tables.append(
             TableAtTarget(
                 name,

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NotRequired, TypedDict
 
 from rewinddb.model import datum as d
 from rewinddb.model import pseudo_binary
 from rewinddb.model.catalog import Catalog, Index
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.constraints import Unique, constraints_of, drop_index_effects, indexes_by_id
+from rewinddb.model.documents import Number
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQueryLogicError, UnfitArchive
 from rewinddb.model.expected_constraints import Expected, change_effects
@@ -32,6 +33,23 @@ INDEX_FUNCTIONS: Final = "Index functions"
 FIRST_POLL_S: Final = 0.003
 POLL_GROWTH: Final = 1.2
 MAX_POLL_S: Final = 0.2
+
+
+class IndexStatusRow(TypedDict):
+    index: str
+    ready: bool
+    outdated: bool
+    multi: bool
+    geo: bool
+    function: dict[str, Any]
+    query: str
+    unique: NotRequired[bool]
+    progress: NotRequired[Number]
+
+
+class WriteHookRow(TypedDict):
+    function: dict[str, Any]
+    query: str
 
 
 def require_configurable(env: Env, table: Table, refusal: str) -> int:
@@ -244,7 +262,7 @@ def _progress(env: Env, table: CatalogTable, index: Index) -> float | None:
 def index_status_row(table: CatalogTable, index: Index, progress: float | None = None) -> dict[str, Any]:
     """One index as index_status and index_wait print it."""
     blob = _function_blob(index)
-    out: dict[str, Any] = {
+    out: IndexStatusRow = {
         "index": index.name,
         "ready": progress is None,
         "outdated": False,
@@ -257,7 +275,7 @@ def index_status_row(table: CatalogTable, index: Index, progress: float | None =
         out["unique"] = True
     if progress is not None:
         out["progress"] = d.number(progress)
-    return out
+    return dict(out)
 
 
 def _selected_indexes(env: Env, table: Table, names: tuple[str, ...]) -> list[tuple[CatalogTable, Index]]:
@@ -369,7 +387,7 @@ def get_write_hook(env: Env, table: Table) -> Any:
     return write_hook_row(source.table.write_hook)
 
 
-def write_hook_row(hook: dict[str, Any] | None) -> dict[str, Any] | None:
+def write_hook_row(hook: dict[str, Any] | None) -> WriteHookRow | None:
     """A table's write hook as get_write_hook and `table_config` print it."""
     if hook is None:
         return None

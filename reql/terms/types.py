@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any, Final, NotRequired, TypedDict
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.pseudo_binary import binary_bytes, make_binary
 from rewinddb.model.rethinkdb.function_blob import from_func_term
 from rewinddb.model.rethinkdb.pretty_query import term_text
-from rewinddb.model.table_definition import DEFAULT_SETTINGS, TableDefinition, dumped_fields
+from rewinddb.model.table_definition import DEFAULT_SETTINGS, GapPeriod, TableDefinition, dumped_fields
 from rewinddb.model.utf8 import decode_utf8
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
@@ -277,16 +277,7 @@ def info(env: Env, value: Any) -> dict[str, Any]:
     if isinstance(value, Db):
         out |= {"name": value.name, "id": value.uuid}
     elif isinstance(value, Table):
-        out |= {
-            "name": value.name,
-            "primary_key": value.source.primary_key,
-            "db": info(env, value.db),
-            "id": value.source.uuid,
-            "indexes": _index_names(value),
-            "doc_count_estimates": value.source.doc_counts(env),
-            **_replication_gap(value),
-            **_definition_fields(env, value),
-        }
+        out |= {**_table_info(env, value), **_definition_fields(env, value)}
     elif isinstance(value, TableSlice):
         out |= {"table": info(env, value.table), **_slice_info(value)}
     elif isinstance(value, (Selection, SingleSelection)):
@@ -300,16 +291,31 @@ def info(env: Env, value: Any) -> dict[str, Any]:
     return out
 
 
-def _index_names(table: Table) -> list[str]:
-    stored = getattr(table.source, "table", None)
-    return [] if stored is None else sorted(stored.indexes)
+class TableInfoRow(TypedDict):
+    """`not_in_step` is set for a historical table that was out of sync with its replication source at that time."""
+
+    name: str
+    primary_key: str
+    db: dict[str, Any]
+    id: str
+    indexes: list[str]
+    doc_count_estimates: list[int]
+    not_in_step: NotRequired[GapPeriod]
 
 
-def _replication_gap(table: Table) -> dict[str, Any]:
-    """For a historical table, reports that it was out of sync with its replication source at that time."""
+def _table_info(env: Env, table: Table) -> TableInfoRow:
     stored = getattr(table.source, "table", None)
-    gap = None if stored is None else stored.options.get("not_in_step")
-    return {} if gap is None else {"not_in_step": gap}
+    row: TableInfoRow = {
+        "name": table.name,
+        "primary_key": table.source.primary_key,
+        "db": info(env, table.db),
+        "id": table.source.uuid,
+        "indexes": [] if stored is None else sorted(stored.indexes),
+        "doc_count_estimates": table.source.doc_counts(env),
+    }
+    if stored is not None and (gap := stored.options.get("not_in_step")) is not None:
+        row["not_in_step"] = gap
+    return row
 
 
 def _definition_fields(env: Env, table: Table) -> dict[str, Any]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NotRequired, TypedDict
 
 from rewinddb.consensus.handshake import KEY_BYTES
 from rewinddb.model.documents import Collection, Document
@@ -43,6 +43,16 @@ class InvitationDocument(Document, frozen=True, kw_only=True):
 STORED_INVITATIONS: Final = Collection(INVITATIONS, InvitationDocument)
 
 
+class InvitationRow(TypedDict):
+    """`token` is only in the result of the insert."""
+
+    id: str
+    ends: Row
+    learner: bool
+    used_by: str | None
+    token: NotRequired[str]
+
+
 def refusal_reason(
     document: InvitationDocument | None, request: ReceivedJoinRequest, cluster_id: str, now_ms: int
 ) -> str:
@@ -70,7 +80,7 @@ def invitations_table(cluster: Cluster, has_port: bool = True) -> SystemTable:
     """
 
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
-        return (_row(*item) for item in STORED_INVITATIONS.all(env.data.catalog).items())
+        return (dict(_row(*item)) for item in STORED_INVITATIONS.all(env.data.catalog).items())
 
     def write(change: RowChange) -> Row | None:
         if change.new is None:
@@ -82,7 +92,7 @@ def invitations_table(cluster: Cluster, has_port: bool = True) -> SystemTable:
         if not has_port:
             raise ReqlOpFailedError("No server can join: `cluster.enabled` is false on this server.")
         if "key" in change.new:
-            return _invite(change, change.new)
+            return dict(_invite(change, change.new))
         secret = secrets.token_bytes(SECRET_BYTES)
         row = _invite(change, {**change.new, "key": invitation_key(secret).hex()})
         members = [
@@ -90,12 +100,13 @@ def invitations_table(cluster: Cluster, has_port: bool = True) -> SystemTable:
         ]
         members.sort(key=lambda member: member.member_id != cluster.leader_id)
         addresses = tuple(member.address for member in members)
-        return {**row, "token": encode_token(Invitation(addresses, cluster.cluster_id, change.key, secret))}
+        row["token"] = encode_token(Invitation(addresses, cluster.cluster_id, change.key, secret))
+        return dict(row)
 
     return SystemTable(INVITATIONS, rows, write=write, changes_catalog=True, admin_only=True)
 
 
-def _invite(change: RowChange, new: Row) -> Row:
+def _invite(change: RowChange, new: Row) -> InvitationRow:
     unknown = set(new) - {"id", "key", "hours", "learner"}
     hours, learner = new.get("hours", 24), new.get("learner", False)
     try:
@@ -117,7 +128,7 @@ def _invite(change: RowChange, new: Row) -> Row:
     return _row(change.key, document)
 
 
-def _row(invitation_id: str, document: InvitationDocument) -> Row:
+def _row(invitation_id: str, document: InvitationDocument) -> InvitationRow:
     return {
         "id": invitation_id,
         "ends": time_at(document.ends_ms),

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from itertools import count
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, NotRequired, Protocol, TypedDict
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
@@ -58,6 +58,20 @@ class LogEvent(NamedTuple):
     event: str
     message: str
     fields: Mapping[str, object]
+
+
+class EventRow(TypedDict):
+    """A row of the event log. Of the fields that depend on the event, it names those that the console reads."""
+
+    id: str
+    time: Row
+    event: str
+    message: str
+    rows: NotRequired[int]
+    seconds: NotRequired[Number | None]
+    error: NotRequired[str | None]
+    databases: NotRequired[list[str]]
+    tables: NotRequired[list[str]]
 
 
 class Lock(Protocol):
@@ -135,7 +149,7 @@ class SystemDocuments:
         """Returns the effects that add a row to the event log and trim its oldest rows."""
         now_ms = self.now_ms()
         key = f"{now_ms:015d}-{next(self._event_numbers) % 1_000_000:06d}"
-        row = {"id": key, "time": time_at(now_ms), "event": event, "message": message, **to_datum(fields)}
+        row = {**EventRow(id=key, time=time_at(now_ms), event=event, message=message), **to_datum(fields)}
         # Keys after the new one come from a clock that was ahead, and are deleted first.
         oldest_first = sorted(self.catalog().documents(EVENT_LOG), key=lambda old: (old <= key, old))
         surplus = oldest_first[: max(len(oldest_first) + 1 - MAX_LOG_ROWS, 0)]

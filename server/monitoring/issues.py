@@ -6,7 +6,7 @@ An issue is listed, with a stable ID, for as long as its cause persists.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Final
+from typing import Final, TypedDict
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.issue import Issue
@@ -20,6 +20,14 @@ LEADERLESS: Final = "cluster_unavailable"
 
 FindIssues = Callable[[Catalog, str], Iterable[Issue]]
 """(catalog, identifier_format) -> the current issues."""
+
+
+class IssueRow(TypedDict):
+    critical: bool
+    description: str
+    id: str
+    info: Row
+    type: str
 
 
 class IssueRegistry:
@@ -41,13 +49,14 @@ class IssueRegistry:
 
     def _rows(self, env: Env, identifier_format: str) -> Iterator[Row]:
         for issue in self.current(env.data.catalog, identifier_format):
-            yield {
+            row: IssueRow = {
                 "critical": issue.is_critical,
                 "description": issue.description,
                 "id": issue.id,
                 "info": issue.info,
                 "type": issue.kind,
             }
+            yield dict(row)
 
 
 def log_write_issues(system: SystemTables, write_errors: Callable[[], Mapping[str, str]]) -> FindIssues:

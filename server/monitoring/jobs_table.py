@@ -7,7 +7,7 @@ monitors fail on unknown ones. Backup jobs have their own tables.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final, Protocol
+from typing import Final, Protocol, TypedDict
 from uuid import UUID, uuid5
 
 from rewinddb.model.clocks import MonotonicClock
@@ -26,6 +26,23 @@ COMPACTION_JOB_NAMESPACE: Final = UUID("b8766ece-d15c-4f96-bee5-c0edacf10c9c")
 QUERY_TEXT_WIDTH: Final = 89
 MAX_QUERY_BYTES: Final = 64 << 10  # longer queries are not printed, which would take too long
 TERM_NAME: Final = {int(id): id.name for id in Term}.__getitem__
+
+
+class QueryJobInfo(TypedDict):
+    client_address: str
+    client_port: int
+    query: str
+    user: str
+
+
+class QueryJobRow(TypedDict):
+    """A row of the type "query"."""
+
+    duration_sec: float
+    id: list[str]
+    info: QueryJobInfo
+    type: str
+    servers: list[str]
 
 
 class QuerySource(Protocol):
@@ -70,7 +87,7 @@ class JobsTable:
         for queries in self._queries:
             for query in queries.running():
                 if _may_see(env, query):
-                    yield {**_query_row(query), "servers": servers}
+                    yield dict(_query_row(query, servers))
         if env.permissions is None:
             yield from self._index_builds(env, identifier_format, servers)
             if self._sizes().get("running_compactions"):
@@ -122,7 +139,7 @@ def _may_see(env: Env, query: RunningQuery) -> bool:
     return env.permissions is None or query.user == env.user
 
 
-def _query_row(query: RunningQuery) -> Row:
+def _query_row(query: RunningQuery, servers: list[str]) -> QueryJobRow:
     return {
         "duration_sec": query.duration_s,
         "id": ["query", query.query_id],
@@ -133,6 +150,7 @@ def _query_row(query: RunningQuery) -> Row:
             "user": query.user,
         },
         "type": "query",
+        "servers": servers,
     }
 
 

@@ -10,7 +10,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypedDict
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.pseudo_time import make_time
@@ -36,6 +36,15 @@ class LogLine(NamedTuple):
     uptime_s: float
     level: str
     message: str
+
+
+class LogRow(TypedDict):
+    id: list[str]
+    level: str
+    message: str
+    server: str
+    timestamp: Row
+    uptime: float
 
 
 class RecentLog(logging.Handler):
@@ -106,7 +115,7 @@ def logs_table(system: SystemTables, recent: RecentLog, call_members: CallMember
         for server_id, lines in results.items():
             server = servers[server_id].identifier(identifier_format)
             for line in map(LogLine._make, lines):
-                yield {
+                row: LogRow = {
                     "id": [format_timestamp(line.time_ns), server_id],
                     "level": line.level,
                     "message": line.message,
@@ -114,6 +123,7 @@ def logs_table(system: SystemTables, recent: RecentLog, call_members: CallMember
                     "timestamp": make_time(line.time_ns / 1e9),
                     "uptime": line.uptime_s,
                 }
+                yield dict(row)
 
     return SystemTable(LOGS, rows, write=refuse_writes(LOGS, "system table"), is_listed=True, is_append_only=True)
 

@@ -10,10 +10,11 @@ others'.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.documents import Number
 from rewinddb.proxy.clients import Clients
 from rewinddb.reql.env import Env
 from rewinddb.server.data.replica import Replica
@@ -34,6 +35,39 @@ HISTORY: Final = "history"
 
 StatsByServer = Mapping[str, Mapping[str, Row]]
 """Statistics by server ID and subject."""
+
+
+class DocumentRates(TypedDict):
+    read_docs_per_sec: Number
+    written_docs_per_sec: Number
+
+
+class ClusterEngine(DocumentRates):
+    client_connections: Number
+    clients_active: Number
+    queries_per_sec: Number
+
+
+class ClusterStatsRow(TypedDict):
+    id: list[str]
+    query_engine: ClusterEngine
+
+
+class TableStatsRow(TypedDict):
+    db: str
+    id: list[str]
+    query_engine: DocumentRates
+    table: str
+
+
+class RateHistoryRow(TypedDict):
+    """The averages per interval, oldest first."""
+
+    id: list[str]
+    interval_s: int
+    queries_per_sec: list[Number]
+    read_docs_per_sec: list[Number]
+    written_docs_per_sec: list[Number]
 
 
 class StatsTable:
@@ -171,13 +205,26 @@ class StatsTable:
 
 def _cluster_row(results: StatsByServer) -> Row:
     engines = [metrics[SERVER] for metrics in results.values() if SERVER in metrics]
-    return {"id": ["cluster"], "query_engine": _sums(engines, _CLUSTER_FIELDS)}
+    engine = ClusterEngine(
+        client_connections=_sum(engines, "client_connections"),
+        clients_active=_sum(engines, "clients_active"),
+        queries_per_sec=_sum(engines, "queries_per_sec"),
+        **_summed_rates(engines),
+    )
+    return dict(ClusterStatsRow(id=["cluster"], query_engine=engine))
 
 
 def _history_row(results: StatsByServer) -> Row:
     histories = [metrics[HISTORY] for metrics in results.values() if HISTORY in metrics]
     sums = {name: list(map(d.number, sum_histories(history[name] for history in histories))) for name in RATES}
-    return {"id": [HISTORY], "interval_s": INTERVAL_S, **sums}
+    row = RateHistoryRow(
+        id=[HISTORY],
+        interval_s=INTERVAL_S,
+        queries_per_sec=sums["queries_per_sec"],
+        read_docs_per_sec=sums["read_docs_per_sec"],
+        written_docs_per_sec=sums["written_docs_per_sec"],
+    )
+    return dict(row)
 
 
 def _server_row(results: StatsByServer, server: ClusterServer, identifier_format: str) -> Row:
@@ -193,12 +240,13 @@ def _reactor_row(results: StatsByServer, server: ClusterServer, identifier_forma
 
 def _table_row(results: StatsByServer, catalog: Catalog, table: Table, identifier_format: str) -> Row:
     engines = [metrics[table.uuid]["query_engine"] for metrics in results.values() if table.uuid in metrics]
-    return {
+    row: TableStatsRow = {
         "db": database_identifier(catalog, table, identifier_format),
         "id": ["table", table.uuid],
-        "query_engine": _sums(engines, _TABLE_FIELDS),
+        "query_engine": _summed_rates(engines),
         "table": table.uuid if identifier_format == "uuid" else table.name,
     }
+    return dict(row)
 
 
 def _table_on_server_row(
@@ -213,12 +261,15 @@ def _table_on_server_row(
     }
 
 
-_TABLE_FIELDS: Final = ("read_docs_per_sec", "written_docs_per_sec")
-_CLUSTER_FIELDS: Final = ("client_connections", "clients_active", "queries_per_sec", *_TABLE_FIELDS)
+def _sum(engines: list[Row], name: str) -> Number:
+    return d.number(sum(engine[name] for engine in engines))
 
 
-def _sums(engines: list[Row], names: Iterable[str]) -> Row:
-    return {name: d.number(sum(engine[name] for engine in engines)) for name in names}
+def _summed_rates(engines: list[Row]) -> DocumentRates:
+    return {
+        "read_docs_per_sec": _sum(engines, "read_docs_per_sec"),
+        "written_docs_per_sec": _sum(engines, "written_docs_per_sec"),
+    }
 
 
 def _docs_per_sec(tables: list[TableRates]) -> Row:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NotRequired, TypedDict
 
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog
@@ -21,6 +21,14 @@ from rewinddb.server.system_tables.table import RowChange, SystemTable
 
 SystemTableName = Callable[[str], str | None]
 """UUID of a system table -> its name, None if there is none."""
+
+
+class PermissionRow(TypedDict):
+    id: list[str]
+    permissions: Scope
+    user: str
+    database: NotRequired[str]
+    table: NotRequired[str]
 
 
 def permissions_table(name_of: SystemTableName) -> SystemTable:
@@ -84,12 +92,12 @@ def _targets(names: _IdentifierFormatter, granted: UserGrants) -> Iterator[tuple
 
 
 def _row(names: _IdentifierFormatter, user: str, target: Target, scope: Scope) -> Row:
-    row: Row = {"id": [user, *target], "permissions": scope, "user": user}
+    row: PermissionRow = {"id": [user, *target], "permissions": scope, "user": user}
     if target:
         row["database"] = names.database(target[0])
     if len(target) > 1:
         row["table"] = names.table(target[1])
-    return row
+    return dict(row)
 
 
 def _write(change: RowChange, names: _IdentifierFormatter) -> Row | None:

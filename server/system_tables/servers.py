@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 from rewinddb.model import datum as d
 from rewinddb.model.documents import Collection, Document, Number, Row, to_datum
@@ -106,6 +106,31 @@ def _check_collision(servers: list[ClusterServer], server_id: str, old: str, new
         raise ReqlOpFailedError(f"Cannot rename server `{old}` to `{new}` because server `{new}` already exists.")
 
 
+class ServerNetwork(TypedDict):
+    canonical_addresses: list[Row]
+    cluster_port: int
+    connected_to: dict[str, bool]
+    hostname: str
+    http_admin_port: int | str
+    reql_port: int
+    time_connected: Row
+
+
+class ServerProcess(TypedDict):
+    argv: list[str]
+    cache_size_mb: float
+    pid: int
+    time_started: Row
+    version: str
+
+
+class ServerStatusRow(TypedDict):
+    id: str
+    name: str
+    network: ServerNetwork
+    process: ServerProcess
+
+
 def server_status_table(registry: ServerRegistry) -> SystemTable:
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         servers = registry.servers(env.data.catalog)
@@ -122,7 +147,7 @@ def _canonical_addresses(server_info: ServerInfo) -> list[Row]:
 
 def _server_status_row(server: ClusterServer, servers: list[ClusterServer], identifier_format: str) -> Row:
     server_info = server.server_info
-    network = {
+    network: ServerNetwork = {
         "canonical_addresses": _canonical_addresses(server_info),
         "cluster_port": server_info.cluster_port,
         "connected_to": {
@@ -135,14 +160,14 @@ def _server_status_row(server: ClusterServer, servers: list[ClusterServer], iden
         "reql_port": server_info.driver_port,
         "time_connected": make_time(server_info.started),
     }
-    process = {
+    process: ServerProcess = {
         "argv": list(server_info.argv),
         "cache_size_mb": server_info.cache_mb,
         "pid": server_info.pid,
         "time_started": make_time(server_info.started),
         "version": server_info.version,
     }
-    return {"id": server_info.server_id, "name": server_info.name, "network": network, "process": process}
+    return dict(ServerStatusRow(id=server_info.server_id, name=server_info.name, network=network, process=process))
 
 
 def cluster_config_table() -> SystemTable:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NotRequired, TypedDict
 
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
@@ -15,16 +15,40 @@ from rewinddb.model.constraints import NO_CONSTRAINTS, Constraints
 from rewinddb.model.documents import Row
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.table_definition import DEFAULT_SETTINGS, MAX_SHARDS, SETTINGS
+from rewinddb.model.table_definition import DEFAULT_SETTINGS, MAX_SHARDS, SETTINGS, ExpiryConfig
 from rewinddb.reql.env import Env
 from rewinddb.reql.permissions import require_config
-from rewinddb.reql.terms.indexes import write_hook_row
+from rewinddb.reql.terms.indexes import WriteHookRow, write_hook_row
 from rewinddb.server.system_tables import fields
 from rewinddb.server.system_tables.server_info import ClusterServer, ServerRegistry, database_identifier
 from rewinddb.server.system_tables.table import RowChange, SystemTable
 from rewinddb.server.system_tables.table_constraints import change_constraints, definition_fields, parse_constraints
 
 WRONG_FORMAT = "The change you're trying to make to `rethinkdb.table_config` has the wrong format. "
+
+
+class ShardConfig(TypedDict):
+    nonvoting_replicas: list[str]
+    primary_replica: str
+    replicas: list[str]
+
+
+class TableLayout(TypedDict):
+    db: str
+    id: str
+    indexes: list[str]
+    name: str
+    primary_key: str
+    shards: list[ShardConfig]
+    write_hook: WriteHookRow | None
+
+
+class TableConfigRow(TableLayout):
+    """Adds those of `definition_fields` that the console reads."""
+
+    durability: str
+    write_acks: str
+    expiry: NotRequired[ExpiryConfig]
 
 
 def table_config_row(registry: ServerRegistry, catalog: Catalog, table: Table, identifier_format: str = "name") -> Row:
@@ -41,7 +65,7 @@ def planned_row(registry: ServerRegistry, catalog: Catalog, table: Table, shards
     )
 
 
-def _shard_config(registry: ServerRegistry, catalog: Catalog, identifier_format: str) -> Row:
+def _shard_config(registry: ServerRegistry, catalog: Catalog, identifier_format: str) -> ShardConfig:
     """The replica placement, which is the same for every shard of every table."""
     servers = registry.servers(catalog)
     leader = next((server for server in servers if server.is_leader), None) or registry.own(catalog)
@@ -52,8 +76,10 @@ def _shard_config(registry: ServerRegistry, catalog: Catalog, identifier_format:
     }
 
 
-def _config_row(shard: Row, catalog: Catalog, table: Table, options: dict[str, Any], identifier_format: str) -> Row:
-    return {
+def _config_row(
+    shard: ShardConfig, catalog: Catalog, table: Table, options: dict[str, Any], identifier_format: str
+) -> Row:
+    layout: TableLayout = {
         "db": database_identifier(catalog, table, identifier_format),
         "id": table.uuid,
         "indexes": sorted(table.indexes),
@@ -61,8 +87,8 @@ def _config_row(shard: Row, catalog: Catalog, table: Table, options: dict[str, A
         "primary_key": table.primary_key,
         "shards": [shard] * options.get("shards", 1),
         "write_hook": write_hook_row(table.write_hook),
-        **definition_fields(catalog, table),
     }
+    return {**layout, **definition_fields(catalog, table)}
 
 
 @dataclass(slots=True)

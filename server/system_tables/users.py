@@ -8,7 +8,7 @@ from __future__ import annotations
 import base64
 import binascii
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 from twisted.internet import threads
 
@@ -29,6 +29,13 @@ CHEAP_ITERATIONS: Final = 8192  # about three milliseconds
 
 MakeCredential = Callable[[Any, str, int | None], Credential]
 """(env, password, iterations or None for the default) -> credential. May wait: many iterations take seconds."""
+
+
+class UserRow(TypedDict):
+    """The fields that every row of `users` has. `password` is None if a replication source checks it."""
+
+    id: str
+    password: bool | None
 
 
 def derive_inline(env: Env, password: str, iterations: int | None) -> Credential:
@@ -59,8 +66,8 @@ def users_table(make: MakeCredential) -> SystemTable:
 
 
 def _user_row(name: str, user: User) -> Row:
-    row: Row = {"id": name, "password": None if user.is_locked else user.has_password}
-    return row | {field: limit for field in LIMITS if (limit := getattr(user, field)) is not None}
+    row: UserRow = {"id": name, "password": None if user.is_locked else user.has_password}
+    return dict(row) | {field: limit for field in LIMITS if (limit := getattr(user, field)) is not None}
 
 
 def _write_user(change: RowChange, make: MakeCredential) -> Row | None:

@@ -11,6 +11,8 @@ from rewinddb.backup.recovery.write_search import WritesReport
 from rewinddb.backup.service.documents import BackupJob, ScheduleDocument, TaskJob, VaultDocument
 from rewinddb.backup.service.erasure.request import ErasureJob
 from rewinddb.backup.service.restore.request import RestoreJob
+from rewinddb.backup.service.scheduler import ScheduleStatus
+from rewinddb.backup.service.undo.conflict_files import ConflictPage
 from rewinddb.backup.service.undo.request import UndoJob
 from rewinddb.backup.service.vault_inventory import VaultStatus
 from rewinddb.backup.vault_requests import DrillReport
@@ -20,10 +22,23 @@ from rewinddb.migration.cutover.steps import CutoverJob
 from rewinddb.migration.replication.status import SourceStatus
 from rewinddb.proxy.http_session import SessionState
 from rewinddb.reql.index_suggestion import IndexSuggestion
+from rewinddb.reql.terms.indexes import IndexStatusRow
+from rewinddb.reql.terms.types import TableInfoRow
+from rewinddb.reql.trace import ProfileTask
 from rewinddb.server.alerts.documents import AlertTarget, TargetStatus
+from rewinddb.server.cluster.invitations import InvitationRow
 from rewinddb.server.cluster.members_tables import MemberRow
+from rewinddb.server.jobs.documents import EventRow
 from rewinddb.server.jobs.queue import JobDocument
+from rewinddb.server.monitoring.issues import IssueRow
+from rewinddb.server.monitoring.jobs_table import QueryJobRow
 from rewinddb.server.monitoring.query_stats_table import QueryStatsRow
+from rewinddb.server.monitoring.recent_log import LogRow
+from rewinddb.server.monitoring.stats import ClusterStatsRow, RateHistoryRow, TableStatsRow
+from rewinddb.server.system_tables.permissions import PermissionRow
+from rewinddb.server.system_tables.servers import ServerStatusRow
+from rewinddb.server.system_tables.table_config import TableConfigRow
+from rewinddb.server.system_tables.users import UserRow
 
 TYPES_FILE = "console/src/reql/rows.ts"
 
@@ -33,27 +48,44 @@ STRUCTS = (
     BackupJob,
     BranchDiff,
     BranchRow,
+    ClusterStatsRow,
+    ConflictPage,
     CutoverJob,
     DiffReport,
     DocumentHistory,
     DrillReport,
     ErasureJob,
+    EventRow,
+    IndexStatusRow,
     IndexSuggestion,
+    InvitationRow,
+    IssueRow,
     JobDocument,
+    LogRow,
     MemberRow,
+    PermissionRow,
+    ProfileTask,
+    QueryJobRow,
     QueryStatsRow,
+    RateHistoryRow,
     RestoreJob,
     ScheduleDocument,
+    ScheduleStatus,
+    ServerStatusRow,
     SessionState,
     SourceStatus,
+    TableConfigRow,
+    TableInfoRow,
+    TableStatsRow,
     TargetStatus,
     TaskJob,
     UndoJob,
+    UserRow,
     VaultDocument,
     VaultStatus,
     WritesReport,
 )
-"""What the console reads. The structs that these contain are rendered too."""
+"""What the console reads. The types that these contain are rendered too. Rows built as dicts are TypedDicts."""
 
 SCALARS = {
     inspect.AnyType: "unknown",
@@ -88,7 +120,7 @@ def render(structs=STRUCTS):
                 return f"Record<string, {type_of(info.value_type)}>"
             case inspect.StructType(array_like=True):
                 return f"[{', '.join(type_of(field.type) for field in info.fields)}]"
-            case inspect.StructType() | inspect.DataclassType():
+            case inspect.StructType() | inspect.DataclassType() | inspect.TypedDictType():
                 name = info.cls.__name__
                 if name not in found:
                     found[name] = info.cls

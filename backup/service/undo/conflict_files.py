@@ -11,7 +11,7 @@ import secrets
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 from msgspec import to_builtins
 
@@ -25,6 +25,11 @@ from rewinddb.server.system_tables import Row, SystemTable
 KEEP_S: Final = 3600.0
 MAX_FILES: Final = 10
 PAGE_BYTES: Final = 1 << 20
+
+
+class ConflictPage(TypedDict):
+    conflicts: list[FieldSample]
+    next: int | None
 
 
 @dataclass(slots=True)
@@ -41,7 +46,7 @@ class ConflictFile:
             with self.path.open("ab") as handle:
                 handle.writelines(d.dumps(to_builtins(conflict)) + b"\n" for conflict in conflicts)
 
-    def page(self, offset: int) -> Row:
+    def page(self, offset: int) -> ConflictPage:
         """Reads one page. Raises ValueError if no line starts at `offset`."""
         with self.path.open("rb") as handle:
             handle.seek(offset)

@@ -1,15 +1,10 @@
 // Global, database and table permissions. The most specific grant applies.
 import { useState } from 'preact/hooks';
 import { Choice, Dialog, Field } from '../components/controls';
+import type { PermissionRow } from '../reql/rows';
 import { type Term, r, system } from '../reql/terms';
 import { fetchNow } from '../state/session';
 
-export interface Grant {
-  user: string;
-  database?: string;
-  table?: string;
-  permissions: Record<string, boolean>;
-}
 type Setting = '' | 'yes' | 'no';
 
 const PERMISSIONS = { read: 'Read', write: 'Write', config: 'Config', connect: 'Connect' } as const;
@@ -21,7 +16,7 @@ const HINTS: Partial<Record<Permission, string>> = {
 
 export const grants = (): Term => system('permissions').filter((row: Term) => row('user').ne('admin'));
 
-const scopeOf = ({ database, table }: Partial<Grant>): string => [database, table].filter(Boolean).join('.');
+const scopeOf = ({ database, table }: Partial<PermissionRow>): string => [database, table].filter(Boolean).join('.');
 const labelOf = (scope: string): string =>
   scope === '' ? 'Global' : scope.includes('.') ? scope : `Database ${scope}`;
 
@@ -31,11 +26,11 @@ export function GrantTable({
   withUser = false,
   onEdit,
 }: {
-  rows: Grant[];
+  rows: PermissionRow[];
   withUser?: boolean;
-  onEdit: (grant: Grant) => void;
+  onEdit: (grant: PermissionRow) => void;
 }) {
-  const describe = (grant: Grant, is: boolean): string =>
+  const describe = (grant: PermissionRow, is: boolean): string =>
     (Object.keys(PERMISSIONS) as Permission[])
       .filter(permission => grant.permissions[permission] === is)
       .map(permission => PERMISSIONS[permission].toLowerCase())
@@ -89,8 +84,8 @@ export function GrantDialog({
 }: {
   users: string[];
   scopes: string[];
-  given: Grant[];
-  start: Partial<Grant>;
+  given: PermissionRow[];
+  start: Partial<PermissionRow>;
   onClose: () => void;
   onDone: () => void;
 }) {

@@ -2,11 +2,11 @@
 import { count, msOf, seconds, formatTime } from '../format';
 import { Pill } from '../components/controls';
 import { Icon } from '../components/icons';
-import type { BackupJob, ScheduleDocument, TaskJob, Timestamp } from '../reql/rows';
+import type { BackupJob, ScheduleDocument, ScheduleStatus, TaskJob } from '../reql/rows';
 import { type Term, system } from '../reql/terms';
 import { JOB_LABELS, describeCron } from './forms';
 
-export type Schedule = Omit<ScheduleDocument, 'last_due_ms'> & { next_run: Timestamp | null };
+export type Schedule = Omit<ScheduleDocument, 'last_due_ms'> & ScheduleStatus;
 
 export function Schedules({ schedules, onChange }: { schedules: Schedule[]; onChange: (write: Term) => void }) {
   if (!schedules.length) return <p class="muted">There are no schedules yet.</p>;

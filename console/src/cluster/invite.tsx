@@ -1,6 +1,7 @@
 // Dialog that creates a join token for a new server.
 import { useState } from 'preact/hooks';
 import { CopyButton, Dialog, Field } from '../components/controls';
+import type { InvitationRow } from '../reql/rows';
 import { system } from '../reql/terms';
 import { write } from '../state/session';
 
@@ -29,7 +30,7 @@ export function Invite({ onClose }: { onClose: () => void }) {
     );
   }
   const invite = async (): Promise<unknown> => {
-    const response = await write<{ changes: { new_val: { token: string } }[] }>(
+    const response = await write<{ changes: { new_val: Required<InvitationRow> }[] }>(
       system('invitations').insert({ hours, learner }, { returnChanges: true }),
     );
     setToken(response.changes[0]!.new_val.token);

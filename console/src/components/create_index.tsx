@@ -1,16 +1,12 @@
 // The button that creates an advised index.
 import { useState } from 'preact/hooks';
+import type { IndexAdvice } from '../reql/rows';
 import { type Term, r } from '../reql/terms';
 import { fetchNow } from '../state/session';
 import { notify, notifyError } from './controls';
 
 /** field: the names that lead to the indexed field. */
-interface Advice {
-  db: string;
-  table: string;
-  index: string;
-  field: string[];
-}
+type Advice = Omit<IndexAdvice, 'query'>;
 
 export function CreateIndex({
   advice: { db, table, index, field },

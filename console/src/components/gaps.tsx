@@ -1,12 +1,6 @@
 // Warns about periods in which a replicated table was out of sync with its source.
 import { formatTime } from '../format';
-
-/** An item of `not_in_step`. since: null for the initial copy. until: null if the period has not ended. */
-interface GapReport {
-  table: string;
-  since: string | null;
-  until: string | null;
-}
+import type { GapReport } from '../reql/rows';
 
 const time = (text: string): string => formatTime(Date.parse(text), true);
 
@@ -18,11 +12,11 @@ function describeGap({ table, since, until }: GapReport): string {
     : `${table} was out of sync with its source from ${time(since)} to ${time(until)}: changes in that period are missing or were applied late.`;
 }
 
-export function Gaps({ gaps = [] }: { gaps: object[] | undefined }) {
+export function Gaps({ gaps = [] }: { gaps: GapReport[] | undefined }) {
   return gaps.length === 0 ? null : (
     <div class="note past" role="note" aria-label="Out of sync">
       <div class="stack tight">
-        {(gaps as GapReport[]).map(gap => (
+        {gaps.map(gap => (
           <p key={`${gap.table} ${gap.since}`}>{describeGap(gap)}</p>
         ))}
       </div>

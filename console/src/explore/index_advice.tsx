@@ -1,7 +1,7 @@
 // Suggests an index after a slow table scan. The server analyzes the query, as it does for the slow-query log.
 import { CreateIndex } from '../components/create_index';
 import { send } from '../reql/connection';
-import type { IndexSuggestion } from '../reql/rows';
+import type { IndexSuggestion, ProfileTask } from '../reql/rows';
 import type { Raw } from '../reql/terms';
 import { primaryKeyOf } from '../state/catalog';
 import { useQuery } from '../state/query';
@@ -12,10 +12,7 @@ const SLOW_MS = 100;
 
 /** The query in the wire format if the server needed long for it, or else undefined. */
 export function ifSlow(term: Raw, db: Raw, profile: unknown): string | undefined {
-  const ms = ((profile ?? []) as { 'duration(ms)'?: number }[]).reduce(
-    (sum, task) => sum + (task['duration(ms)'] ?? 0),
-    0,
-  );
+  const ms = ((profile ?? []) as ProfileTask[]).reduce((sum, task) => sum + task['duration(ms)'], 0);
   return ms >= SLOW_MS ? JSON.stringify([1, term, { db }]) : undefined;
 }
 

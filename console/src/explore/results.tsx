@@ -7,6 +7,7 @@ import { Choice, Empty, copy, notify, notifyError } from '../components/controls
 import { Tree } from '../components/document';
 import { Grid } from '../components/grid';
 import { Icon } from '../components/icons';
+import type { ProfileTask } from '../reql/rows';
 import { viewedTime } from '../state/route';
 
 export interface Result {
@@ -46,26 +47,17 @@ export function summaryOf(result: Result): string {
 const listOf = ({ rows, isValue }: Result): unknown[] | null =>
   isValue ? (Array.isArray(rows[0]) ? (rows[0] as unknown[]) : null) : rows;
 
-interface Task {
-  description?: string;
-  'duration(ms)'?: number;
-  sub_tasks?: Task[];
-  table?: string;
-  index?: string;
-  rows?: number;
-}
-
-function Tasks({ tasks, whole }: { tasks: Task[]; whole: number }) {
+function Tasks({ tasks, whole }: { tasks: ProfileTask[]; whole: number }) {
   return (
     <ul class="tasks">
       {tasks.map((task, at) => (
         <li key={at}>
           <div class="row">
             <span style={{ width: '80px', flex: 'none' }} class="right muted nowrap">
-              {task['duration(ms)'] === undefined ? '' : `${task['duration(ms)'].toFixed(2)} ms`}
+              {task['duration(ms)'].toFixed(2)} ms
             </span>
             <span class="meter wide-only" style={{ width: '80px', flex: 'none' }}>
-              <i style={{ width: `${Math.min(100, (100 * (task['duration(ms)'] ?? 0)) / whole)}%` }} />
+              <i style={{ width: `${Math.min(100, (100 * task['duration(ms)']) / whole)}%` }} />
             </span>
             <span>
               {task.description}{' '}
@@ -117,8 +109,8 @@ export function Results({
     () => (view !== 'json' ? '' : JSON.stringify(plain(list ? list.slice(0, printed) : result.rows[0]), null, 2)),
     [view, result, printed],
   );
-  const profile = result.profile as Task[] | undefined;
-  const whole = (tasks: Task[]): number => tasks.reduce((sum, task) => sum + (task['duration(ms)'] ?? 0), 0) || 1;
+  const profile = result.profile as ProfileTask[] | undefined;
+  const whole = (tasks: ProfileTask[]): number => tasks.reduce((sum, task) => sum + task['duration(ms)'], 0) || 1;
   const origin = isStale
     ? ', from an earlier query'
     : result.at === viewedTime.value

@@ -2,42 +2,11 @@
 import { ago, count, plural, msOf, perSecond, seconds, formatTime } from '../format';
 import { Chart } from '../components/chart';
 import { Pill } from '../components/controls';
+import type { ClusterEngine, EventRow, RateHistoryRow, ServerStatusRow, TableStatsRow } from '../reql/rows';
 import { href } from '../state/route';
-import type { Engine } from '../state/server';
-
-export interface TableStats {
-  db: string;
-  table: string;
-  query_engine: { read_docs_per_sec: number; written_docs_per_sec: number };
-}
-export interface Event {
-  time: unknown;
-  event: string;
-  message: string;
-  id: string;
-  rows?: number;
-  seconds?: number;
-  error?: string | null;
-  name?: string;
-  databases?: string[];
-  tables?: string[];
-}
-export interface Member {
-  id: string;
-  name: string;
-  process: { version: string; time_started: unknown };
-  network: { reql_port: number };
-}
-
-/** The row `stats.get(['history'])`: averages per interval, oldest first. */
-export interface RateHistory {
-  interval_s: number;
-  read_docs_per_sec: number[];
-  written_docs_per_sec: number[];
-}
 
 /** A short summary of a `backup_log` event. */
-function outcome(event: Event): string {
+function outcome(event: EventRow): string {
   if (event.error) return event.error;
   const what = [...(event.databases ?? []), ...(event.tables ?? [])].join(', ');
   const parts = [
@@ -54,9 +23,9 @@ export function Rates({
   now,
   latest,
 }: {
-  history: RateHistory | null;
+  history: RateHistoryRow | null;
   now: number;
-  latest: Engine | undefined;
+  latest: ClusterEngine | undefined;
 }) {
   const series = (name: 'read_docs_per_sec' | 'written_docs_per_sec'): number[] =>
     latest ? [...(history?.[name].length ? history[name] : [latest[name]]), latest[name]] : [];
@@ -77,7 +46,7 @@ export function Rates({
   );
 }
 
-export function Load({ members, latest }: { members: Member[]; latest: Engine | undefined }) {
+export function Load({ members, latest }: { members: ServerStatusRow[]; latest: ClusterEngine | undefined }) {
   return (
     <>
       <dl class="facts">
@@ -107,7 +76,7 @@ export function Load({ members, latest }: { members: Member[]; latest: Engine | 
   );
 }
 
-export function BusiestTables({ tables }: { tables: TableStats[] }) {
+export function BusiestTables({ tables }: { tables: TableStatsRow[] }) {
   if (!tables.length) return <p class="muted">There are no tables yet.</p>;
   return (
     <table class="plain">
@@ -135,7 +104,7 @@ export function BusiestTables({ tables }: { tables: TableStats[] }) {
   );
 }
 
-export function Events({ events }: { events: Event[] }) {
+export function Events({ events }: { events: EventRow[] }) {
   if (!events.length) return <p class="muted">Nothing yet. Backups, drills and restores are listed here.</p>;
   return (
     <ul class="list">

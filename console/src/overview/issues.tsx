@@ -4,10 +4,11 @@ import { Dialog, Message, notify, notifyError } from '../components/controls';
 import { Icon } from '../components/icons';
 import { Isolated } from '../components/isolated';
 import { type JobTable, Progress, startJob } from '../components/jobs';
+import type { IssueRow } from '../reql/rows';
 import { system } from '../reql/terms';
 import { canOpen } from '../state/permissions';
 import { href } from '../state/route';
-import { type Issue, isUnavailable, issues, refresh, serverStatus } from '../state/server';
+import { isUnavailable, issues, refresh, serverStatus } from '../state/server';
 import { write } from '../state/session';
 
 interface Job {
@@ -36,7 +37,7 @@ const LINKS: [RegExp, string, string][] = [
   [/^(log_write_error$|certificate_|clock_)/, 'View the logs', 'logs'],
 ];
 
-function remedyOf({ type, info }: Issue): Remedy | undefined {
+function remedyOf({ type, info }: IssueRow): Remedy | undefined {
   const vault = serverStatus.value?.vaults.find(one => one.name === info.vault);
   const vaults = info.vaults ? { vaults: info.vaults } : {};
   if (NEEDS_BACKUP.has(type) && !(vault && isUnavailable(vault)))
@@ -66,7 +67,7 @@ function remedyOf({ type, info }: Issue): Remedy | undefined {
   return text && page && canOpen(page) ? { text, link: href([page]) } : undefined;
 }
 
-function IssueCard({ issue, similar, onJob }: { issue: Issue; similar: Issue[]; onJob: (job: Job) => void }) {
+function IssueCard({ issue, similar, onJob }: { issue: IssueRow; similar: IssueRow[]; onJob: (job: Job) => void }) {
   const remedy = remedyOf(issue);
   const [isBusy, setBusy] = useState(false);
   const change = async (work: () => Promise<unknown>): Promise<void> => {
@@ -116,7 +117,7 @@ function IssueCard({ issue, similar, onJob }: { issue: Issue; similar: Issue[]; 
 export function Issues() {
   const [job, setJob] = useState<Job & { id: string }>();
   const worstFirst = [...issues.value].sort((a, b) => Number(b.critical) - Number(a.critical));
-  const kinds = new Map<string, Issue[]>();
+  const kinds = new Map<string, IssueRow[]>();
   for (const issue of worstFirst) kinds.set(issue.type, [...(kinds.get(issue.type) ?? []), issue]);
   if (!kinds.size && !job) return null; // a job's dialog stays open after its issue is resolved
   return (

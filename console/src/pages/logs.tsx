@@ -2,6 +2,7 @@ import { useMemo, useState } from 'preact/hooks';
 import { plural, msOf, formatTime } from '../format';
 import { Empty, Pill, ErrorMessage } from '../components/controls';
 import { iso } from '../components/strip';
+import type { LogRow } from '../reql/rows';
 import { r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { useFeed } from '../state/feed';
@@ -9,27 +10,20 @@ import { viewAt } from '../state/route';
 import { hasHistory } from '../state/activity';
 import { fetchNow, isPermissionError } from '../state/session';
 
-interface Line {
-  id: [string, string];
-  level: string;
-  message: string;
-  server: string;
-  timestamp: unknown;
-}
 const MAX_ENTRIES = 1000;
 const LEVELS = ['error', 'warn', 'notice', 'info', 'debug'];
 
 export default function Logs() {
-  const [incoming, setIncoming] = useState<Line[]>([]);
+  const [incoming, setIncoming] = useState<LogRow[]>([]);
   const [isLive, setLive] = useState(true);
   const [text, setText] = useState('');
   const [level, setLevel] = useState('info');
   const [server, setServer] = useState('');
   const { value, error } = useQuery(
-    signal => fetchNow<Line[]>(system('logs').orderBy(r.desc('id')).limit(MAX_ENTRIES), {}, signal),
+    signal => fetchNow<LogRow[]>(system('logs').orderBy(r.desc('id')).limit(MAX_ENTRIES), {}, signal),
     [],
   );
-  const interrupted = useFeed<{ new_val: Line | null }>(
+  const interrupted = useFeed<{ new_val: LogRow | null }>(
     () => system('logs').changes(),
     'logs',
     isLive,

@@ -1,19 +1,11 @@
 import { useEffect } from 'preact/hooks';
-import {
-  BusiestTables,
-  type Event,
-  Events,
-  Load,
-  type Member,
-  type RateHistory,
-  Rates,
-  type TableStats,
-} from '../overview/cards';
+import { BusiestTables, Events, Load, Rates } from '../overview/cards';
 import { Issues } from '../overview/issues';
 import { Summary } from '../overview/summary';
 import { plural, perSecond } from '../format';
 import { ErrorMessage } from '../components/controls';
 import { Card, Isolated } from '../components/isolated';
+import type { EventRow, RateHistoryRow, ServerStatusRow, TableStatsRow } from '../reql/rows';
 import { type Term, r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { href } from '../state/route';
@@ -29,7 +21,13 @@ export default function Overview() {
   }, []);
   const { value, error, reload } = useQuery(
     signal =>
-      fetchNow<{ tables: TableStats[]; events: Event[]; members: Member[]; history: RateHistory | null; now: number }>(
+      fetchNow<{
+        tables: TableStatsRow[];
+        events: EventRow[];
+        members: ServerStatusRow[];
+        history: RateHistoryRow | null;
+        now: number;
+      }>(
         r.expr({
           tables: system('stats')
             .filter((row: Term) => row('id').nth(0).eq('table'))

@@ -1,17 +1,14 @@
 import { useState } from 'preact/hooks';
 import { AccountDialog } from '../access/account';
-import { type Grant, GrantDialog, GrantTable, grants } from '../access/grants';
+import { GrantDialog, GrantTable, grants } from '../access/grants';
 import { Dialog, Empty, Pill, ErrorMessage } from '../components/controls';
 import { Icon } from '../components/icons';
+import type { PermissionRow, UserRow } from '../reql/rows';
 import { r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { loadCatalog } from '../state/catalog';
 import { fetchNow, isPermissionError, write } from '../state/session';
 
-interface User {
-  id: string;
-  password: boolean | null;
-}
 /** null: a replicated user, whose password the source checks until one is set here. */
 const PASSWORDS: Record<string, string> = {
   true: 'has a password',
@@ -22,12 +19,12 @@ type DialogState =
   | { kind: 'new' }
   | { kind: 'password'; user: string }
   | { kind: 'remove'; user: string }
-  | { kind: 'grant'; start: Partial<Grant> };
+  | { kind: 'grant'; start: Partial<PermissionRow> };
 
 export default function Users() {
   const { value, error, reload } = useQuery(
     signal =>
-      fetchNow<{ users: User[]; grants: Grant[] }>(
+      fetchNow<{ users: UserRow[]; grants: PermissionRow[] }>(
         r.expr({
           users: system('users').coerceTo('array').orderBy('id'),
           grants: grants().coerceTo('array').orderBy('id'),

@@ -2,6 +2,7 @@
 import { useState } from 'preact/hooks';
 import { seconds } from '../format';
 import { Dialog, ErrorMessage, notify } from '../components/controls';
+import type { QueryJobRow } from '../reql/rows';
 import { r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { fetchNow, isPermissionError, write } from '../state/session';
@@ -9,28 +10,20 @@ import { fetchNow, isPermissionError, write } from '../state/session';
 const POLL_S = 2;
 const MAX_SHOWN = 50;
 
-/** A row of RethinkDB's table `jobs` with the type "query". */
-interface RunningQuery {
-  id: [string, string];
-  duration_sec: number;
-  servers: string[];
-  info: { client_address: string; client_port: number; user: string; query: string };
-}
-
-const isFeed = ({ info }: RunningQuery): boolean => /\.changes\(/.test(info.query);
+const isFeed = ({ info }: QueryJobRow): boolean => /\.changes\(/.test(info.query);
 
 /** Brief queries of system tables are the console's own polls, such as the one that lists them. */
-const isPoll = ({ info, duration_sec: duration }: RunningQuery): boolean =>
+const isPoll = ({ info, duration_sec: duration }: QueryJobRow): boolean =>
   duration < 1 && info.query.includes('r.db("rethinkdb")');
 
 export function Running() {
   const { value, error, reload } = useQuery(
     signal =>
-      fetchNow<RunningQuery[]>(system('jobs').filter({ type: 'query' }).orderBy(r.desc('duration_sec')), {}, signal),
+      fetchNow<QueryJobRow[]>(system('jobs').filter({ type: 'query' }).orderBy(r.desc('duration_sec')), {}, signal),
     [],
     POLL_S,
   );
-  const [target, setTarget] = useState<RunningQuery>();
+  const [target, setTarget] = useState<QueryJobRow>();
   const cancel = async (): Promise<void> => {
     const { deleted } = await write<{ deleted: number }>(system('jobs').get(target!.id).delete());
     notify(deleted ? 'The query was cancelled.' : 'The query had already ended.');

@@ -103,9 +103,27 @@ export interface ChangeRow {
   bring_back_python?: string;
 }
 
+export interface ClusterEngine {
+  client_connections: number;
+  clients_active: number;
+  queries_per_sec: number;
+  read_docs_per_sec: number;
+  written_docs_per_sec: number;
+}
+
+export interface ClusterStatsRow {
+  id: string[];
+  query_engine: ClusterEngine;
+}
+
 export interface ComparisonRequest {
   names: string[];
   asked_ms: number;
+}
+
+export interface ConflictPage {
+  conflicts: FieldSample[];
+  next: number | null;
 }
 
 export interface CutoverJob {
@@ -145,7 +163,7 @@ export interface DiffReport {
   to: TargetPosition;
   tables: TableReport[];
   older_tables: number;
-  not_in_step?: Record<string, unknown>[];
+  not_in_step?: GapReport[];
 }
 
 export interface DifferingKey {
@@ -160,7 +178,12 @@ export interface DocumentHistory {
   known_since_log_index: number | null;
   versions: VersionRow[];
   more?: boolean;
-  not_in_step?: Record<string, unknown>[];
+  not_in_step?: GapReport[];
+}
+
+export interface DocumentRates {
+  read_docs_per_sec: number;
+  written_docs_per_sec: number;
 }
 
 export interface DrillReport {
@@ -175,7 +198,7 @@ export interface DrillReport {
   index_seconds: number;
   compared_with_log: boolean;
   problems: string[];
-  not_in_step?: unknown[];
+  not_in_step?: GapReport[];
 }
 
 export interface DropRow {
@@ -227,8 +250,25 @@ export interface ErasureJob {
   warnings: string[];
 }
 
+export interface EventRow {
+  databases?: string[];
+  error?: string | null;
+  event: string;
+  id: string;
+  message: string;
+  rows?: number;
+  seconds?: number | null;
+  tables?: string[];
+  time: Record<string, unknown>;
+}
+
 export interface Expiry {
   index_id: number;
+  paused: boolean;
+}
+
+export interface ExpiryConfig {
+  index: string;
   paused: boolean;
 }
 
@@ -248,6 +288,17 @@ export interface FieldSample {
   now?: unknown;
   then?: unknown;
   holder?: unknown;
+}
+
+export interface GapPeriod {
+  since: string | null;
+  until: string | null;
+}
+
+export interface GapReport {
+  since: string | null;
+  table: string;
+  until: string | null;
 }
 
 export interface HookChange {
@@ -275,6 +326,18 @@ export interface IndexDefinition {
   expiry: Expiry | null;
 }
 
+export interface IndexStatusRow {
+  function: Record<string, unknown>;
+  geo: boolean;
+  index: string;
+  multi: boolean;
+  outdated: boolean;
+  progress?: number;
+  query: string;
+  ready: boolean;
+  unique?: boolean;
+}
+
 export interface IndexSuggestion {
   db: string;
   table: string;
@@ -297,6 +360,22 @@ export interface Inventory {
   stored_bytes: number;
   damaged: DamagedManifest[];
   seen: Timestamp;
+}
+
+export interface InvitationRow {
+  ends: Record<string, unknown>;
+  id: string;
+  learner: boolean;
+  token?: string;
+  used_by: string | null;
+}
+
+export interface IssueRow {
+  critical: boolean;
+  description: string;
+  id: string;
+  info: Record<string, unknown>;
+  type: string;
 }
 
 export interface JobDocument {
@@ -381,6 +460,15 @@ export interface ListedLog {
   last_index: number | null;
 }
 
+export interface LogRow {
+  id: string[];
+  level: string;
+  message: string;
+  server: string;
+  timestamp: Record<string, unknown>;
+  uptime: number;
+}
+
 export interface MemberRow {
   id: number;
   server_id: string;
@@ -407,10 +495,42 @@ export interface MemberRow {
   clock_ahead_ms?: number;
 }
 
+export interface PermissionRow {
+  database?: string;
+  id: string[];
+  permissions: Record<string, boolean>;
+  table?: string;
+  user: string;
+}
+
 export interface ProblemRow {
   fatal: boolean;
   message: string;
   remedy: string;
+}
+
+export interface ProfileTask {
+  description: string;
+  'duration(ms)': number;
+  index?: string;
+  rows?: number;
+  sub_tasks: ProfileTask[];
+  table?: string;
+}
+
+export interface QueryJobInfo {
+  client_address: string;
+  client_port: number;
+  query: string;
+  user: string;
+}
+
+export interface QueryJobRow {
+  duration_sec: number;
+  id: string[];
+  info: QueryJobInfo;
+  servers: string[];
+  type: string;
 }
 
 export interface QueryStatsRow {
@@ -428,6 +548,14 @@ export interface QueryStatsRow {
   index: string | null;
   advice: IndexAdvice | null;
   servers: string[];
+}
+
+export interface RateHistoryRow {
+  id: string[];
+  interval_s: number;
+  queries_per_sec: number[];
+  read_docs_per_sec: number[];
+  written_docs_per_sec: number[];
 }
 
 export interface Remainder {
@@ -486,7 +614,7 @@ export interface RestoreJob {
   restored: string[];
   moment?: string | null;
   warnings?: string[];
-  not_in_step?: Record<string, unknown>[];
+  not_in_step?: GapReport[];
   lines?: string[];
   effects?: TablePreview[];
   opened?: string[];
@@ -518,9 +646,38 @@ export interface ScheduleDocument {
   runs: number;
 }
 
+export interface ScheduleStatus {
+  next_run: Record<string, unknown> | null;
+}
+
 export interface SelectionWindow {
   selection: string[];
   since_ms: number;
+}
+
+export interface ServerNetwork {
+  canonical_addresses: Record<string, unknown>[];
+  cluster_port: number;
+  connected_to: Record<string, boolean>;
+  hostname: string;
+  http_admin_port: number | string;
+  reql_port: number;
+  time_connected: Record<string, unknown>;
+}
+
+export interface ServerProcess {
+  argv: string[];
+  cache_size_mb: number;
+  pid: number;
+  time_started: Record<string, unknown>;
+  version: string;
+}
+
+export interface ServerStatusRow {
+  id: string;
+  name: string;
+  network: ServerNetwork;
+  process: ServerProcess;
 }
 
 export interface SessionState {
@@ -535,6 +692,12 @@ export interface SettingChange {
   setting: string;
   before: unknown;
   after: unknown;
+}
+
+export interface ShardConfig {
+  nonvoting_replicas: string[];
+  primary_replica: string;
+  replicas: string[];
 }
 
 export interface Side {
@@ -615,6 +778,29 @@ export interface TableChanges {
   samples: KeyChange[];
 }
 
+export interface TableConfigRow {
+  db: string;
+  durability: string;
+  expiry?: ExpiryConfig;
+  id: string;
+  indexes: string[];
+  name: string;
+  primary_key: string;
+  shards: ShardConfig[];
+  write_acks: string;
+  write_hook: WriteHookRow | null;
+}
+
+export interface TableInfoRow {
+  db: Record<string, unknown>;
+  doc_count_estimates: number[];
+  id: string;
+  indexes: string[];
+  name: string;
+  not_in_step?: GapPeriod;
+  primary_key: string;
+}
+
 export interface TablePreview {
   table: string;
   from: string;
@@ -632,6 +818,13 @@ export interface TableReport {
   changed: number;
   keys: KeyChange[];
   more_keys: number;
+}
+
+export interface TableStatsRow {
+  db: string;
+  id: string[];
+  query_engine: DocumentRates;
+  table: string;
 }
 
 export interface TableStatus {
@@ -773,6 +966,11 @@ export interface Unique {
   state: 'building' | 'checking' | 'ready';
 }
 
+export interface UserRow {
+  id: string;
+  password: boolean | null;
+}
+
 export interface VaultDocument {
   id: string;
   name: string;
@@ -814,6 +1012,11 @@ export interface VersionRow {
   user: string;
   address: string;
   text: string;
+}
+
+export interface WriteHookRow {
+  function: Record<string, unknown>;
+  query: string;
 }
 
 export interface WriteRow {

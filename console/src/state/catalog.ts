@@ -1,4 +1,5 @@
 // The databases and tables that are visible to this user.
+import type { TableInfoRow } from '../reql/rows';
 import { type Term, r } from '../reql/terms';
 import { browseOptions, fetchViewed, fetchNow, isPermissionError } from './session';
 
@@ -23,12 +24,6 @@ const databases = (of: (db: Term) => Term): Term =>
     .filter((name: Term) => name.ne('rethinkdb'))
     .map((db: Term) => r.expr({ name: db, tables: of(db) }));
 
-interface Info {
-  id: string;
-  indexes: string[];
-  primary_key: string;
-}
-
 /** isNow: ignores the viewed time and lists the current tables. */
 export async function loadCatalog(isNow: boolean, signal?: AbortSignal): Promise<DatabaseName[]> {
   const tables = (db: Term, details: (table: Term) => unknown): Term =>
@@ -45,7 +40,7 @@ export async function loadCatalog(isNow: boolean, signal?: AbortSignal): Promise
     return received;
   }
   try {
-    const received = await fetchNow<{ name: string; tables: { name: string; info: Info; rows: number }[] }[]>(
+    const received = await fetchNow<{ name: string; tables: { name: string; info: TableInfoRow; rows: number }[] }[]>(
       databases(db =>
         tables(db, table => ({ info: r.db(db).table(table).info(), rows: r.db(db).table(table).count() })),
       ),
@@ -77,10 +72,7 @@ export async function loadCatalog(isNow: boolean, signal?: AbortSignal): Promise
 }
 
 /** Table details at the viewed time. not_in_step: set if a replicated table was out of sync then. */
-export interface TableInfo {
-  primary_key: string;
-  not_in_step?: { since: string | null; until: string | null };
-}
+export type TableInfo = Pick<TableInfoRow, 'primary_key' | 'not_in_step'>;
 
 export const infoOf = (db: string, table: string, signal?: AbortSignal): Promise<TableInfo> =>
   fetchViewed<TableInfo>(r.db(db).table(table).info().pluck('primary_key', 'not_in_step'), {}, signal);

@@ -1,32 +1,19 @@
 // Server status that all pages share: issues, vaults and traffic. It is polled with one query while the page is
 // visible.
 import { batch, computed, effect, signal, untracked } from '@preact/signals';
-import type { DrillReport, TaskJob, VaultDocument, VaultStatus } from '../reql/rows';
+import type { ClusterEngine, DrillReport, IssueRow, TaskJob, VaultDocument, VaultStatus } from '../reql/rows';
 import { r, system } from '../reql/terms';
 import { openBranch } from './branch';
 import { fetchNow, isLeaderless, isPermissionError, session } from './session';
 
-export interface Issue {
-  id: string;
-  type: string;
-  critical: boolean;
-  description: string;
-  info: Record<string, unknown>;
-}
 export type Vault = Pick<
   VaultDocument,
   'id' | 'name' | 'url' | 'pause' | 'retention' | 'key_file' | 'passphrase_file' | 'options_file'
 > &
   VaultStatus;
-export interface Engine {
-  queries_per_sec: number;
-  read_docs_per_sec: number;
-  written_docs_per_sec: number;
-  client_connections: number;
-}
 export interface ServerStatus {
   vaults: Vault[];
-  engine: Engine;
+  engine: ClusterEngine;
   drill: TaskJob | null;
 }
 
@@ -41,7 +28,7 @@ export const everyS = signal(8);
 /** Whether this user may read the `rethinkdb` database; null until that is known. */
 export const canReadSystem = signal<boolean | null>(null);
 export const isAdmin = computed(() => session.value?.user === 'admin');
-export const issues = signal<Issue[]>([]);
+export const issues = signal<IssueRow[]>([]);
 
 const all = (name: string) => system(name).coerceTo('array');
 
@@ -57,7 +44,7 @@ async function load(): Promise<void> {
     drill: drills.limit(1).coerceTo('array').nth(0).default(null),
   });
   try {
-    const { issues: found, ...status } = await fetchNow<ServerStatus & { issues: Issue[] }>(term);
+    const { issues: found, ...status } = await fetchNow<ServerStatus & { issues: IssueRow[] }>(term);
     batch(() => {
       canReadSystem.value = true;
       serverStatus.value = { ...status, vaults: status.vaults.map(withWholeInventory) };
@@ -71,7 +58,7 @@ async function load(): Promise<void> {
     }
     statusError.value = error as Error;
     // Every member lists the issues, even without a leader. If that fails too, the last ones stay next to the error.
-    issues.value = await fetchNow<Issue[]>(all('current_issues')).catch(() => issues.value);
+    issues.value = await fetchNow<IssueRow[]>(all('current_issues')).catch(() => issues.value);
   }
 }
 

@@ -1,13 +1,8 @@
 // Undo jobs: their result types, and which queries have been undone.
 import { computed, signal } from '@preact/signals';
-import type { FieldSample, UndoJob } from '../reql/rows';
+import type { ConflictPage, UndoJob } from '../reql/rows';
 import { r, system } from '../reql/terms';
 import { fetchNow } from './session';
-
-interface ConflictPage {
-  conflicts: FieldSample[];
-  next: number | null;
-}
 
 export const sumOf = (counts: Record<string, number>): number =>
   Object.values(counts).reduce((sum, rows) => sum + rows, 0);

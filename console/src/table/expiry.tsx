@@ -2,15 +2,11 @@
 import { useState } from 'preact/hooks';
 import { Dialog, ErrorMessage, Field, Pill } from '../components/controls';
 import { plural } from '../format';
+import type { ExpiryConfig } from '../reql/rows';
 import { r } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { query, setParams } from '../state/route';
 import { fetchNow, write } from '../state/session';
-
-export interface ExpiryConfig {
-  index: string;
-  paused: boolean;
-}
 
 const MAX_COUNTED = 10_000;
 const EARLIEST_S = -1e10;

@@ -1,17 +1,9 @@
 // The secondary indexes of a table, with their definitions.
+import type { IndexStatusRow } from '../reql/rows';
 import { type Term, r } from '../reql/terms';
 import { fetchViewed } from '../state/session';
 
-export interface IndexStatus {
-  index: string;
-  ready: boolean;
-  progress?: number;
-  multi: boolean;
-  geo: boolean;
-  unique?: boolean;
-  query: string;
-  outdated: boolean;
-}
+export type IndexStatus = Omit<IndexStatusRow, 'function'>;
 
 export const loadIndexes = (db: string, table: string, signal: AbortSignal): Promise<IndexStatus[]> =>
   fetchViewed(

@@ -1,33 +1,23 @@
 // The Settings tab of a table: configuration, write hook and permissions.
 import { useState } from 'preact/hooks';
-import { type Grant, GrantDialog, GrantTable, grants } from '../access/grants';
+import { GrantDialog, GrantTable, grants } from '../access/grants';
 import { Empty, Field, ErrorMessage, notify } from '../components/controls';
 import { EraseDialog, canErase } from '../components/erase';
 import { Icon } from '../components/icons';
+import type { PermissionRow, TableConfigRow } from '../reql/rows';
 import { type Term, r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { dialog } from '../state/data_dialog';
 import { go, href } from '../state/route';
 import { fetchNow, isPermissionError, write } from '../state/session';
-import { type ExpiryConfig, Expiry } from './expiry';
+import { Expiry } from './expiry';
 import { WriteHook } from './hook';
-
-interface Config {
-  id: string;
-  name: string;
-  durability: string;
-  write_acks: string;
-  shards: { primary_replica: string; replicas: string[] }[];
-  write_hook: { query: string } | null;
-  indexes: string[];
-  expiry?: ExpiryConfig;
-}
 
 /** The table, database and global grants that apply to a table. */
 function Grants({ db, table }: { db: string; table: string }) {
   const { value, error, reload } = useQuery(
     signal =>
-      fetchNow<{ users: string[]; grants: Grant[] }>(
+      fetchNow<{ users: string[]; grants: PermissionRow[] }>(
         r.expr({
           users: system('users')('id')
             .coerceTo('array')
@@ -42,7 +32,7 @@ function Grants({ db, table }: { db: string; table: string }) {
       ),
     [db, table],
   );
-  const [start, setStart] = useState<Partial<Grant>>();
+  const [start, setStart] = useState<Partial<PermissionRow>>();
   return (
     <section class="card c12 stack">
       <header class="row wrap apart">
@@ -82,7 +72,7 @@ function Grants({ db, table }: { db: string; table: string }) {
 }
 
 export function Settings({ db, table, onChanged }: { db: string; table: string; onChanged: () => void }) {
-  const loaded = useQuery(signal => fetchNow<Config>(r.db(db).table(table).config(), {}, signal), [db, table]);
+  const loaded = useQuery(signal => fetchNow<TableConfigRow>(r.db(db).table(table).config(), {}, signal), [db, table]);
   const [name, setName] = useState(table);
   const [failure, setFailure] = useState<Error>();
   const [isErasing, setErasing] = useState(false);
