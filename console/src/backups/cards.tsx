@@ -99,7 +99,7 @@ export function StoredBackups({ vaults }: { vaults: Vault[] }) {
   if (!all.length) return note || <p class="muted">None.</p>;
   return (
     <>
-      <table class="plain">
+      <table class="plain stacks">
         <thead>
           <tr>
             <th>Base backup</th>
@@ -113,7 +113,7 @@ export function StoredBackups({ vaults }: { vaults: Vault[] }) {
         <tbody>
           {shown.map(({ vault, image }) => (
             <tr key={`${vault.id} ${image.image}`}>
-              <td class="nowrap" title={formatTime(image.time_ms)}>
+              <td class="nowrap whole" title={formatTime(image.time_ms)}>
                 {image.image}
               </td>
               <td>{vault.name}</td>
@@ -123,7 +123,7 @@ export function StoredBackups({ vaults }: { vaults: Vault[] }) {
                 {image.held && ', held'}
                 {image.damage && <div class="bad">Damaged: {image.damage}</div>}
               </td>
-              <td class="nowrap">{image.depends_on}</td>
+              <td class="nowrap wide-only">{image.depends_on}</td>
               <td class="right nowrap">{bytes(image.stored_bytes)}</td>
             </tr>
           ))}

@@ -40,7 +40,7 @@ export function Schedules({ schedules, onChange }: { schedules: Schedule[]; onCh
 export function Jobs({ jobs }: { jobs: (BackupJob | TaskJob)[] }) {
   if (!jobs.length) return <p class="muted">None yet.</p>;
   return (
-    <table class="plain">
+    <table class="plain stacks">
       <thead>
         <tr>
           <th>Requested</th>
@@ -68,9 +68,11 @@ export function Jobs({ jobs }: { jobs: (BackupJob | TaskJob)[] }) {
                   `${one.state} ${Math.round(one.percent)} %`
                 )}
               </td>
-              <td class="right">{count(one.rows)}</td>
+              <td class="right" data-label="Rows">
+                {count(one.rows)}
+              </td>
               <td class="right nowrap">{one.seconds === null ? '' : seconds(one.seconds)}</td>
-              <td>{one.requested_by}</td>
+              <td data-label="By">{one.requested_by}</td>
             </tr>
           ))}
       </tbody>

@@ -74,7 +74,7 @@ function Outcome({ job, keys }: { job: ErasureJob; keys: unknown[] }) {
           <summary>
             {job.purge ? 'A purge does not reach these' : 'The bytes remain on disk, where no query returns them'}
           </summary>
-          <ul>
+          <ul class="stack tight" style={{ marginTop: '8px' }}>
             {job.remains.map(({ where, what, until, not_before: earliest }) => (
               <li key={where + what}>
                 <strong>

@@ -153,7 +153,7 @@ export function Results({
             </button>
           </>
         ) : (
-          <>
+          <div class="row wrap">
             <button
               class="button plain"
               onClick={() => void withAll(value => copy([...jsonChunks(value)].join('')), 'copied as JSON')}
@@ -172,7 +172,7 @@ export function Results({
                 Save {format.toUpperCase()}
               </button>
             ))}
-          </>
+          </div>
         )}
       </header>
       {view === 'table' &&

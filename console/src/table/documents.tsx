@@ -180,20 +180,21 @@ export function Documents({
                 ? `${count(rows.length)} read of ${count(known.rows)}`
                 : `the first ${count(rows.length)}`}
         </span>
-        <span class="grow" />
-        <button class="button" onClick={() => setRound(round + 1)}>
-          Reload
-        </button>
-        <button class="button" disabled={error !== undefined} onClick={() => setDownloading(true)}>
-          <Icon name="down" size={16} />
-          Export
-        </button>
-        {viewedTime.value === null && permissions.canWrite && (
-          <button class="button" onClick={() => setDraft(`{\n  \n}`)}>
-            <Icon name="plus" size={16} />
-            Document
+        <div class="row wrap actions">
+          <button class="button" onClick={() => setRound(round + 1)}>
+            Reload
           </button>
-        )}
+          <button class="button" disabled={error !== undefined} onClick={() => setDownloading(true)}>
+            <Icon name="down" size={16} />
+            Export
+          </button>
+          {viewedTime.value === null && permissions.canWrite && (
+            <button class="button" onClick={() => setDraft(`{\n  \n}`)}>
+              <Icon name="plus" size={16} />
+              Document
+            </button>
+          )}
+        </div>
       </div>
       <ConditionRows value={conditions} fields={[...fields]} onChange={setConditions} />
       <ErrorMessage error={error} />

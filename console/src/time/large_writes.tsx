@@ -21,7 +21,7 @@ export function LargeWrites({ writes }: { writes: LargeWriteRow[] }) {
       {writes.length === 0 ? (
         <p class="muted">No query has changed or deleted 20 or more rows.</p>
       ) : (
-        <ul class="list writes">
+        <ul class="list writes dated">
           {shown.map(write => (
             <li key={write.query}>
               <span class="muted nowrap">{formatTime(Date.parse(write.time), true)}</span>
