@@ -141,6 +141,16 @@ class Shop:
                 r.table("customers").get(key).update({"balance": round(self.rng.random() * 900, 2)}).run(self.conn)
             time.sleep(self.rng.expovariate(60 + 40 * math.sin(time.monotonic() / 3)))
 
+    def run_reports(self):
+        """Replaces the query statistics with those of an application that has one index and lacks another."""
+        r.db("rethinkdb").table("query_stats").delete().run(self.conn)
+        with self.server.connect(user="anna", db="shop") as conn:
+            for number in range(200):
+                r.table("customers").get(number).run(conn)
+                r.table("orders").filter({"customer": number}).count().run(conn)
+            for city in CITIES * 4:
+                r.table("customers").filter({"city": city}).sum("balance").run(conn)
+
 
 def pictures(shop, browser, directory):
     port = re.search(r"administrative HTTP connections on port (\d+)", shop.server.output)[1]
@@ -174,11 +184,16 @@ def pictures(shop, browser, directory):
         browser.click(".marks a[title*=anna]")
         browser.until(".undo-summary button", "Undo 2,300 rows")
 
+    def queries():
+        shop.run_reports()
+        browser.until(".shapes", "An index on city")
+
     capture("overview", "", overview)
     capture("accident", "", accident)
     capture("past", f"data/shop/coupons?at={at}", lambda: browser.until(".grid .line:nth-child(5)"))
     capture("document", "data/shop/customers", document)
     capture("time", f"time?from={at}", lambda: browser.until("tbody", "shop.orders"), is_dark=True)
+    capture("queries", "queries", queries)
 
 
 def main(directory):
