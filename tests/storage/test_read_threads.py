@@ -3,6 +3,8 @@
 import threading
 from queue import SimpleQueue
 
+import pytest
+
 from rewinddb.storage.read_threads import MIN_RESUMED, ReadThreads
 
 
@@ -43,3 +45,14 @@ def test_queries_resume_in_order_and_a_few_per_loop_iteration():
         assert resumed == list(range(iteration * MIN_RESUMED))
     threads.close()
     assert calls.empty()
+
+
+def test_callback_that_raises_does_not_strand_the_other_results():
+    threads, calls, results = ReadThreads(1), SimpleQueue(), []
+    threads.submit(lambda: 0, calls.put, lambda divisor: 1 / divisor)
+    threads.submit(lambda: 2, calls.put, results.append)
+    threads.close()  # both results are waiting now
+    with pytest.raises(ZeroDivisionError):
+        calls.get_nowait()()
+    calls.get_nowait()()
+    assert results == [2]
