@@ -56,6 +56,8 @@ def servers(start, tmp_path, request):
     cluster = Cluster(tmp_path / "cluster", *flags, **options)
     try:
         yield [member.process for member in cluster.grow(count).members]
+        for member in cluster.members:
+            (tmp_path / f"{member.name}.log").write_text(member.process.output)
     finally:
         cluster.close()
 

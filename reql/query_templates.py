@@ -29,10 +29,10 @@ _split_get: Final = re.compile(
 ).fullmatch
 """Its groups are the text before the key, the two of `_KEY`, and the text after it."""
 
+_INSERT: Final = rb"(\[1,\[%d,\[%b,)" % (Term.INSERT, _TABLE)
+_CHANGE: Final = rb"(\[1,\[(?:%d|%d),\[\[%d,\[%b,)%b\]\]," % (Term.UPDATE, Term.REPLACE, Term.GET, _TABLE, _KEY)
 _split_write: Final = re.compile(
-    rb'(?:(\[1,\[%d,\[%b,)|(\[1,\[(?:%d|%d),\[\[%d,\[%b,)%b\]\],)(\{.*\})(\]\](?:,\{(?:"db":%b)?\})?\])'
-    % (Term.INSERT, _TABLE, Term.UPDATE, Term.REPLACE, Term.GET, _TABLE, _KEY, _DB),
-    re.DOTALL,
+    rb'(?s)(?:%b|%b)(\{.*\})(\]\](?:,\{(?:"db":%b)?\})?\])' % (_INSERT, _CHANGE, _DB)
 ).fullmatch
 """Its groups are the start of an insert or else of a change by key, the two of `_KEY`, the document, and the rest."""
 
