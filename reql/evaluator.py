@@ -345,7 +345,7 @@ class ReqlEvaluator:
             if stats is None or stats.revision != world.data.catalog.revision:
                 stats = world.query_stats.keep_entry(shape.kept_stats, query, user, texts, parameters)
             start_s = world.seconds()
-            result = write_inline(shape.write, world, query, parameters, shape.slot_count)
+            result = write_inline(shape.write, world, query, parameters, shape.slot_count, stats)
             if isinstance(result, DeferredResponse):
                 result.begin = partial(stats.await_write, world.seconds, start_s, result.begin)
             elif result is not None:

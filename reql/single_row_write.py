@@ -25,6 +25,7 @@ from rewinddb.reql.no_fibers import ATOMIC
 from rewinddb.reql.nodes import Node, Run
 from rewinddb.reql.permissions import require_table
 from rewinddb.reql.prefetch import NeedsDisk, plan_old_rows, plan_unique, wait_for_load
+from rewinddb.reql.query_stats import Entry
 from rewinddb.reql.registry import CONSTANT_NOW
 from rewinddb.reql.responses import ATOM, DeferredResponse, Response
 from rewinddb.reql.row_writer import is_changed, stored_text
@@ -49,7 +50,7 @@ _RESPONSES: Final = {id(result): Response(ATOM, [d.dumps(result)]) for result in
 
 
 def write_inline(
-    write: Run, world: World, query: WritingQuery, parameters: list[Any], slot_count: int
+    write: Run, world: World, query: WritingQuery, parameters: list[Any], slot_count: int, stats: Entry
 ) -> DeferredResponse | bytes | None:
     """Runs a write that is the whole query without a fiber. `write` is a node's `run_inline`.
 
@@ -65,6 +66,7 @@ def write_inline(
         return None  # no effect: errors and misses precede the proposal, or reject it
     if result is None:
         return None
+    stats.totals.rows_read += env.rows_read
     response = _RESPONSES.get(id(result)) or Response(ATOM, [d.dumps(result)])
     return response.items[0] if env.promise is None else DeferredResponse(response, env.promise)
 
@@ -167,6 +169,7 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
         if not _commit(env, source, key, old_text, text, durability):
             return None
         source.traffic.read += 1
+        env.rows_read += 1
         return _DELETED if new is None else _REPLACED
 
     # Other expressions may need to yield, which requires a fiber.

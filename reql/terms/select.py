@@ -212,6 +212,7 @@ def _lazy_get(env: Env, table: Table, key: Any) -> SingleSelection:
     except ReqlError as error:
         return _failing_selection(table, key, error)
     source.traffic.read += 1
+    env.rows_read += 1
     selection = SingleSelection(table, key, None, _FROM_GET, lambda: source.get(env, key))
     selection.stored_key = stored_key
     return selection

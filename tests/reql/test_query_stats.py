@@ -43,7 +43,7 @@ def send(world, query):
         (lambda n: TABLE.get(n % 100)["group"], 200, 200),
         (lambda n: TABLE.filter({"group": n % 10}), 20_000, 2000),
         (lambda n: TABLE.limit(3).coerce_to("array"), None, 600),
-        (lambda n: TABLE.get(n % 100).update({"group": -n}), None, 200),
+        (lambda n: TABLE.get(n % 100).update({"group": -n}), 200, 200),
         (lambda n: TABLE.insert({"id": -n - 1}), 0, 200),
     ],
     ids=["get", "short read", "scan", "array", "update", "insert"],
