@@ -19,7 +19,7 @@ from uuid import uuid4
 from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings, grant_effects
 from rewinddb.backup.service.restore.lineage import restored_rows_effects, restored_table_effect
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, check_names_free, find_table
-from rewinddb.model.catalog import Catalog
+from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import BadSetting, Overloaded, ReqlError, RewindError
@@ -141,6 +141,14 @@ class TableRestore:
             check_names_free(catalog, self._targets)
         require_features(self._data, self._targets)
 
+    def _scratch_tables(self, catalog: Catalog) -> list[Table]:
+        """Raises RewindError if one was dropped, by a later leader or an administrator."""
+        ids = [self._ids[target.source.table_id] for target in self._targets]
+        if not all(table_id in catalog.tables for table_id in ids):
+            self._job.check_cancelled()
+            raise RewindError("The tables that the restore was building were dropped.", "Start the restore again.")
+        return [catalog.tables[table_id] for table_id in ids]
+
     def _write_rows(self) -> tuple[int, int]:
         rows = size = 0
         names = {target.source.table_id: target.name for target in self._targets}
@@ -184,14 +192,15 @@ class TableRestore:
         before = self._job.row
         while not all(map(self._data.index_ready, self._sindexes)):
             self._job.check_cancelled()
+            self._scratch_tables(self._data.catalog)  # a dropped index is never ready
             share = fmean(map(self._data.index_progress, self._sindexes))
             self._job.progress(before.percent + (100 - before.percent) * share, before.rows, before.bytes)
             pause(self._fibers, POLL_S)
 
     def _declare_indexes(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         effects: list[Effect] = []
-        for target in self._targets:
-            effects += target.source.definition.index_effects(self._ids[target.source.table_id], allocate_id)
+        for target, table in zip(self._targets, self._scratch_tables(catalog), strict=True):
+            effects += target.source.definition.index_effects(table.table_id, allocate_id)
         self._sindexes = [effect[2] for effect in effects]
         return effects, None
 
@@ -200,7 +209,7 @@ class TableRestore:
     ) -> tuple[list[Effect], RestoreJob]:
         """Renames all tables into place and drops those that they replace, in one entry."""
         self._check(catalog)
-        tables = [catalog.tables[self._ids[target.source.table_id]] for target in self._targets]
+        tables = self._scratch_tables(catalog)
         places = place_tables(catalog, self._targets, [table.uuid for table in tables])
         effects = places.new_databases
         for target, table, copy in zip(self._targets, tables, places.copies, strict=True):

@@ -352,6 +352,29 @@ def test_writes_in_flight_are_bounded(
     assert under_way == 0
 
 
+@pytest.mark.parametrize("moment", ["after the rows", "while indexes are built", "before the last entry"])
+def test_restore_fails_if_its_tables_are_dropped(data: DirectData, moment: str) -> None:
+    def drop(now: str) -> None:
+        if now == moment:
+            [scratch] = scratch_databases(data.catalog)
+            data.commit(drop_effects(scratch), "hard")
+
+    def index_ready(index_id: int) -> bool:
+        drop("while indexes are built")
+        return data.machine.store.index_ready(index_id)
+
+    def run() -> None:
+        restoring.write()
+        drop("before the last entry")
+        restoring.publish(Job().row)
+
+    data.index_ready = index_ready
+    restoring = Restoring(data, [target(9, "shop.orders")], on_rows=lambda *_: drop("after the rows"))
+    with pytest.raises(RewindError, match="were dropped"):
+        run()
+    assert sorted(data.catalog.databases) == ["shop"] and not data.catalog.tables
+
+
 def test_crash_leftovers_can_be_dropped(data: DirectData) -> None:
     def crash(*done) -> None:
         data.change_catalog = None
