@@ -105,15 +105,12 @@ class LastToken:
 
     def matches(self, token: LeaseToken) -> bool:
         """Whether this server wrote the token or the previous leader reported it."""
-        try:
-            saved = json.loads(self._file.read_text(encoding="utf-8"))
-            last = parse_token(saved["sign"])
-            is_here = saved["folder"] == data_dir_inode(self._data_dir)
-        except (OSError, ValueError, KeyError, TypeError):
-            return False  # missing, or truncated by a crash: the server has to wait
-        if not is_here or last is None or (last.epoch, last.writer) != (token.epoch, token.writer):
-            return False
-        return -MAX_UNSTORED_RENEWALS <= token.renewal - last.renewal <= MAX_MISSED_RENEWALS
+        last, _ = _read_tokens(self._data_dir, self.key)
+        return _is_renewal_of(token, last)
+
+    def matches_any(self, token: LeaseToken) -> bool:
+        """Like `matches`, or it is the previous holder's token: a new one is recorded before it is in the vault."""
+        return any(_is_renewal_of(token, saved) for saved in _read_tokens(self._data_dir, self.key))
 
     def save(self, token: LeaseToken) -> None:
         """Records a token. Must be called before the token is written to the vault."""
@@ -131,11 +128,32 @@ def _token_file(data_dir: Path, key: str) -> Path:
     return data_dir / WRITERS / f"{key}.json"
 
 
+def _read_tokens(data_dir: Path, key: str) -> tuple[LeaseToken | None, LeaseToken | None]:
+    """Returns the last token recorded in this directory, and the last one of the acquisition before."""
+    try:
+        saved = json.loads(_token_file(data_dir, key).read_text(encoding="utf-8"))
+        if saved["folder"] != data_dir_inode(data_dir):
+            return None, None
+        return parse_token(saved["sign"]), parse_token(saved.get("previous", ""))
+    except (OSError, ValueError, KeyError, TypeError):
+        return None, None  # missing, or truncated by a crash: the server has to wait
+
+
+def _is_renewal_of(token: LeaseToken, saved: LeaseToken | None) -> bool:
+    if saved is None or (saved.epoch, saved.writer) != (token.epoch, token.writer):
+        return False
+    return -MAX_UNSTORED_RENEWALS <= token.renewal - saved.renewal <= MAX_MISSED_RENEWALS
+
+
 def save_token(data_dir: Path, key: str, token: str) -> None:
     """Records a lease token in a data directory. `key` is `LastToken.key`."""
     file = _token_file(data_dir, key)
     file.parent.mkdir(mode=0o700, exist_ok=True)
-    write_atomically(file, json.dumps({"folder": data_dir_inode(data_dir), "sign": token}).encode(), sync=False)
+    last, previous = _read_tokens(data_dir, key)
+    if last is not None and last.writer not in token:
+        previous = last
+    saved = {"folder": data_dir_inode(data_dir), "sign": token, "previous": "" if previous is None else previous.name}
+    write_atomically(file, json.dumps(saved).encode(), sync=False)
 
 
 def data_dir_inode(data_dir: Path) -> int:
@@ -153,7 +171,7 @@ def check_lease(vault: Vault, data_dir: Path, known: str = "") -> str:
         return ""
     newest = tokens[-1]
     is_mine = mine is not None and (newest.epoch, newest.writer) == (mine.epoch, mine.writer)
-    if not is_mine and not LastToken(data_dir, vault.label()).matches(newest):
+    if not is_mine and not LastToken(data_dir, vault.label()).matches_any(newest):
         raise LeaseHeld(
             f"{_describe_holder(vault, newest)} writes into the vault {vault.url}, so this one does not.", True
         )

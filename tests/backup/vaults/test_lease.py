@@ -109,6 +109,17 @@ def test_copy_waits_while_the_original_writes_and_then_takes_over(world, origina
         original.check()
 
 
+def test_job_may_write_while_its_server_acquires_the_lease_again(world, original):
+    vault, folder = OfflineVault(world.url), world.directories / "a"
+    [stored] = list_tokens(vault)
+    for renewal in range(2):
+        LastToken(folder, vault.label()).save(LeaseToken(stored.epoch + 1, "ab" * 8, renewal))
+        assert check_lease(vault, folder) == stored.name
+    vault.put(LeaseToken(stored.epoch + 1, "cd" * 8, 0).name, b"{}")
+    with pytest.raises(LeaseHeld):
+        check_lease(vault, folder)
+
+
 def test_same_data_directory_resumes_at_once_on_any_host(world, original, monkeypatch):
     monkeypatch.setattr("socket.gethostname", lambda: "another-container")
     assert not world.server(world.directories / "a").acquire()
