@@ -6,7 +6,8 @@ A row that raises a non-existence error does not match, unless the filter's `def
 from __future__ import annotations
 
 from collections.abc import Callable
-from operator import attrgetter
+from itertools import repeat
+from operator import attrgetter, contains
 from typing import Any, Final
 
 from rewinddb.model import datum as d
@@ -77,7 +78,7 @@ class Predicate:
 
     def _keep_flat(self, rows: list[Any], fields: list[tuple[str, Any]]) -> list[Any]:
         """Fast path for patterns of strings and numbers. Excludes booleans, which Python equates with 0 and 1."""
-        if not all(row.__class__ is dict and d.PTYPE_KEY not in row for row in rows):
+        if not {dict}.issuperset(map(type, rows)) or any(map(contains, rows, repeat(d.PTYPE_KEY))):
             return [row for row in rows if self.holds(row)]
         for key, expected in fields:
             rows = [row for row in rows if row.get(key) == expected]
