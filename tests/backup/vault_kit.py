@@ -112,3 +112,9 @@ class ThreadPool(ThreadPoolExecutor):
     def __init__(self, count: int, context: object, begin: Any, begun_with: tuple[Any, ...]) -> None:
         super().__init__(count, "helping", begin, begun_with)
         self.begun_with = begun_with
+
+
+def flip_last_byte(path) -> None:
+    """Damages a file. A fixed value might be there already, since an encrypted file ends with a random byte."""
+    content = path.read_bytes()
+    path.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))

@@ -34,7 +34,7 @@ from tests.backup.history_requests import diff_targets, find_versions, plan_of, 
 from tests.backup.random_history import FIELD_B, History
 from tests.backup.recovery.test_row_histories import Server
 from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, put_row, row_of, second
-from tests.backup.vault_kit import OfflineVault
+from tests.backup.vault_kit import OfflineVault, flip_last_byte
 
 
 @pytest.fixture
@@ -113,7 +113,7 @@ def test_long_scan_sends_heartbeats(job: dict[str, Any], monkeypatch: pytest.Mon
 def test_damaged_segment_suggests_earlier_target(job: dict[str, Any], tmp_path: Path) -> None:
     vault = OfflineVault(f"file://{tmp_path}/vault")
     path = tmp_path / "vault" / list_contents(vault).segments[0].name
-    path.write_bytes(path.read_bytes()[:-1] + b"?")
+    flip_last_byte(path)
     with pytest.raises(UnfitArchive, match="damaged") as caught:
         read_tables({**job, "to": "latest"})
     assert "`--to index:1`" in caught.value.hint

@@ -40,7 +40,7 @@ from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests
 from tests.backup.faults import WRITES, Killed, at_operation, make_faulty
 from tests.backup.plain_source import vault_source
 from tests.backup.random_history import CLUSTER, History
-from tests.backup.vault_kit import OfflineVault
+from tests.backup.vault_kit import OfflineVault, flip_last_byte
 
 
 def nothing(*_):
@@ -580,7 +580,7 @@ def test_failed_rebuild_is_a_problem_but_an_unreachable_vault_is_an_error(vault,
     with pytest.raises(VaultUnavailable, match="no answer"):
         verify(Silent(vault.url, keyring=vault.keyring), ROWS, nothing, tmp_path / "scratch")
     path = tmp_path / "vault" / block
-    path.write_bytes(path.read_bytes()[:-1] + b"?")
+    flip_last_byte(path)
     report = verify(vault, ROWS, nothing, tmp_path / "scratch")
     for name in (first.image, second.image):
         assert [text for text in report.problems if f"{name} cannot be rebuilt from {first.image}" in text]
@@ -596,7 +596,7 @@ def test_read_only_vault_can_be_verified(vault, tmp_path):
     first, *_ = images = list_contents(vault).images
     assert find_damaged(vault, images, nothing) == {}
     path = tmp_path / "vault" / next(table for table in first.tables if table.blocks).blocks[0].name
-    path.write_bytes(path.read_bytes()[:-1] + b"?")
+    flip_last_byte(path)
     report = verify(ReadOnly(vault.url, keyring=vault.keyring), FILES, nothing)
     assert len(report.problems) == 1
     [note] = report.notes

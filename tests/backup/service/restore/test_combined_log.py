@@ -7,6 +7,7 @@ from rethinkdb import r
 
 from rewinddb.model.formatting import format_time
 from tests.backup.service.fake_server import SYSTEM, FakeServer
+from tests.backup.vault_kit import flip_last_byte
 
 
 class RecordedStates:
@@ -78,7 +79,7 @@ def test_damaged_segment_is_read_locally(moments):
     world = moments.world
     world.ask(SYSTEM.table("vaults").update({"pause": True}))
     found = segments(world)
-    found[-2].write_bytes(found[-2].read_bytes()[:-1] + b"x")
+    flip_last_byte(found[-2])
     moments.check()
 
 
