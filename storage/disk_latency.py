@@ -41,6 +41,9 @@ def blocked_s(took_s: float, before: Usage, after: Usage) -> float:
 class DiskLatency:
     """The observed speed of one engine's cache misses. Not thread-safe.
 
+    A read also sleeps while another thread holds the GIL or a lock. It counts as a wait for the disk only if it may
+    have loaded a block: if it changed `cached_bytes`, or that returns None because the block cache is full.
+
     Attributes:
         is_slow: Whether readers should prefetch.
         on_slow: Called when `is_slow` is set.
@@ -49,11 +52,17 @@ class DiskLatency:
     """
 
     __slots__ = (
-        "_examined_reads", "_fast_streak", "_hold_until_s", "_missed_s", "_seconds", "_usage", "_waits_s", "depth",
-        "is_slow", "on_slow", "stall_count",
+        "_cached_bytes", "_examined_reads", "_fast_streak", "_hold_until_s", "_missed_s", "_seconds", "_usage",
+        "_waits_s", "depth", "is_slow", "on_slow", "stall_count",
     )  # fmt: skip
 
-    def __init__(self, seconds: Callable[[], float] = perf_counter, usage: Callable[[], Usage] = thread_usage) -> None:
+    def __init__(
+        self,
+        cached_bytes: Callable[[], int | None],
+        seconds: Callable[[], float] = perf_counter,
+        usage: Callable[[], Usage] = thread_usage,
+    ) -> None:
+        self._cached_bytes = cached_bytes
         self._seconds = seconds
         self._usage = usage
         self._examined_reads = EXAMINED_READS
@@ -70,7 +79,7 @@ class DiskLatency:
         before = None
         if self._examined_reads:
             self._examined_reads -= 1
-            before = self._usage()
+            cached_bytes, before = self._cached_bytes(), self._usage()
         seconds = self._seconds
         began_s = seconds()
         result = read(*arguments)
@@ -78,7 +87,7 @@ class DiskLatency:
         if took_s > SLOW_READ_S:
             self._examined_reads = EXAMINED_READS
             waited_s = 0.0 if before is None else blocked_s(took_s, before, self._usage())
-            if waited_s > SLOW_READ_S:
+            if waited_s > SLOW_READ_S and (cached_bytes is None or cached_bytes != self._cached_bytes()):
                 self.stall_count += 1
                 self.assume_slow(min(waited_s * HOLD_FACTOR, MAX_HOLD_S))
         return result

@@ -16,6 +16,7 @@ from rewinddb.storage.rocks_options import RocksSettings
 from rewinddb.storage.row_cache import RowCache
 
 STEP_BYTES: Final = 64 << 20  # block cache bytes freed per step, which takes 5 ms
+FULL_SHARE: Final = 0.75  # from this usage on, a shard of the block cache may evict as much as it loads
 
 
 class EngineCaches:
@@ -37,6 +38,11 @@ class EngineCaches:
         self._buffer = CacheBuffer(settings.buffer_bytes)
         self.rows = RowCache(read, read_many, settings.recent_bytes, self._buffer if settings.buffers_rows else None)
         self.lookups = IndexLookupCache(scan, self._buffer)
+
+    def block_bytes_unless_full(self) -> int | None:
+        """The usage of the block cache while every load raises it, else None."""
+        usage = self.blocks.get_usage()
+        return usage if usage < FULL_SHARE * self._block_bytes else None
 
     def written(self, rows: Mapping[bytes, bytes | None]) -> None:
         """Updates the caches after a write. Must be called before the next read."""

@@ -368,7 +368,7 @@ class RocksEngine(RocksReader):
         self._closing = threading.Lock()  # rocksdict refuses to close while another thread flushes
         self._views: WeakSet[RocksView] = WeakSet()
         self._compacting = threading.Lock()
-        self.latency = DiskLatency()
+        self.latency = DiskLatency(self._cached_block_bytes)
         self._timed = timed = self.latency.timed
         self._caches = EngineCaches(
             settings, partial(timed, super().get), partial(timed, super().get_many), self._scan_values
@@ -391,6 +391,9 @@ class RocksEngine(RocksReader):
             first = WriteSet()
             first.put(FORMAT_KEY, bytes([FORMAT_VERSION]))
             self.write(first, self.applied_index)
+
+    def _cached_block_bytes(self) -> int | None:
+        return self._caches.block_bytes_unless_full()
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         return self._caches.rows.get_many(keys)

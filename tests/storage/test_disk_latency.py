@@ -17,10 +17,13 @@ class Thread:
     def __init__(self):
         self.now_s = self.cpu_s = 0.0
         self.sleeps = 0
-        self.latency = DiskLatency(lambda: self.now_s, lambda: (self.sleeps, self.cpu_s))
+        self.cached_bytes = None
+        self.latency = DiskLatency(lambda: self.cached_bytes, lambda: self.now_s, lambda: (self.sleeps, self.cpu_s))
 
-    def read(self, seconds, sleeps, cpu_s=0.0):
+    def read(self, seconds, sleeps, cpu_s=0.0, loaded_bytes=0):
         def work(value):
+            if loaded_bytes:
+                self.cached_bytes += loaded_bytes
             self.now_s += seconds
             self.sleeps += sleeps
             self.cpu_s += cpu_s
@@ -40,6 +43,15 @@ def test_only_a_long_read_that_sleeps_shows_a_slow_disk():
     thread.read(0.002, sleeps=1, cpu_s=0.0019)
     assert not thread.latency.is_slow
     thread.read(0.002, sleeps=1)
+    assert thread.latency.is_slow
+
+
+def test_a_read_that_sleeps_without_loading_a_block_has_not_waited_for_the_disk():
+    thread = Thread()
+    thread.cached_bytes = 0
+    thread.read(0.005, sleeps=1)
+    assert not thread.latency.is_slow
+    thread.read(0.005, sleeps=1, loaded_bytes=16384)
     assert thread.latency.is_slow
 
 
