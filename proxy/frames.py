@@ -22,7 +22,7 @@ import orjson
 from rewinddb.model.errors import MAX_MESSAGE, ReqlClientError, ReqlError, ReqlResourceLimitError
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.reql.query_parser import CONTINUE, NOREPLY_WAIT, SERVER_INFO, START, STOP, parse_query
-from rewinddb.reql.responses import ARRAY, ATOM, PARTIAL, Response
+from rewinddb.reql.responses import ARRAY, ATOM, PARTIAL, SEQUENCE, Response
 
 MAX_QUERY_BYTES: Final = 128 << 20  # a query of this size is refused
 DRAIN_LIMIT_BYTES: Final = 1 << 30  # a query of this size is refused without being drained
@@ -194,9 +194,10 @@ def is_noreply(body: bytes) -> bool:
 CHUNK_ITEMS: Final = 256
 MIN_CHUNKED_BYTES: Final = 4 << 20  # responses from this size on are sent in chunks
 
+_COPIED_BYTES: Final = 32 << 10  # below this size, extra copies of the items cost less than avoiding them
 _ATOM_BYTES: Final = len(b'{"t":1,"r":[]}')
 _KIND_PREFIX: Final = {
-    ATOM: b'{"t":1,"r":[', ARRAY: b'{"t":1,"r":[[', PARTIAL: b'{"t":3,"r":[', "sequence": b'{"t":2,"r":['
+    ATOM: b'{"t":1,"r":[', ARRAY: b'{"t":1,"r":[[', PARTIAL: b'{"t":3,"r":[', SEQUENCE: b'{"t":2,"r":['
 }  # fmt: skip
 
 
@@ -241,12 +242,13 @@ def answer_frame(token: int, answer: Response) -> bytes:
     if answer.body is not None:
         return frame(token, answer.body)
     items = answer.items
-    if answer.profile is None and answer.kind == ATOM:
-        item = items[0]
-        size = len(item) + _ATOM_BYTES
-        if size < MAX_RESPONSE_BYTES:
-            return datum_frame(token, item)
-    head, suffix, size = _envelope(token, answer, sum(map(len, items)))
+    items_bytes = sum(map(len, items))
+    if answer.profile is None and items_bytes < _COPIED_BYTES:
+        if answer.kind == ATOM:
+            return datum_frame(token, items[0])
+        if answer.kind == SEQUENCE and not answer.notes:
+            return frame(token, b'{"t":2,"r":[%b],"n":[]}' % b",".join(items))
+    head, suffix, size = _envelope(token, answer, items_bytes)
     if size >= MAX_RESPONSE_BYTES:
         text = f"Response size ({size}) greater than maximum ({MAX_RESPONSE_BYTES - 1})."
         return error_frame(token, ReqlResourceLimitError(text))

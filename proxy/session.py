@@ -25,6 +25,7 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from rewinddb.model.errors import ReqlClientError, ReqlError, ReqlOpIndeterminateError
 from rewinddb.proxy.frames import (
+    CHUNK_ITEMS,
     HEADER_BYTES,
     MAX_QUERY_BYTES,
     ChunkedFrame,
@@ -275,10 +276,12 @@ class Session:
         return actions
 
     def answered(self, query: Query, answer: Response) -> bytes | None:
-        """Fast path of `finished` for an atom whose query has no pending requests. Returns the response frame.
+        """Fast path of `finished` for the only response of a query without pending requests. Returns its frame.
 
         Returns None if nothing was done; then call `finished`.
         """
+        if answer.cursor is not None or len(answer.items) > CHUNK_ITEMS:
+            return None
         if query.pending is not None or query.stopping or query.killed is not None or self._noreply or self.is_closed:
             return None
         query.is_running = query.has_slot = False

@@ -32,7 +32,6 @@ from rewinddb.proxy.session import (
     no_upstream_streams,
 )
 from rewinddb.reql.responses import (
-    ATOM,
     NEEDS_FIBER,
     PARTIAL,
     ChangefeedCursor,
@@ -345,7 +344,7 @@ class SessionRunner(QueryEntryPoint):
         try:
             self._record_latency(query, answer)
             response = None
-            if answer is not None and answer.kind is ATOM and not self._is_finishing:
+            if answer is not None and not self._is_finishing:
                 response = session.answered(query, answer)
             if response is None:
                 self._done(query, answer, error)

@@ -26,15 +26,20 @@ MAX_PARALLEL_SCAN_ROWS: Final = (
 
 
 class BatchLimits:
-    """The size and time limits of a response batch."""
+    """The size and time limits of a response batch.
 
-    __slots__ = ("max_bytes", "max_rows", "max_seconds", "min_rows", "scaledown")
+    Attributes:
+        first: (rows, bytes, seconds) for the first batch, which is smaller to reduce latency.
+        later: The same for the other batches.
+    """
+
+    __slots__ = ("first", "later", "max_bytes", "max_rows", "max_seconds", "min_rows")
 
     def __init__(self, env: Env, options: dict[str, Any]) -> None:
         self.max_rows = _option(env, options, "max_batch_rows", UNBOUNDED)
         self.min_rows = min(_option(env, options, "min_batch_rows", 1), self.max_rows)
         self.max_bytes = _option(env, options, "max_batch_bytes", DEFAULT_BATCH_BYTES)
-        self.scaledown = _option(env, options, "first_batch_scaledown_factor", 4)
+        scaledown = _option(env, options, "first_batch_scaledown_factor", 4)
         self.max_seconds = DEFAULT_BATCH_SECONDS
         if "max_batch_seconds" in options:
             seconds = as_number(env, options["max_batch_seconds"])
@@ -45,14 +50,9 @@ class BatchLimits:
             if seconds < 0:
                 raise ReqlQueryLogicError(f"max_batch_seconds must be positive (got `{d.number_text(seconds)}`).")
             self.max_seconds = seconds
-
-    def first(self) -> tuple[int, int, float]:
-        """Returns (rows, bytes, seconds) for the first batch, which is smaller to reduce latency."""
-        rows = self.max_rows if self.max_rows == UNBOUNDED else max(1, self.max_rows // self.scaledown)
-        return rows, max(1, self.max_bytes // self.scaledown), self.max_seconds / self.scaledown
-
-    def later(self) -> tuple[int, int, float]:
-        return self.max_rows, self.max_bytes, self.max_seconds
+        rows = self.max_rows if self.max_rows == UNBOUNDED else max(1, self.max_rows // scaledown)
+        self.first = rows, max(1, self.max_bytes // scaledown), self.max_seconds / scaledown
+        self.later = self.max_rows, self.max_bytes, self.max_seconds
 
 
 def _option(env: Env, options: dict[str, Any], name: str, default: int) -> int:
@@ -150,7 +150,10 @@ class ResponseBatch:
 
     def split(self) -> tuple[list[bytes], list[bytes]]:
         """Returns the rows of the response, and those that are left for the next one."""
-        return split_batch(self.items, self._size, self._min_rows, *self._limits[:2])
+        max_rows, max_bytes, _ = self._limits
+        if self._size < max_bytes and len(self.items) <= max_rows:
+            return self.items, []
+        return split_batch(self.items, self._size, self._min_rows, max_rows, max_bytes)
 
     def is_last(self, stream: Stream) -> bool:
         """Whether this is known to be the last batch. A scan may have stopped early."""

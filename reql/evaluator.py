@@ -35,7 +35,7 @@ from rewinddb.reql.parallel_scan import PartScan, ScanStrategy, read_all
 from rewinddb.reql.point_get import compile_point_get
 from rewinddb.reql.profile import STREAM, TimedData, describe, is_profile_requested
 from rewinddb.reql.query_parser import LARGE_QUERY_BYTES, parse_query
-from rewinddb.reql.query_stats import SAMPLE_MASK, Call, Entry, response_counts, rows_in
+from rewinddb.reql.query_stats import SAMPLE_MASK, Call, Entry, rows_in
 from rewinddb.reql.query_templates import QueryTemplates
 from rewinddb.reql.query_text import ShapeTexts
 from rewinddb.reql.registry import ROOT_TERMS, has_trait
@@ -122,18 +122,18 @@ class StreamCursor:
             stream.set_chunk_size(ChunkSize(1) if env.may_be_slow_per_row else ChunkSize())
 
     def first_batch(self) -> Response:
-        return self._batch(self._limits.first())
+        return self._batch(self._limits.first)
 
     def next_batch(self) -> Response:
         call = self.call
         assert call is not None
         call.resume()
         try:
-            response = self._env.respond(self._batch, self._limits.later())
+            response = self._env.respond(self._batch, self._limits.later)
         except (Exception, Interrupted):
             call.record_error()
             raise
-        call.record(*response_counts(response))
+        call.record_response(response)
         return response
 
     def close(self) -> None:
@@ -445,9 +445,9 @@ class ReqlEvaluator:
             call.record_error()
             raise
         if isinstance(answer, DeferredResponse):
-            answer.begin = partial(call.record_when_done, answer.begin, *response_counts(answer.answer))
+            answer.begin = partial(call.record_when_done, answer.begin, answer.answer)
         else:
-            call.record(*response_counts(answer))
+            call.record_response(answer)
             if isinstance(answer.cursor, StreamCursor):
                 answer.cursor.call = call
         return answer

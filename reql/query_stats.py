@@ -299,22 +299,19 @@ class Call:
             totals.advice = _advice(self._body, totals.query)
         self._body = None  # an open cursor must not keep it
 
+    def record_response(self, response: Response) -> None:
+        rows_returned = response.atom_rows if response.kind is ATOM else len(response.items)
+        self.record(response.rows_read, response.index_used, rows_returned)
+
     def record_error(self) -> None:
         self._add_time().totals.errors += 1
 
-    def record_when_done(
-        self,
-        begin: Callable[[DoneCallback], object],
-        rows_read: int,
-        index: str,
-        rows_returned: int,
-        done: DoneCallback,
-    ) -> None:
+    def record_when_done(self, begin: Callable[[DoneCallback], object], response: Response, done: DoneCallback) -> None:
         """Replaces the `begin` of a response that waits for the log."""
 
         def on_done(error: BaseException | None = None) -> None:
             if error is None:
-                self.record(rows_read, index, rows_returned)
+                self.record_response(response)
             else:
                 self.record_error()
             done(error)
@@ -335,11 +332,6 @@ class Call:
         if elapsed_s > totals.max_s:
             totals.max_s = elapsed_s
         return entry
-
-
-def response_counts(response: Response) -> tuple[int, str, int]:
-    """The arguments of `Call.record` for a response."""
-    return response.rows_read, response.index_used, response.atom_rows if response.kind is ATOM else len(response.items)
 
 
 def rows_in(value: Any) -> int:

@@ -187,6 +187,7 @@ class RowWriter:
         self._durability = durability or source.table.options.get("durability") or "hard"
         self._stats = stats
         self._disk = env.world.disk
+        self._has_unique = UNIQUE in source.table.options
         self._loaded: Container[bytes] = ()  # the keys of the last `prefetch`
         self._checked: Container[bytes] = ()  # the keys of the rows whose unique index entries were prefetched last
         self._hook = write_hook(env, source) if use_hook else None
@@ -229,7 +230,7 @@ class RowWriter:
             else:
                 new_text = None
             has_changed = is_changed(old, old_text, new, new_text)
-            must_wait = has_changed and self._disk.is_slow and self._has_uncached_entries((key, old_text, new_text))
+            must_wait = has_changed and self._has_unique and self._has_uncached_entries((key, old_text, new_text))
             if has_changed and not must_wait:
                 batch.put(key, old_text, new_text)
         except ReqlRuntimeError as error:
@@ -284,7 +285,7 @@ class RowWriter:
             table = self._source.table
             wait_for_load(self._env, plan_old_rows(self._env, table, keys))
             self._loaded = set(keys)
-            if rows is not None and UNIQUE in table.options and self._disk.is_cold(self._table_id):
+            if rows is not None and self._has_unique and self._disk.is_cold(self._table_id):
                 changes: list[RowChange] = []
                 for key, row in zip(keys, rows, strict=True):
                     with suppress(ReqlRuntimeError):  # reported when the row is written
@@ -292,7 +293,9 @@ class RowWriter:
                 self._prefetch_entries(changes)
 
     def _has_uncached_entries(self, change: RowChange) -> bool:
-        return change[0] not in self._checked and plan_unique(self._env, self._source.table, (change,)) is not None
+        if not self._disk.is_slow or change[0] in self._checked:
+            return False
+        return plan_unique(self._env, self._source.table, (change,)) is not None
 
     def _prefetch_entries(self, changes: list[RowChange]) -> None:
         """Waits for what the check of unique indexes reads, after committing or abandoning the open batch."""
@@ -345,7 +348,7 @@ class RowWriter:
         stats.was_used = True
         try:
             text = stored_text(row)
-            if self._disk.is_slow and self._has_uncached_entries((key, None, text)):
+            if self._has_unique and self._has_uncached_entries((key, None, text)):
                 return False
             batch.put(key, None, text)
         except ReqlRuntimeError as error:

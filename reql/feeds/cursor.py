@@ -38,13 +38,13 @@ class FeedCursor:
         self._direct = stream if isinstance(stream, (RowChangeFeed, LimitFeed)) and len(env.feeds) == 1 else None
 
     def first_batch(self) -> Response:
-        return self._collect(*self._limits.first()[:2])
+        return self._collect(*self._limits.first[:2])
 
     def next_batch(self) -> Response:
         return self._env.respond(self._wait_and_collect)
 
     def _wait_and_collect(self) -> Response:
-        max_rows, max_bytes, _ = self._limits.later()
+        max_rows, max_bytes, _ = self._limits.later
         if self._was_full:
             response = self._collect(max_rows, max_bytes)
             if response.items or response.kind is not PARTIAL:
@@ -89,7 +89,7 @@ class FeedCursor:
         """See `responses.ChangefeedCursor`."""
         if self._squash_s > 0 or self._empty_after_s is not None:
             return self.next_batch()
-        response = self._env.respond(self._collect, *self._limits.later()[:2])
+        response = self._env.respond(self._collect, *self._limits.later[:2])
         return response if response.items or response.kind is not PARTIAL else None
 
     def close(self) -> None:

@@ -189,16 +189,19 @@ class _Insertion:
     def add_all(self, rows: list[Any]) -> None:
         """Like `add` for each row, but prefetches their keys in one read."""
         writer = self._writer
-        if self._env.world.disk.is_slow and writer.__class__ is RowWriter:
-            rows = list(map(self._with_key, rows))  # a bloom filter's false positive sends even a new key to the disk
-            keyed = {key: row for row in rows if (key := self._plain_key(row)) is not None}
+        is_slow = self._env.world.disk.is_slow and writer.__class__ is RowWriter
+        reads_ahead = len(rows) >= MIN_PREFETCH_ROWS and self._may_insert_new
+        if is_slow:  # a bloom filter's false positive sends even a new key to the disk
+            rows = list(map(self._with_key, rows))
+        keys = list(map(self._plain_key, rows)) if is_slow or reads_ahead else []
+        if is_slow:
+            keyed = {key: row for key, row in zip(keys, rows, strict=True) if key is not None}
             writer.prefetch(list(keyed), list(keyed.values()))
-        if len(rows) < MIN_PREFETCH_ROWS or not self._may_insert_new:
+        if not reads_ahead:
             for row in rows:
                 self.add(row)
             return
-        keys = list(map(self._plain_key, rows))
-        writer.read_ahead([key for key in keys if key is not None])
+        writer.read_ahead(list(filter(None, keys)))
         for key, row in zip(keys, rows, strict=True):
             if key is None or not writer.insert_new(key, row):
                 self.add(row)

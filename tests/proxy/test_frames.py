@@ -194,11 +194,11 @@ def test_errors_carry_their_type_and_path():
 
 
 def test_response_over_the_frame_limit_is_an_error(monkeypatch):
-    monkeypatch.setattr(frames, "MAX_RESPONSE_BYTES", 100)
-    for answer in (Response("atom", [b"1" * 100]), Response("sequence", [b"1" * 60, b"2" * 60])):
+    monkeypatch.setattr(frames, "MAX_RESPONSE_BYTES", 100_000)
+    for answer in (Response("atom", [b"1" * 100_000]), Response("sequence", [b"1" * 60_000, b"2" * 60_000])):
         _, response = parsed(frames.answer_frame(1, answer))
         assert (response["t"], response["e"]) == (18, 2000000)
-        assert "greater than maximum (99)" in response["r"][0]
+        assert "greater than maximum (99999)" in response["r"][0]
 
 
 @pytest.mark.parametrize("items", [[], [b"1"], [b"1", b'{"a":[2]}', b"[]"]])
