@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import time
-from contextlib import suppress
 from typing import Any, Final
 
 from rewinddb.backup.images.capture import capture as capture_image
@@ -105,9 +104,13 @@ def _finish_image(vault: WritableVault, image: str, is_held: bool) -> None:
     if is_held:
         try:
             holds.hold(vault, image)
-        except RewindError:
-            with suppress(RewindError):  # a backup that is reported as failed must not be listed
-                delete_image(vault, image)
+        except RewindError as error:
+            try:
+                delete_image(vault, image)  # a backup that is reported as failed must not be listed
+            except RewindError as second:
+                raise RewindError(
+                    f"The base backup {image} is stored, but could be neither held nor deleted. {error} {second}"
+                ) from error
             raise
     _check_erasure_list(vault, image)
 

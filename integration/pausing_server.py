@@ -6,7 +6,8 @@ The file ORDER holds [table, job ID, n]. Entry 0 is the one that inserts the job
 job's last one, and first renames the file to `last` or `earlier` to say which.
 
 If n is "effect", it stops after the entry that reports success. If it is "vault", it stops once
-the job's base backup is complete, before the job records that.
+the job's base backup is complete, before the job records that. "unreported" also loses the worker's result, as if
+the worker were still running until it is killed.
 """
 
 import json
@@ -14,6 +15,8 @@ import os
 import signal
 import sys
 from pathlib import Path
+
+from twisted.python.failure import Failure
 
 from rewinddb.app import daemon
 from rewinddb.cli.main import main
@@ -33,7 +36,7 @@ def pause_as_ordered(order):
         if order.exists():
             table, job_id, entry = json.loads(order.read_text())
             job = server.machine.catalog.documents(table).get(job_id)
-            if job is not None and entry != "vault":
+            if job is not None and entry not in ("vault", "unreported"):
                 first = inserted_at.setdefault(job_id, log_index)
                 is_due = job["state"] == "successful" if entry == "effect" else log_index >= first + entry
                 if is_due or job["finished"]:
@@ -41,9 +44,13 @@ def pause_as_ordered(order):
         applied(server, log_index)
 
     def pause_before_outcome(capture, captured):
-        if order.exists() and json.loads(order.read_text())[2] == "vault":
+        entry = json.loads(order.read_text())[2] if order.exists() else None
+        if entry in ("vault", "unreported"):
             pause("earlier")
-        on_captured(capture, captured)
+        if entry == "unreported":
+            capture.worker.kill = lambda reason: capture._on_failed(Failure(RuntimeError(reason)))
+        else:
+            on_captured(capture, captured)
 
     Assembly._applied, VaultCapture._on_captured = pause_after, pause_before_outcome
 

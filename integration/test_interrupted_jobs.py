@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import signal
 import sys
 from contextlib import ExitStack, suppress
@@ -171,13 +172,14 @@ def backup(world, name):
     added = {image for image, listed in world.images().items() if image not in before and listed["selection"] == []}
     events = SYSTEM.table("backup_log").filter({"name": name}).has_fields("where")
     reported = set(events.concat_map(r.row["where"])["image"].run(world.conn))
-    assert reported <= added
-    assert (reported, is_successful) == (added, bool(added)) or "cancelled" in text
+    assert reported == added
+    assert is_successful == bool(added) or "cancelled" in text
 
 
 def hold(world, name):
     image = done(world.conn)["images"][0]["image"]
-    is_successful, _ = yield "backup_tasks", {"task": "hold", "images": [image]}
+    is_successful, text = yield "backup_tasks", {"task": "hold", "images": [image]}
+    assert is_successful or "cancelled" in text, "a task that changes a vault is completed after a crash"
     assert world.images()[image]["held"] or not is_successful
 
 
@@ -239,6 +241,38 @@ def test_backup_that_is_complete_in_the_vault_is_successful_after_a_kill(start, 
     manifest = tmp_path / "vault" / "images" / stored["image"] / "manifest"
     assert stored["manifest_sha256"] == sha256(manifest.read_bytes()).hexdigest()
     assert world.images()[stored["image"]]["held"]
+
+
+def test_backup_that_is_cancelled_after_its_manifest_names_it(start, tmp_path):
+    world = World(partial(start, "--readers", "0"), tmp_path)
+    add_vault(world.conn, (tmp_path / "vault").as_uri())
+    world.fill("old")
+
+    world.interrupt("backups", {"id": "b", "name": "b"}, "unreported", CANCEL)
+
+    _, text = world.report("backups", "b")
+    [stored] = SYSTEM.table("backup_log").filter({"name": "b"}).has_fields("where")["where"].nth(0).run(world.conn)
+    assert stored["image"] in world.images(), text
+
+
+def test_deletion_is_completed_after_a_kill(start, tmp_path):
+    world = World(partial(start, "--readers", "0"), tmp_path)
+    add_vault(world.conn, (tmp_path / "vault").as_uri())
+    backups = []
+    for value in range(3):
+        world.fill(value)
+        backups.append(done(world.conn, full=True))
+    first, second, last = (row["images"][0]["image"] for row in backups)
+    request = {"id": "d", "name": "d", "task": "delete", "images": [first, second]}
+
+    def delete_first():  # as if the worker had got that far
+        shutil.rmtree(tmp_path / "vault" / "images" / first)
+
+    world.interrupt("backup_tasks", request, 1, KILL, while_paused=delete_first)
+
+    assert world.report("backup_tasks", "d")[0]
+    assert set(world.images()) & {first, second, last} == {last}
+    assert SYSTEM.table("backups").get(backups[0]["id"])["images"][0]["expired"].run(world.conn)
 
 
 class CutoverWorld(World):

@@ -148,8 +148,12 @@ class TaskJob(JobDocument, frozen=True, kw_only=True):
     def without_progress(self) -> Self:
         return replace(super().without_progress(), phase=None, result=None)
 
+    @property
+    def changes_vaults(self) -> bool:
+        return not self.dry_run and self.task not in READING_TASKS
+
     def describe_failure(self, reason: str) -> str:
-        if reason not in (INTERRUPTED, STEPPED_DOWN) or self.dry_run or self.task in READING_TASKS:
+        if not self.changes_vaults or not reason.startswith((INTERRUPTED, STEPPED_DOWN)):
             return reason
         return f"{reason} What it had done in the vaults by then is not undone; see `rewinddb backups`."
 

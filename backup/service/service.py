@@ -153,7 +153,14 @@ class BackupService:
             describe=describe_backup,
             recover=self._recover_backup,
         )
-        self.task_queue = JobQueue(TASKS, documents, seconds=seconds, work=self.tasks.run_task, describe=describe_task)
+        self.task_queue = JobQueue(
+            TASKS,
+            documents,
+            seconds=seconds,
+            work=self.tasks.run_task,
+            describe=describe_task,
+            recover=self.tasks.recover,
+        )
         self.restore_queue = JobQueue(
             RESTORES, documents, seconds=seconds, work=self.restores.restore, describe=describe_restore
         )

@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, Never
 
+from msgspec import structs
 from twisted.internet.defer import ensureDeferred
 from twisted.python.failure import Failure
 
@@ -45,7 +46,7 @@ from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure
 from rewinddb.server.jobs.launcher import Worker, WorkerFailed, wait_unless_stalled
 from rewinddb.server.jobs.messages import Progress, ResultT, SimpleRequest
-from rewinddb.server.jobs.queue import RUNNING, SUCCESSFUL, Job
+from rewinddb.server.jobs.queue import INTERRUPTED, RUNNING, SUCCESSFUL, Job
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -72,18 +73,32 @@ class VaultTaskRunner:
         self._inventory = inventory
         self._retention_ms = retention_ms
 
-    async def run_task(self, job: Job[TaskJob]) -> TaskJob:
+    async def recover(self, job: Job[TaskJob]) -> TaskJob:
+        """Completes an interrupted task that may have changed a vault. A schedule starts its own tasks again."""
+        if not job.row.changes_vaults or job.row.schedule:
+            raise RewindError(INTERRUPTED)
+        try:
+            return await self.run_task(job, is_repeated=True)
+        except RewindError as error:
+            raise RewindError(f"{INTERRUPTED} Repeating it failed: {error}") from error
+
+    async def run_task(self, job: Job[TaskJob], is_repeated: bool = False) -> TaskJob:
         """Runs a task on each of its vaults in turn. Failures are reported after all have been tried."""
+        resumes_deletion = is_repeated and job.row.task == "delete"  # then a missing base backup counts as deleted
+        skip_missing = resumes_deletion or len(job.row.vaults) > 1
         results: dict[str, TaskResult] = {}
         failures: list[str] = []
         try:
             for name in job.row.vaults:
                 try:
-                    results[name] = result = await self._run_on_vault(job, self._vault(name))
+                    result = await self._run_on_vault(job, self._vault(name), skip_missing)
                 except RewindError as error:
                     job.check_cancelled()
                     failures.append(f"in vault {name}: {error}")
                     continue
+                if resumes_deletion and isinstance(result, DeletionReport):
+                    result = structs.replace(result, images=list(dict.fromkeys(job.row.images)))
+                results[name] = result
                 job.row = replace(job.row, result=to_datum(results))
                 if problems := _problems(result):
                     failures.append(f"in vault {name}: {len(problems)} problems, the first: {problems[0]}")
@@ -128,7 +143,7 @@ class VaultTaskRunner:
     def _owned_ref(self, vault: VaultDocument) -> VaultRef:
         return VaultRef(vault.access, vault.claimed, self._context.cluster_id)
 
-    async def _run_on_vault(self, job: Job[TaskJob], vault: VaultDocument) -> TaskResult:
+    async def _run_on_vault(self, job: Job[TaskJob], vault: VaultDocument, skip_missing: bool) -> TaskResult:
         def on_progress(report: Progress) -> None:
             if report.phase is not None:
                 job.row = replace(job.row, phase=f"{report.phase} of {vault.name}")
@@ -137,7 +152,8 @@ class VaultTaskRunner:
         job.check_cancelled()
         began_ms, scratch = self._documents.now_ms(), self._context.work_dir / f"scratch-{secrets.token_hex(6)}"
         self._context.work_dir.mkdir(parents=True, exist_ok=True)
-        worker = self._context.launcher.start(self._request(job.row, vault, scratch), on_progress=on_progress)
+        request = self._request(job.row, vault, scratch, skip_missing)
+        worker = self._context.launcher.start(request, on_progress=on_progress)
         job.on_cancel = worker.kill
         try:
             result: TaskResult = await self.wait_for(worker)
@@ -150,8 +166,8 @@ class VaultTaskRunner:
             await self.refresh_listing(vault)
         return result
 
-    def _request(self, task: TaskJob, vault: VaultDocument, scratch: Path) -> SimpleRequest[Any]:
-        ref, writer, skip_missing = self._owned_ref(vault), ServerJob(self._context.data_dir), len(task.vaults) > 1
+    def _request(self, task: TaskJob, vault: VaultDocument, scratch: Path, skip_missing: bool) -> SimpleRequest[Any]:
+        ref, writer = self._owned_ref(vault), ServerJob(self._context.data_dir)
         match task.task:
             case "look":
                 return ListVault(vault=ref)

@@ -96,6 +96,7 @@ class Job(Generic[JobT]):
 
     Attributes:
         cancelled: the reason why it was cancelled, or "".
+        is_deleted: whether that reason is the deletion of its row.
         on_cancel: set by the work in order to be interrupted; called with the reason.
         can_cancel: False from the point of no return on.
         outcome: the final document, once `finish` has been called.
@@ -105,6 +106,7 @@ class Job(Generic[JobT]):
         self.id = row.id
         self.began_s = began_s
         self.cancelled = ""
+        self.is_deleted = False
         self.on_cancel: Callable[[str], None] | None = None
         self.can_cancel = True
         self.outcome: JobT | None = None
@@ -293,8 +295,8 @@ class JobQueue(Generic[JobT]):
 
     def cancel_if_lost(self, job: Job[JobT], catalog: Catalog) -> None:
         if job.is_stored and job.can_cancel and not self.has_row(job.row, catalog):
-            is_deleted = self._deletion[0] == job.id or job.id not in catalog.documents(self.collection.name)
-            job.cancel(self._deletion_reason(job.id) if is_deleted else STEPPED_DOWN)
+            job.is_deleted = self._deletion[0] == job.id or job.id not in catalog.documents(self.collection.name)
+            job.cancel(self._deletion_reason(job.id) if job.is_deleted else STEPPED_DOWN)
 
     def ended(self, job: Job[JobT], row: JobT, error: str | None = None) -> JobT:
         """Returns the final document of a job that ends now."""

@@ -36,7 +36,7 @@ from rewinddb.backup.vaults.vault_contents import list_contents, mark_name
 from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.backup.vaults.writers import JobLease, OfflineTool, ServerJob
 from rewinddb.model.erasure import Erasure, KeyDigests
-from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.server.jobs.pipe import NullPipe
 from tests.backup.images.test_capture import server  # noqa: F401  (a fixture)
 from tests.backup.random_history import History
@@ -128,6 +128,17 @@ def test_backup_that_cannot_be_held_is_deleted(directory, label, write, monkeypa
         vault_jobs.capture(capture_request(directory, label), Pipe(write))
     assert image_names(directory) == []
     vault_jobs.capture(capture_request(directory, label), Pipe(write))
+    assert image_names(directory) == ["one"]
+
+
+def test_backup_that_can_be_neither_held_nor_deleted_is_named(directory, label, write, monkeypatch):
+    def fail(vault, image):
+        raise VaultUnavailable("gone")
+
+    monkeypatch.setattr(vault_jobs.holds, "hold", fail)
+    monkeypatch.setattr(vault_jobs, "delete_image", fail)
+    with pytest.raises(RewindError, match="one is stored, but could be neither held nor deleted"):
+        vault_jobs.capture(capture_request(directory, label), Pipe(write))
     assert image_names(directory) == ["one"]
 
 

@@ -37,6 +37,7 @@ log = logging.getLogger("rewinddb.backup")
 
 LABEL_TIMEOUT_S: Final = 5.0  # how long to wait for the label of a new vault
 LEASE_POLL_INTERVAL_S: Final = 0.2
+CANCELLED_STALL_S: Final = 5.0  # a backup may have been cancelled because its vault does not answer
 RECOVERED: Final = "the job was interrupted, but its base backup was complete"
 INCOMPLETE: Final = "the base backup was not completed"
 
@@ -67,6 +68,10 @@ class BackupRunner:
             except ImageServerLost as error:
                 skipped.append(f"not taken by {server.name}: {error}")
                 log.warning("backup %s was %s", job.row.name, skipped[-1])
+            except RewindError:
+                if job.is_deleted and job.row.log_index is not None and len(job.row.images) < len(vaults):
+                    await self._record_completed(job, vaults, job.row.log_index)
+                raise
         raise RewindError("No server could take the backup: " + "; ".join(skipped))
 
     async def recover(self, job: Job[BackupJob]) -> BackupJob:
@@ -74,12 +79,7 @@ class BackupRunner:
         if (log_index := job.row.log_index) is None:
             raise RewindError(INTERRUPTED)
         vaults = self._vaults(job.row)
-        found = [await self._confirm(job, vault, log_index) for vault in vaults]
-        if job.row.server != self._own_name() and any(outcome.error for _, outcome in found):
-            for _ in range(round(MEMBER_TIMEOUT_S)):  # that server may not have noticed the leader change yet
-                job.check_cancelled()
-                await self._context.sleeper.sleep(1)
-            found = [await self._confirm(job, vault, log_index) for vault in vaults]
+        found = await self._look_up(job, vaults, log_index)
         image = max(name for name, _ in found)
         outcomes = [(vault, outcome) for vault, (_, outcome) in zip(vaults, found, strict=True)]
         try:
@@ -89,6 +89,31 @@ class BackupRunner:
 
     # -- internals
 
+    async def _record_completed(self, job: Job[BackupJob], vaults: Sequence[VaultDocument], log_index: int) -> None:
+        """Names the base backups of a cancelled job whose workers had finished, but had not said so yet."""
+        found = list(zip(vaults, await self._look_up(job, vaults, log_index), strict=True))
+        job.row = replace(
+            job.row,
+            images=[_stored_image(vault, image, outcome) for vault, (image, outcome) in found if image],
+            warnings=[
+                f"In vault {vault.name}, {outcome.error}"
+                for vault, (image, outcome) in found
+                if not image and outcome.error != INCOMPLETE
+            ],
+        )
+
+    async def _look_up(
+        self, job: Job[BackupJob], vaults: Sequence[VaultDocument], log_index: int
+    ) -> list[tuple[str, ImageOutcome]]:
+        """`_confirm` for each vault, once no other server can still be writing the base backup."""
+        found = [await self._confirm(job, vault, log_index) for vault in vaults]
+        if job.row.server == self._own_name() or not any(outcome.error for _, outcome in found):
+            return found
+        for _ in range(round(MEMBER_TIMEOUT_S)):  # that server may not have noticed the end of the job yet
+            _check_unless_deleted(job)
+            await self._context.sleeper.sleep(1)
+        return [await self._confirm(job, vault, log_index) for vault in vaults]
+
     async def _confirm(self, job: Job[BackupJob], vault: VaultDocument, log_index: int) -> tuple[str, ImageOutcome]:
         """Returns the name of the job's base backup in a vault, or "", and the outcome there."""
         context, status = self._context, self._statuses.get(vault.id)
@@ -97,13 +122,14 @@ class BackupRunner:
             writer=ServerJob(context.data_dir, "" if status is None else status.lease_token),
             log_index=log_index,
             selection=[*job.row.databases, *job.row.tables],
-            hold=job.row.hold,
+            hold=job.row.hold and not job.is_deleted,
         )
-        job.check_cancelled()
+        _check_unless_deleted(job)
+        stall_s = min(context.stall_s, CANCELLED_STALL_S) if job.is_deleted else context.stall_s
         worker = context.launcher.start(request)
         job.on_cancel = worker.kill
         try:
-            captured = await wait_unless_stalled(context.launcher, worker, context.stall_s)
+            captured = await wait_unless_stalled(context.launcher, worker, stall_s)
         except WorkerFailed as error:
             return "", ImageOutcome(f"the base backup could not be confirmed: {error}")
         finally:
@@ -187,19 +213,7 @@ class BackupRunner:
         """Returns the final document. Raises RewindError if a required vault failed, or all did."""
         complete = [(vault, outcome) for vault, outcome in outcomes if not outcome.error]
         failed = [(vault, f"in vault {vault.name}: {outcome.error}") for vault, outcome in outcomes if outcome.error]
-        images = [
-            StoredImage(
-                vault=vault.name,
-                url=vault.url,
-                image=image,
-                bytes=outcome.stored_bytes,
-                manifest_sha256=outcome.manifest_sha256 or None,
-                kind=FULL if outcome.depends_on is None else INCREMENTAL,
-                depends_on=outcome.depends_on,
-                full_because=outcome.full_because or None,
-            )
-            for vault, outcome in complete
-        ]
+        images = [_stored_image(vault, image, outcome) for vault, outcome in complete]
         job.row = replace(job.row, images=images)  # even if the job fails: these copies must expire eventually
         for vault, outcome in complete:
             if vault.missing is not None and not outcome.selection and (job.row.log_index or 0) >= vault.missing[1]:
@@ -229,6 +243,25 @@ class BackupRunner:
         return total
 
 
+def _check_unless_deleted(job: Job[BackupJob]) -> None:
+    """A deleted job still has to report what it has left in the vaults."""
+    if not job.is_deleted:
+        job.check_cancelled()
+
+
+def _stored_image(vault: VaultDocument, image: str, outcome: ImageOutcome) -> StoredImage:
+    return StoredImage(
+        vault=vault.name,
+        url=vault.url,
+        image=image,
+        bytes=outcome.stored_bytes,
+        manifest_sha256=outcome.manifest_sha256 or None,
+        kind=FULL if outcome.depends_on is None else INCREMENTAL,
+        depends_on=outcome.depends_on,
+        full_because=outcome.full_because or None,
+    )
+
+
 _LOGGED_FIELDS: Final = ("name", "databases", "tables", "rows", "bytes", "log_index", "seconds", "error", "server")
 
 
@@ -238,7 +271,8 @@ def describe_backup(job: BackupJob) -> LogEvent:
     subject = f"{job.name} of {', '.join(named) or 'the whole server'}"
     by_server = f" by server {job.server}" if job.server else ""
     if job.state != SUCCESSFUL:
-        return LogEvent("backup failed", f"backup failed: {subject}{by_server}: {job.error}", fields)
+        reason = " ".join([str(job.error), *(job.warnings or ())])
+        return LogEvent("backup failed", f"backup failed: {subject}{by_server}: {reason}", fields)
     locations = ", ".join(f"{image.vault} ({image.url})" for image in job.images)
     message = (
         f"backup successful: {subject}: {job.rows} rows, {job.bytes} bytes at log index {job.log_index} in "
