@@ -20,6 +20,7 @@ SUITES ?= ../shared
 TESTS := tests -q -rfEs -n 2 --dist worksteal $(ARGS)
 # Integration tests need no reactor and mostly wait for servers, so they get more workers than there are cores.
 REAL := -q -rfEs -p no:twisted -o addopts=--import-mode=importlib -n 6 --dist loadfile --no-loadscope-reorder --durations 15 $(ARGS)
+ALONE := $(BIN)/pytest integration -q -p no:twisted -o addopts=--import-mode=importlib -m alone
 # Without cached bytecode, every process that a test starts would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -61,13 +62,15 @@ format: .venv/.tools
 	$(BIN)/ruff check --fix .
 
 integration: .venv/.tools .venv/.compiled  ## real processes: kill -9, the official tools, full disk
-	$(BIN)/pytest integration $(REAL) --rounds $(ROUNDS) --cluster-seconds $(FAULTS_S)
+	$(BIN)/pytest integration $(REAL) -m "not alone" --rounds $(ROUNDS) --cluster-seconds $(FAULTS_S)
+	$(ALONE)
 
 integration-core: .venv/.tools .venv/.compiled  ## the integration tests that protect data
 	$(BIN)/pytest integration $(REAL) -m "not extended" --rounds 6 --cluster-seconds 30 --seed 1
 
 integration-extended: .venv/.tools .venv/.compiled  ## the others: see integration/suites.py
-	$(BIN)/pytest integration $(REAL) -m extended --rounds 6 --cluster-seconds 30 --seed 1
+	$(BIN)/pytest integration $(REAL) -n 4 -m "extended and not alone" --rounds 6 --cluster-seconds 30 --seed 1
+	$(ALONE)
 
 conformance: .venv/.tools .venv/.compiled  ## RethinkDB's own test suite, its recorded answers, and published Raft cases
 	bash .ci/conformance $(SUITES)

@@ -158,8 +158,9 @@ def test_no_room_is_booked_twice_across_failovers(cluster):
 
 
 @pytest.mark.extended
+@pytest.mark.alone
 def test_query_at_the_size_limit_causes_no_election(cluster):
-    """It is not in CI, because a server on an overloaded machine can miss the election timeout for other reasons."""
+    """It runs alone, because a server on an overloaded machine can miss the election timeout for other reasons."""
     large, limits = r.table("large"), Limits()
     run(cluster, r.expr([r.table_create("large"), large.index_create("u", unique=True), large.index_create("text")]))
     cluster.wait_for_voters(3)

@@ -470,7 +470,7 @@ def test_hundred_branches_under_write_load(serve):
     def write(first):
         with server.connect() as own:
             for n in itertools.count(first, 4):
-                if is_over.is_set():
+                if is_over.wait(0.02):  # a bounded rate, since each round hashes all files
                     return
                 assert r.table("t").insert({"id": n, "text": "x" * 200}).run(own)["inserted"] == 1
                 acknowledged.append(n)

@@ -168,7 +168,7 @@ def test_actions_follow_the_users_permissions(conn, people, page):
     browser.fill("[name=password]", "right")
     browser.click("form .main")
     browser.until("#main", "Welcome, eve")
-    until(lambda: browser.text(".sidebar nav").split() == ["Overview", "Data", "Explore", "Time"])
+    until(lambda: browser.text(".sidebar nav").split() == ["Overview", "Data", "Explore", "Queries", "Time"])
     page("data/test/people")
     browser.until(".grid", "P3")
     assert not any(map(browser.exists, (".tables button", ".tables .menu", "text=Document", "text=Settings")))

@@ -65,7 +65,7 @@ def test_sdist_has_the_files_that_readme_links(wheel, tmp_path):
     archive = run(sys.executable, "-c", build, cwd=wheel.parent / "clone").splitlines()[-1]
     with tarfile.open(wheel.parent / "clone" / archive) as source:
         names = {name.partition("/")[2] for name in source.getnames()}
-    linked = re.findall(r"\]\(([^)#:]+)", (ROOT / "README.md").read_text())
+    linked = re.findall(r"\]\((?!https:)([^)#]+)", (ROOT / "README.md").read_text())
     assert len(linked) > 10
     assert {name.rstrip("/") for name in linked} | {"deploy/rewinddb.service", "deploy/Dockerfile"} <= names
 
