@@ -6,16 +6,16 @@ that the client uses little CPU compared with the server.
 
 from __future__ import annotations
 
-import os
 import selectors
 import struct
 import time
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import cycle
-from pathlib import Path
 from typing import Any, Final
 
+import psutil
 from rethinkdb import r
 from rethinkdb.net import Query, pQuery
 
@@ -25,7 +25,6 @@ _HEADER: Final = struct.Struct("<QI")
 _CONTINUE: Final = b"[2]"
 _PARTIAL: Final = b'{"t":3'
 _ERROR: Final = b'{"t":1'  # followed by a digit: 16, 17, 18
-_TICKS: Final = os.sysconf("SC_CLK_TCK")
 
 
 def encode(term: Any, **options: Any) -> bytes:
@@ -35,9 +34,12 @@ def encode(term: Any, **options: Any) -> bytes:
 
 
 def cpu_seconds(pid: int) -> float:
-    """Returns the user and system time of a process and its terminated children."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return sum(map(int, fields[11:15])) / _TICKS
+    """Returns the user and system time of a process and its descendants, such as readers, running or terminated."""
+    process, total_s = psutil.Process(pid), 0.0
+    for one in (process, *process.children(recursive=True)):
+        with suppress(psutil.NoSuchProcess):  # its parent has its time now
+            total_s += sum(one.cpu_times()[:4])
+    return total_s
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,12 +7,11 @@ import resource
 import subprocess
 import sys
 import time
-from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 import click
-import psutil
 
+from benchmarks import closed_loop
 from rewinddb.app.server_process import ServerProcess
 
 MB: Final = 1_000_000
@@ -35,11 +34,7 @@ class Timing(NamedTuple):
 def cpu_seconds(server: ServerProcess) -> float:
     """Returns the CPU time of the server, its running and ended descendants, and all commands run so far."""
     commands = resource.getrusage(resource.RUSAGE_CHILDREN)
-    total, root = commands.ru_utime + commands.ru_stime, psutil.Process(server.pid)
-    for process in (root, *root.children(recursive=True)):
-        with suppress(psutil.NoSuchProcess):
-            total += sum(process.cpu_times()[:4])
-    return total
+    return commands.ru_utime + commands.ru_stime + closed_loop.cpu_seconds(server.pid)
 
 
 def run_timed(server: ServerProcess, *command: str) -> tuple[Timing, str]:

@@ -17,6 +17,7 @@ from typing import Any, Final
 import psutil
 from rethinkdb import r
 
+from benchmarks.closed_loop import cpu_seconds
 from benchmarks.recovery.loaded_server import DB, ROWS, SYSTEM, LoadedServer
 from benchmarks.timing import MB
 
@@ -48,10 +49,10 @@ def _measure_times(loaded: LoadedServer, conn: Any) -> None:
         times_s, cpu_s = [], 0.0
         for _ in range(REPEATS):
             prepared = prepare()
-            start_cpu, start = _cpu_seconds(loaded.server.pid), time.perf_counter()
+            start_cpu, start = cpu_seconds(loaded.server.pid), time.perf_counter()
             run(prepared)
             times_s.append(time.perf_counter() - start)
-            cpu_s += _cpu_seconds(loaded.server.pid) - start_cpu
+            cpu_s += cpu_seconds(loaded.server.pid) - start_cpu
         loaded.report(label, f"{statistics.median(times_s) * 1000:.0f} ms (CPU: {cpu_s / REPEATS * 1000:.0f} ms)")
 
     def update_ten_rows() -> str:
@@ -94,15 +95,6 @@ def _insert_of(conn: Any, key: int) -> Any:
 def _job(conn: Any, table: str, /, **fields: Any) -> None:
     result = SYSTEM.table(table).insert(r.expr({**fields, "wait": True}), return_changes=True).run(conn)
     assert not result["errors"] and result["changes"][0]["new_val"]["state"] == "successful", result
-
-
-def _cpu_seconds(server_pid: int) -> float:
-    """Returns the CPU time of the server, its child processes, and the workers that these have waited for."""
-    server, total = psutil.Process(server_pid), 0.0
-    for process in (server, *server.children()):
-        with suppress(psutil.NoSuchProcess):
-            total += sum(process.cpu_times()[:4])
-    return total
 
 
 def _peak_of_new_workers(server_pid: int, run: Callable[[], object]) -> int:

@@ -1,7 +1,8 @@
 """Queries on a table that is much larger than the cache, with and without added disk latency.
 
-Both servers are restarted after loading, and their files are evicted from the page cache before each measurement.
-Meanwhile one more connection runs a query that reads nothing, to show how long others wait. Needs Linux and `cc`.
+Both servers are restarted after loading, and read random rows until their caches are full. Their files are evicted from
+the page cache before each measurement. Meanwhile one more connection runs a query that reads nothing, to show how long
+others wait. Needs Linux and `cc`.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ TABLE: Final = r.table("docs")
 MIN_CACHE_MULTIPLE: Final = 10
 LOAD_BYTES: Final = 1 << 20  # per insert
 LOAD_CLIENTS: Final = 4
+WARMING_CLIENTS: Final = 64
 GROUP_ROWS: Final = 5  # rows with the same index key, far apart in the table
 RANGE_ROWS: Final = 50
 QUERIES_PER_S: Final = 40_000  # prepared for each measurement, with new keys, since repeated ones would be cached
@@ -160,6 +162,8 @@ def disk(
                 servers[name] = stack.enter_context(running(name, data, cache_mb))
             with r.connect("127.0.0.1", servers[name].port) as conn:
                 TABLE.wait().run(conn)
+            cached_rows = (cache_mb << 20) // row_bytes
+            run(*servers[name], _queries("get", rows, cached_rows), WARMING_CLIENTS, 0, count=cached_rows)
         text = "compressible" if is_compressible else "incompressible"
         click.echo(f"{rows:,} {text} rows of {row_bytes:,} bytes, a cache of {cache_mb} MB\n")
         print_header(("query", "added ms", "clients"), ("per s", "CPU µs", "p99 ms", "other query, ms"), servers)

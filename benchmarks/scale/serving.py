@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import click
-import psutil
 
+from benchmarks.closed_loop import cpu_seconds
 from integration.rethinkdb_process import BINARY, RethinkDB
 from rewinddb.app.server_process import ServerProcess
 
@@ -30,8 +30,7 @@ class Endpoint(NamedTuple):
 
     def cpu_s(self) -> float:
         """The CPU time of the server and its child processes so far."""
-        process = psutil.Process(self.pid)
-        return sum(sum(one.cpu_times()[:2]) for one in (process, *process.children(recursive=True)))
+        return cpu_seconds(self.pid)
 
     def wait_until_idle(self) -> None:
         """Waits for background work, such as compactions, which would count as the cost of the next queries."""
