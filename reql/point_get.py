@@ -14,12 +14,12 @@ from typing import Any, Final
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError, RewindError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.reql.deferred_reads import read_after
-from rewinddb.reql.env import Data, Env, World
+from rewinddb.reql.env import Env, World
 from rewinddb.reql.ids import Term
 from rewinddb.reql.no_fibers import ATOMIC
 from rewinddb.reql.nodes import Node, Parameter
 from rewinddb.reql.permissions import require_table
-from rewinddb.reql.query_stats import SAMPLE_MASK, Call, Entry
+from rewinddb.reql.query_stats import SAMPLE_MASK, Entry
 from rewinddb.reql.query_text import ShapeTexts
 from rewinddb.reql.responses import DeferredRead, QueryAborted
 from rewinddb.reql.stored_tables import StoredTable, has_constant_name
@@ -68,8 +68,10 @@ def compile_point_get(root: Node, texts: ShapeTexts | None) -> PointGet | None:
                     return None
                 parameters.append(key := primary_key_bytes(parameters[at]))
             if world.disk.is_slow and (load := world.disk.plan_get(table_id, key)) is not None:
-                call = Call(world.query_stats, world.seconds, user, texts, parameters)
-                return read_after(load, partial(_get_loaded, data, revision, traffic, table_id, key, call))
+                if stats.revision < 0:
+                    readers[user] = stats = world.query_stats.entry(user, texts, parameters)
+                finish = partial(_get_loaded, world, revision, traffic, table_id, key, stats, world.seconds())
+                return read_after(load, finish)
             if stats.inline_reads & SAMPLE_MASK:
                 row = data.get(table_id, key)
             else:
@@ -86,18 +88,21 @@ def compile_point_get(root: Node, texts: ShapeTexts | None) -> PointGet | None:
 
 
 def _get_loaded(
-    data: Data, revision: int, traffic: TableCounters, table_id: int, key: bytes, call: Call
+    world: World, revision: int, traffic: TableCounters, table_id: int, key: bytes, stats: Entry, start_s: float
 ) -> bytes | None:
     """Ends a point get that has waited. Meanwhile, the table, the user's permission or the lease may have gone."""
+    data = world.data
     try:
         row = data.get(table_id, key)
     except ReqlOpFailedError as error:  # a restart could find another table under the name
-        call.record_error()
+        stats.add_call(start_s, world.seconds()).errors += 1
         raise QueryAborted(error) from None
     if revision != data.catalog.revision or not data.can_read(data.newest_soft[0]):
         return None
     traffic.read += 1
-    call.record(1, "", row is not None)
+    totals = stats.add_call(start_s, world.seconds())
+    totals.rows_read += 1
+    totals.rows_returned += row is not None
     return row or b"null"
 
 

@@ -117,6 +117,16 @@ class Entry:
         self.totals.rows_returned -= 1
         return b"null"
 
+    def add_call(self, start_s: float, end_s: float) -> ShapeStats:
+        """Counts a call on a fast path that has waited. The caller adds its rows or its error to the result."""
+        totals = self.totals
+        self.last_s = end_s
+        totals.calls += 1
+        totals.total_s += (elapsed_s := end_s - start_s)
+        if elapsed_s > totals.max_s:
+            totals.max_s = elapsed_s
+        return totals
+
     def await_write(
         self, seconds: Callable[[], float], start_s: float, begin: Callable[[DoneCallback], object], done: DoneCallback
     ) -> None:
@@ -126,12 +136,7 @@ class Entry:
     def end_write(
         self, seconds: Callable[[], float], start_s: float, done: DoneCallback, error: BaseException | None = None
     ) -> None:
-        totals = self.totals
-        self.last_s = now_s = seconds()
-        totals.calls += 1
-        totals.total_s += (elapsed_s := now_s - start_s)
-        if elapsed_s > totals.max_s:
-            totals.max_s = elapsed_s
+        totals = self.add_call(start_s, seconds())
         if error is None:
             totals.rows_returned += 1
         else:

@@ -32,6 +32,7 @@ from rewinddb.storage.tombstone_ranges import TombstoneRanges
 log = logging.getLogger("rewinddb.storage")
 
 JOBS_PER_READ: Final = 16  # the probes of a view are divided into this many jobs, or more if they would be too large
+MISS_STREAK: Final = 8  # after this many misses in a row, one key in this many is looked for in the block cache
 SECONDARY_DIR: Final = "secondary"  # holds only the secondary instance's info log
 VERSION_PROPERTY: Final = "rocksdb.current-super-version-number"  # changes with the set of files
 _UNKNOWN: Final = object()
@@ -56,6 +57,7 @@ class Prefetcher:
         self._secondary: Any = None
         self._secondary_version: int | None = None
         self._is_closed = False
+        self._miss_streak = 0
 
     # -- planning
 
@@ -70,6 +72,17 @@ class Prefetcher:
         if keeps:
             rows.add(key, value)
         return True
+
+    def is_likely_cached(self, key: bytes) -> bool:
+        """Like `is_cached`, but while nearly all keys miss the block cache, it searches that only for a sample."""
+        if self._caches.rows.has(key):
+            return True
+        self._miss_streak += 1
+        if self._miss_streak > MISS_STREAK and self._miss_streak % MISS_STREAK:
+            return False
+        if is_cached := self.is_cached(key):
+            self._miss_streak = 0
+        return is_cached
 
     def view_jobs(self, keys: Sequence[bytes]) -> list[Job]:
         """The jobs that load these keys for a view, which reads them with its iterator and so needs more blocks."""

@@ -74,7 +74,7 @@ class DiskReads:
         stored_key = table_prefix(table_id) + key
         if stored_key in self._waiting:
             return self.plan_rows(table_id, [key], is_view=False, is_write=False)
-        if not self._latency.is_slow or self._prefetcher.is_cached(stored_key):
+        if not self._latency.is_slow or self._prefetcher.is_likely_cached(stored_key):
             return None
         self._missed.add(table_id)
         self._warm.discard(table_id)
