@@ -253,7 +253,11 @@ class ReqlEvaluator:
         """Like `start`. `parts` distributes the query's scans over several processes."""
         if context.noreply:
             return self._run_noreply(body, context, parts)
-        shape, parameters = self._compiled(body, context)
+        tried_inline = self._tried_inline
+        if tried_inline is not None and tried_inline[0] is body:
+            (shape, parameters), self._tried_inline = tried_inline[1], None
+        else:
+            shape, parameters = self._compiled(body, context)
         if shape.follows_noreply and (self._order.queues or self._order.unapplied):
             self._order.wait_for_earlier(connection_of(context), context.fibers)
             self._show_noreply_writes(shape, context)
@@ -285,11 +289,8 @@ class ReqlEvaluator:
             self._world.data.confirm()
 
     def _compiled(self, body: bytes, context: QueryContext) -> tuple[CompiledQuery, list[Any]]:
-        tried_inline, self._tried_inline = self._tried_inline, None
-        if tried_inline is not None and tried_inline[0] is body:
-            parsed: tuple[CompiledQuery, list[Any]] | None = tried_inline[1]
-        else:
-            parsed = None if len(body) > MAX_CACHED_QUERY_BYTES else self._cache.get(body) or self._promote(body)
+        self._tried_inline = None
+        parsed = None if len(body) > MAX_CACHED_QUERY_BYTES else self._cache.get(body) or self._promote(body)
         if parsed is None:
             parsed = self._parse_and_compile(body, context.fibers.maybe_yield)
             if len(body) >= MAX_INLINE_QUERY_BYTES:

@@ -48,7 +48,7 @@ def literal(raw: Any) -> Any:
         for value in raw[1]:
             kind = value.__class__
             if kind is not str and not (kind is int and -MAX_INT <= value <= MAX_INT):
-                value = literal(value)
+                value = _literal_object(value) if kind is dict else literal(value)
                 if value is MISSING:
                     return MISSING
             items.append(value)

@@ -188,6 +188,7 @@ class RowWriter:
         self._stats = stats
         self._disk = env.world.disk
         self._has_unique = UNIQUE in source.table.options
+        self._runs_functions = self._has_unique  # then the time of a row is not bounded by its size
         self._loaded: Container[bytes] = ()  # the keys of the last `prefetch`
         self._checked: Container[bytes] = ()  # the keys of the rows whose unique index entries were prefetched last
         self._hook = write_hook(env, source) if use_hook else None
@@ -209,7 +210,7 @@ class RowWriter:
             is_key_generated: The insert generated the key. Unused here.
         """
         stats = self._stats
-        stats.was_used = True
+        stats.was_used = self._runs_functions = True
         if key not in self._ahead and self._disk.is_slow:
             self._prefetch_row(key)
         batch = self._batch
@@ -386,7 +387,9 @@ class RowWriter:
         """Whether the batch should be committed before the next row."""
         batch = self._batch
         return batch is not None and (
-            len(batch.effects) >= MAX_BATCH_ROWS or batch.size >= MAX_BATCH_BYTES or self._fibers.run_s() >= MAX_BATCH_S
+            len(batch.effects) >= MAX_BATCH_ROWS
+            or batch.size >= MAX_BATCH_BYTES
+            or (self._runs_functions and self._fibers.run_s() >= MAX_BATCH_S)
         )
 
     def flush(self, is_last: bool = False) -> None:

@@ -26,7 +26,7 @@ from rewinddb.reql.row_sources import FIRST_CHUNK, MAX_CHUNK, IteratorStream, Ro
 from rewinddb.reql.traffic import TableCounters
 from rewinddb.reql.values import Table, TableSlice
 
-FIRST_ENTRIES: Final = 64  # first chunk of an index scan; entries are small, and a lookup should fit in one chunk
+FIRST_ENTRIES: Final = 64  # first chunk of an index scan or a bounded range, so that a short one needs no second
 EMPTY_RANGE: Final[Range] = (b"", b"")  # a range without keys
 RANGES_PER_YIELD: Final = 32  # index ranges read between two yields
 PREFETCHED_RANGES: Final = 8  # index ranges that one lookup loads from the disk in parallel
@@ -266,7 +266,7 @@ class TableScan(RangeScan):
     __slots__ = ("_filters", "_planned")
 
     def __init__(self, source: StoredTable, bounds: Range, part: TableSlice) -> None:
-        super().__init__(source, bounds, part, FIRST_CHUNK)
+        super().__init__(source, bounds, part, FIRST_CHUNK if bounds is ALL_KEYS else FIRST_ENTRIES)
 
     def restrict(self, low: bytes, high: bytes) -> None:
         """Also discards the plan: a scan is divided into parts only if it has none."""
@@ -286,6 +286,8 @@ class TableScan(RangeScan):
             if bounds is not None:
                 self.restrict(max(self._low, bounds[0]), min(self._high, bounds[1]))
             self._planned = planned
+            if planned is not None and self._limit == FIRST_CHUNK:
+                self._limit = FIRST_ENTRIES
 
     def _planned_texts(self, env: Env, planned: PlannedRead) -> list[bytes] | None:
         """Ignores `ends`, since parallel scans would read all the rows that the plan skips."""
