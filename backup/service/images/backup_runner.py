@@ -69,7 +69,7 @@ class BackupRunner:
                 skipped.append(f"not taken by {server.name}: {error}")
                 log.warning("backup %s was %s", job.row.name, skipped[-1])
             except RewindError:
-                if job.is_deleted and job.row.log_index is not None and len(job.row.images) < len(vaults):
+                if job.is_deleted and job.row.log_index is not None:
                     await self._record_completed(job, vaults, job.row.log_index)
                 raise
         raise RewindError("No server could take the backup: " + "; ".join(skipped))
@@ -91,10 +91,12 @@ class BackupRunner:
 
     async def _record_completed(self, job: Job[BackupJob], vaults: Sequence[VaultDocument], log_index: int) -> None:
         """Names the base backups of a cancelled job whose workers had finished, but had not said so yet."""
-        found = list(zip(vaults, await self._look_up(job, vaults, log_index), strict=True))
+        unknown = [vault for vault in vaults if all(image.vault != vault.name for image in job.row.images)]
+        found = list(zip(unknown, await self._look_up(job, unknown, log_index), strict=True))
+        completed = [_stored_image(vault, image, outcome) for vault, (image, outcome) in found if image]
         job.row = replace(
             job.row,
-            images=[_stored_image(vault, image, outcome) for vault, (image, outcome) in found if image],
+            images=[*job.row.images, *completed],
             warnings=[
                 f"In vault {vault.name}, {outcome.error}"
                 for vault, (image, outcome) in found
