@@ -3,6 +3,7 @@
 import queue
 import random
 import shutil
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -22,6 +23,7 @@ from rewinddb.reql.index_functions import index_function
 from rewinddb.server.data.disk_reads import WARM_PERIOD_TICKS, DiskReads, PrefetchingMachine
 from rewinddb.server.data.index_building import IndexBuildScheduler
 from rewinddb.storage.machine import Machine
+from rewinddb.storage.prefetch import MISS_STREAK
 from rewinddb.storage.read_threads import ReadThreads
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
@@ -220,6 +222,20 @@ def test_cached_query_does_not_wait_for_an_uncached_one(cold):
     assert server.start(table.get(300)["id"]) == [300] and not waiting
     server.serve_until(lambda: waiting)
     assert waiting == [900]
+
+
+def test_gets_skip_the_block_cache_only_while_they_miss_it(cold):
+    server = cold()
+    server.ask(table.get(0))
+    scattered = range(50, 1050, 50)
+    assert [server.ask(table.get(key))["id"] for key in scattered] == list(scattered)
+    waited = []
+    for key in scattered[:-1]:  # the next row of the file is usually in the same block
+        outcome = server.driver.send(table.get(key + 2))
+        waited.append(not outcome)
+        server.serve_until(partial(bool, outcome))
+        assert outcome[0]["id"] == key + 2
+    assert waited[0] and waited[MISS_STREAK:].count(False) > len(waited[MISS_STREAK:]) / 2
 
 
 def test_scans_of_a_table_are_checked_unless_it_had_only_hits_for_a_period(cold):
