@@ -8,7 +8,7 @@ import struct
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import nullcontext
 from threading import Event
 
 import psutil
@@ -100,6 +100,9 @@ def test_hung_reader_is_replaced(start):
         r.table_create("rows").run(conn)
     drivers = [server.connect() for _ in range(4)]
     feeds = [ROWS.changes().run(driver) for driver in drivers]
+    ports = {connection.raddr.port for connection in psutil.Process(first).net_connections("tcp") if connection.raddr}
+    is_hung = [driver.client_port() in ports for driver in drivers]  # not always half: connection counts lag
+    assert any(is_hung) and not all(is_hung)
     os.kill(first, signal.SIGSTOP)
     with connect_until(server) as conn:
         assert ROWS.insert({"id": 1}).run(conn)["inserted"] == 1  # the hung reader's feeds cannot acknowledge it
@@ -107,11 +110,9 @@ def test_hung_reader_is_replaced(start):
         while first in {row["pid"] for row in PROCESSES.run(conn)}:
             assert time.monotonic() < until, server.output
             time.sleep(0.2)
-    responses = 0
-    for feed in feeds:
-        with suppress(ReqlDriverError):  # feeds of the killed reader
-            responses += feed.next(wait=DEADLINE_S)["new_val"] == {"id": 1}
-    assert responses == 2
+    for feed, was_hung in zip(feeds, is_hung, strict=True):
+        with pytest.raises(ReqlDriverError) if was_hung else nullcontext():
+            assert feed.next(wait=DEADLINE_S)["new_val"] == {"id": 1}
     assert second in {row["pid"] for row in wait_for_readers(server, 2)}
 
 
