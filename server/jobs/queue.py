@@ -381,7 +381,7 @@ class JobQueue(Generic[JobT]):
             if row is not None and row.error == STEPPED_DOWN and self._recover and self.documents.is_leader():
                 self._has_recovered = False  # this server leads again, and recovers the job as any other leader would
             elif row is not None and not self._is_stopped:
-                await self._end(row, job.outcome)
+                await self._end(row, job)
         finally:
             self.running = None
         if not self._is_stopped:
@@ -422,8 +422,9 @@ class JobQueue(Generic[JobT]):
             return self.ended(job, job.row, job.cancelled or str(error))
         return job.outcome or self.ended(job, row)
 
-    async def _end(self, row: JobT, proposed: JobT | None = None) -> None:
-        """Commits a job's outcome and notifies its waiters. The job may have committed `proposed` itself."""
+    async def _end(self, row: JobT, job: Job[JobT] | None = None) -> None:
+        """Commits an outcome and notifies its waiters. A `job` that ran here may have committed it already."""
+        proposed = None if job is None else job.outcome
         may_retry = (row.error or "").startswith((INTERRUPTED, STEPPED_DOWN)) and (row.attempt or 1) < MAX_ATTEMPTS
         if self._is_resumable and may_retry:
             await self._requeue(row)
@@ -433,6 +434,10 @@ class JobQueue(Generic[JobT]):
             nonlocal row
             if not self.documents.is_leader():  # the log may have entries of the job that are not applied yet
                 raise NotLeader(STEPPED_DOWN)
+            if job is not None and row.error is None:  # a deletion may have been in flight when the work returned
+                self.cancel_if_lost(job, catalog)
+                if job.is_deleted:
+                    row = self.ended(job, row, job.cancelled)
             stored = self.collection.get(catalog, row.id)
             if stored is not None and stored.finished is not None and stored.started == row.started:
                 row = stored

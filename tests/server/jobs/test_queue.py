@@ -363,6 +363,15 @@ def test_row_whose_deletion_is_in_flight_is_not_written(server):
     assert server.states() == {}
 
 
+@pytest.mark.parametrize("is_dry_run", [False, True])
+def test_job_that_ends_while_its_deletion_is_in_flight_is_not_successful(server, is_dry_run):
+    server.add("a", dry_run=is_dry_run)
+    server.wait_for("a")
+    server.delete("a")
+    server.finish()
+    assert (server.events(), server.outcomes) == ([] if is_dry_run else ["cancelled", FAILED], [FAILED])
+
+
 def test_job_runs_if_its_deletion_was_lost_in_a_leader_change(server):
     server.add("a")
     server.queue.deletion_effects("a", "eve", server.catalog)
