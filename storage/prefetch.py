@@ -32,7 +32,7 @@ from rewinddb.storage.tombstone_ranges import TombstoneRanges
 log = logging.getLogger("rewinddb.storage")
 
 JOBS_PER_READ: Final = 16  # the probes of a view are divided into this many jobs, or more if they would be too large
-MISS_STREAK: Final = 8  # after this many misses in a row, one key in this many is looked for in the block cache
+MISS_STREAK: Final = 8  # after N consecutive misses, only every Nth get probes the block cache
 SECONDARY_DIR: Final = "secondary"  # holds only the secondary instance's info log
 VERSION_PROPERTY: Final = "rocksdb.current-super-version-number"  # changes with the set of files
 _UNKNOWN: Final = object()
@@ -74,7 +74,7 @@ class Prefetcher:
         return True
 
     def is_likely_cached(self, key: bytes) -> bool:
-        """Like `is_cached`, but while nearly all keys miss the block cache, it searches that only for a sample."""
+        """Like `is_cached`, but while nearly all keys miss the block cache, it probes it only for a sample."""
         if self._caches.rows.has(key):
             return True
         self._miss_streak += 1
