@@ -31,6 +31,7 @@ from rethinkdb.ql2_pb2 import VersionDummy
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.exact_bytes import compact_copy
 
+log = logging.getLogger("rewinddb.dump")
 r = RethinkDB()
 logging.getLogger("rethinkdb.logger").addHandler(logging.NullHandler())  # or it also prints what it raises
 RAW_FORMATS = {"time_format": "raw", "binary_format": "raw"}
@@ -43,6 +44,7 @@ CONNECT_TIMEOUT_S = 2.5  # for connecting and logging in; the longer timeout app
 BUSY_CONNECT_TIMEOUT_S = 20.0
 HANDSHAKE_PROBE_TIMEOUT_S = 1.0
 HANDSHAKE_MAGIC = VersionDummy.Version.V1_0.to_bytes(4, "little")
+HANDSHAKE_PROBE = HANDSHAKE_MAGIC + b" / HTTP/1.1\r\n\r\n"  # a web port responds only to a complete request
 # What the driver raises when the peer does not speak the driver protocol.
 PROTOCOL_ERRORS = (json.JSONDecodeError, UnicodeDecodeError, AttributeError, KeyError)
 CONNECTION_ERRORS = (ReqlDriverError, ReqlTimeoutError)
@@ -73,7 +75,7 @@ class ConnectionParams:
             try:
                 return connect(timeout=CONNECT_TIMEOUT_S)
             except ReqlTimeoutError:
-                if not self._is_driver_port():
+                if not self._may_be_driver_port():
                     raise
                 return connect(timeout=BUSY_CONNECT_TIMEOUT_S)
         except ReqlError as error:
@@ -97,15 +99,22 @@ class ConnectionParams:
             failed = ToolFailed if isinstance(error, ReqlAuthError) else ServerUnreachable
             raise failed(f"Unable to connect to server: {error.message.rstrip('.')}.", hint) from error
 
-    def _is_driver_port(self) -> bool:
-        """Whether the port answers the driver handshake. A busy server does, before it checks the password."""
+    def _may_be_driver_port(self) -> bool:
+        """Whether the port answers the driver handshake, as a busy server does before it checks the password.
+
+        Silence does not rule the port out: the server may be stalled, or a branch may still be starting.
+        """
         try:
             with socket.create_connection((self.host, self.port), HANDSHAKE_PROBE_TIMEOUT_S) as plain:
                 context = ssl.create_default_context(cafile=self.tls_cert) if self.tls_cert else None
-                stream = context.wrap_socket(plain, server_hostname=self.host) if context else plain
-                with stream:
-                    stream.sendall(HANDSHAKE_MAGIC)
-                    return stream.recv(1) == b"{"
+                try:
+                    with context.wrap_socket(plain, server_hostname=self.host) if context else plain as stream:
+                        stream.sendall(HANDSHAKE_PROBE)
+                        return stream.recv(1) == b"{"
+                except TimeoutError:
+                    text = "%s:%d does not respond and may not be a driver port. Waiting up to %.0f seconds."
+                    log.warning(text, self.host, self.port, BUSY_CONNECT_TIMEOUT_S)
+                    return True
         except OSError:
             return False
 

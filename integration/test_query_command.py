@@ -100,6 +100,21 @@ def test_past_and_branch_leave_the_present_alone(server, shop):
     SYSTEM.table("branches").get("shell").delete().run(shop)
 
 
+def test_stalled_branch_is_waited_for(server, shop):
+    branch = SYSTEM.table("branches").get("slow")
+    SYSTEM.table("branches").insert({"name": "slow"}).run(shop)
+    assert query(server, "--branch", "slow", "1") == "1\n"
+    pid = branch["pid"].run(shop)
+    os.kill(pid, signal.SIGSTOP)
+    command = [*COMMAND, *words(server, "query", "--branch", "slow", 'r.table("people").count()')]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+        notice = process.stderr.readline()
+        os.kill(pid, signal.SIGCONT)
+        assert (process.stdout.read(), process.wait(DEADLINE_S)) == ("2\n", 0), notice
+    assert "Waiting up to 20 seconds" in notice
+    branch.delete().run(shop)
+
+
 def test_interrupt_cancels_the_query(server, shop):
     with subprocess.Popen([*COMMAND, *words(server, "query", ENDLESS)], stderr=subprocess.PIPE) as process:
         until(lambda: endless_jobs(shop))

@@ -12,7 +12,7 @@ from rethinkdb.errors import ReqlDriverError, ReqlTimeoutError
 
 from rewinddb.dump import driver_client
 from rewinddb.dump.driver_client import (
-    HANDSHAKE_MAGIC,
+    HANDSHAKE_PROBE,
     MAX_ATTEMPTS,
     RECONNECT_TIMEOUT_S,
     ConnectionParams,
@@ -85,6 +85,7 @@ class ClosingPort(Port):
 def short_timeouts(monkeypatch):
     monkeypatch.setattr(driver_client, "CONNECT_TIMEOUT_S", 0.1)
     monkeypatch.setattr(driver_client, "HANDSHAKE_PROBE_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(driver_client, "BUSY_CONNECT_TIMEOUT_S", 0.3)
 
 
 @pytest.mark.parametrize("answer", [b"", b"SSH-2.0-OpenSSH\r\n", b"J\0\0\0\n5.7", b"HTTP/1.1 400\0", b"[1]\0"])
@@ -107,11 +108,13 @@ def test_non_ascii_user_is_rejected():
         ConnectionParams(user="jörg").connect()
 
 
-def test_busy_server_gets_longer_timeout(short_timeouts, monkeypatch):
-    monkeypatch.setattr(driver_client, "BUSY_CONNECT_TIMEOUT_S", 0.3)
+@pytest.mark.parametrize("greeting", [b'{"success":true', b""], ids=["busy", "stalled"])
+def test_slow_server_gets_longer_timeout(short_timeouts, monkeypatch, caplog, greeting):
+    monkeypatch.setattr(driver_client, "BUSY_CONNECT_TIMEOUT_S", 20)
     refusal = b'{"success":false,"error":"the third time I answered","error_code":12}\0'
-    with Port(b"", b'{"success":true', refusal) as port, pytest.raises(ToolFailed, match="the third time I answered"):
+    with Port(b"", greeting, refusal) as port, pytest.raises(ToolFailed, match="the third time I answered"):
         ConnectionParams("127.0.0.1", port.number).connect()
+    assert greeting or "may not be a driver port" in caplog.text
 
 
 def test_wrong_port_is_reported_within_five_seconds():
@@ -244,7 +247,7 @@ def test_only_a_driver_port_gets_longer_timeout(monkeypatch, answer, tries):
     class Greeted(Port):
         def _serve(self):
             with self._socket.accept()[0] as link:
-                heard.append(link.recv(4))
+                heard.append(link.recv(100))
                 link.sendall(answer)
 
     monkeypatch.setattr(driver_client, "r", SimpleNamespace(connect=connect))
@@ -252,7 +255,7 @@ def test_only_a_driver_port_gets_longer_timeout(monkeypatch, answer, tries):
     with Greeted() as port, pytest.raises(ServerUnreachable, match="driver port"):
         ConnectionParams("127.0.0.1", port.number).connect()
     assert (heard, limits) == (
-        [HANDSHAKE_MAGIC],
+        [HANDSHAKE_PROBE],
         [driver_client.CONNECT_TIMEOUT_S, driver_client.BUSY_CONNECT_TIMEOUT_S][:tries],
     )
 
