@@ -21,6 +21,7 @@ from rewinddb.backup.vaults.manifest import SliceName
 from rewinddb.backup.vaults.sealing import DEFAULT_LEVEL, load_keyring
 from rewinddb.backup.vaults.vault import RETRY_DELAYS_S, Vault, VaultUnavailable, check_new_url, check_url
 from rewinddb.backup.vaults.vault_contents import check_keys
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
 from rewinddb.model.user_paths import expand_home
@@ -205,7 +206,7 @@ class VaultRef:
         return vault
 
 
-def claim_if_new(vault: Vault, cluster_id: str, is_known: bool, time_ms: int) -> None:
+def claim_if_new(vault: WritableVault, cluster_id: str, is_known: bool, time_ms: int) -> None:
     """Claims a vault for this cluster if it is new.
 
     Raises:
@@ -219,7 +220,7 @@ def claim_if_new(vault: Vault, cluster_id: str, is_known: bool, time_ms: int) ->
 
 
 def prepare_for_writing(
-    vault: Vault, cluster_id: str, is_known: bool, time_ms: int, segments: Collection[SliceName] | None = None
+    vault: WritableVault, cluster_id: str, is_known: bool, time_ms: int, segments: Collection[SliceName] | None = None
 ) -> None:
     """Combines `claim_if_new` and `check_keys` for the log archiver."""
     claim_if_new(vault, cluster_id, is_known, time_ms)

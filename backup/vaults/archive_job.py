@@ -34,6 +34,7 @@ from rewinddb.backup.vaults.shipping import LastSegmentMissing, Shipper
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import LOG, MARKS
 from rewinddb.backup.vaults.writable import WritableVault
+from rewinddb.backup.vaults.writers import ServerJob
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import UnfitArchive
@@ -176,9 +177,10 @@ class ArchiveLoop:
                     f"{vault.url} is the location of the vault `{name}`, or a copy of it. Every vault needs its own.",
                     "To use a copy as a separate vault, delete its vault.json before adding it.",
                 )
-        prepare_for_writing(vault, request.cluster_id, self._is_known, self._now_ms())
+        data_dir = request.log_dir.parent
+        prepare_for_writing(ServerJob(data_dir).attach(vault), request.cluster_id, self._is_known, self._now_ms())
         if self._lease is None:
-            data_dir, self._has_lease = request.log_dir.parent, False
+            self._has_lease = False
             self._lease = WriterLease(vault, data_dir, self._report_token, host.seconds, host.sleep)
         lease = self._lease
         vault = WritableVault(vault, lease)

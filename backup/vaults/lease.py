@@ -190,6 +190,8 @@ def _describe_holder(vault: Vault, token: LeaseToken | None) -> str:
 class _ForTokens:
     """The permit for the lease's own tokens, which are written in order to obtain it."""
 
+    data_dir = None
+
     def confirm(self) -> None:
         pass
 
@@ -212,6 +214,7 @@ class WriterLease:
         sleep: Callable[[float], object] = time.sleep,
         number: Callable[[], str] = lambda: secrets.token_hex(8),
     ) -> None:
+        self.data_dir = data_dir
         self._number = number
         self._vault = WritableVault(vault, _ForTokens())
         self._label = vault.label()

@@ -21,7 +21,6 @@ from __future__ import annotations
 
 import json
 import re
-import secrets
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -192,25 +191,6 @@ class Vault:
                 "What the vault holds can still be restored (--vault URL); give the server a new vault.",
             ) from error
         return dict(label)
-
-    def claim(self, cluster_id: str, time_ms: int) -> None:
-        """Claims a new vault for this cluster. Raises UnfitArchive if it belongs to another.
-
-        The label gets a random ID, by which servers can check that they see the same vault.
-        """
-        label = self.label()
-        if label is not None:
-            if label["cluster_id"] != cluster_id:
-                raise UnfitArchive(
-                    f"The vault {self.url} belongs to the cluster {label['cluster_id']}, not to {cluster_id}.",
-                    "Every cluster needs a vault of its own: choose another directory. If this cluster has lost its "
-                    "data, restore them: start all servers with empty data directories and --bootstrap-vault "
-                    f"{self.url}.",
-                )
-            return
-        new = {"format": FORMAT, "id": secrets.token_hex(8), "cluster_id": cluster_id, "created_ms": time_ms}
-        text = json.dumps(new).encode()
-        self._with_retries(f"write {LABEL}", lambda store: store.write(self._path(LABEL), text, True))
 
     # -- internals
 

@@ -1,22 +1,31 @@
 """The only type through which a vault's objects can be written or deleted.
 
-Invariant: every write is preceded by a call of its `WritePermit`. `writers` has the permits of jobs and tools, and
-`lease.WriterLease` is that of the log archiver.
+Invariant: every write is preceded by a call of its `WritePermit`, except that of the label, without which no lease can
+exist. `writers` has the permits of jobs and tools, and `lease.WriterLease` is that of the log archiver.
 """
 
 from __future__ import annotations
 
+import json
+import secrets
 from collections.abc import Callable, Iterable
+from contextlib import nullcontext
 from operator import methodcaller
+from pathlib import Path
 from typing import Protocol
 
 from rewinddb.backup.stores.store import PARTIAL_MARKER, ObjectStore
 from rewinddb.backup.vaults.sealing import seal
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.vault import FORMAT, LABEL, Label, Vault
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.os_calls import locked_directory
 
 
 class WritePermit(Protocol):
+    @property
+    def data_dir(self) -> Path | None:
+        """The data directory of the server that writes, if it is a server."""
+
     def confirm(self) -> None:
         """Raises LeaseHeld unless its holder may write now."""
 
@@ -27,6 +36,23 @@ class WritableVault(Vault):
     def __init__(self, vault: Vault, permit: WritePermit) -> None:
         vars(self).update(vars(vault))
         self.permit = permit
+
+    def claim(self, cluster_id: str, time_ms: int) -> None:
+        """Claims a new vault for this cluster. Raises UnfitArchive if it belongs to another.
+
+        The label gets a random ID, by which servers can check that they see the same vault. A server's archiver and
+        jobs may all find the vault new, and stores have no exclusive creation, so they lock their data directory.
+        """
+        if (label := self.label()) is None:
+            data_dir = self.permit.data_dir
+            with nullcontext() if data_dir is None else locked_directory(data_dir):
+                label = self.label() or self._write_label(cluster_id, time_ms)
+        if label["cluster_id"] != cluster_id:
+            raise UnfitArchive(
+                f"The vault {self.url} belongs to the cluster {label['cluster_id']}, not to {cluster_id}.",
+                "Every cluster needs a vault of its own: choose another directory. If this cluster has lost its "
+                f"data, restore them: start all servers with empty data directories and --bootstrap-vault {self.url}.",
+            )
 
     def put(self, name: str, content: bytes, threads: int = 0) -> tuple[str, int]:
         """Seals and stores an object, and returns its stored hash and size. Never overwrites."""
@@ -82,6 +108,12 @@ class WritableVault(Vault):
     def delete_empty(self, directory: str) -> None:
         """Recursively removes empty directories, including `directory` itself."""
         self._write(f"remove {directory}", lambda store: store.delete_empty(self._path(directory)))
+
+    def _write_label(self, cluster_id: str, time_ms: int) -> Label:
+        label = {"format": FORMAT, "id": secrets.token_hex(8), "cluster_id": cluster_id, "created_ms": time_ms}
+        text = json.dumps(label).encode()
+        self._with_retries(f"write {LABEL}", lambda store: store.write(self._path(LABEL), text, True))
+        return label
 
     def _write(self, what: str, request: Callable[[ObjectStore], object]) -> None:
         self.permit.confirm()

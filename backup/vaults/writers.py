@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from math import inf
 from pathlib import Path
+from typing import ClassVar
 
 from msgspec import Struct
 
@@ -31,6 +32,8 @@ class ServerJob(Struct, tag="server", frozen=True):
 class OfflineTool(Struct, tag="offline", frozen=True):
     """A command that was given the vault's URL. It has no log of its own that could differ from the vault's."""
 
+    data_dir: ClassVar[None] = None
+
     def attach(self, vault: Vault) -> WritableVault:
         return WritableVault(vault, self)
 
@@ -49,14 +52,14 @@ class JobLease:
 
     def __init__(self, vault: Vault, job: ServerJob, seconds: MonotonicClock = boot_seconds) -> None:
         self._vault = vault
-        self._data_dir = job.data_dir
+        self.data_dir = job.data_dir
         self._token = job.leader_token
         self._seconds = seconds
         self._valid_until_s = -inf
 
     def confirm(self) -> None:
         if (now_s := self._seconds()) >= self._valid_until_s:
-            self._token = check_lease(self._vault, self._data_dir, self._token)
+            self._token = check_lease(self._vault, self.data_dir, self._token)
             self._valid_until_s = now_s + RENEW_INTERVAL_S
 
 

@@ -1,4 +1,4 @@
-"""Portable file syncs, atomic file replacement, and the system's clocks.
+"""Portable file syncs, atomic file replacement, directory locks, and the system's clocks.
 
 Operating systems differ in how to make a file durable and in which clock keeps running during suspend, so all code that
 needs either must use this module.
@@ -90,6 +90,17 @@ def write_atomically(
     """Replaces a file's contents through `atomic_file`. Raises OSError."""
     with atomic_file(path, mode=mode, sync=sync, temporary=temporary) as file:
         file.write(content)
+
+
+@contextmanager
+def locked_directory(path: Path) -> Iterator[None]:
+    """Waits until no other thread or process has locked a directory, and locks it for the block. Raises OSError."""
+    handle = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        fcntl.flock(handle, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(handle)
 
 
 wall_seconds: Final = cast(WallClock, time.time)

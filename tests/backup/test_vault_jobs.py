@@ -1,6 +1,7 @@
 """The handlers of one-shot vault workers. None writes to a location that is not this server's vault."""
 
 import random
+from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import replace
 from pathlib import Path
 
@@ -9,6 +10,7 @@ import pytest
 
 from rewinddb.backup import vault_jobs
 from rewinddb.backup.service.erasure.vault_jobs import PurgeVault, StoreErasures, purge_vault, store_erasures
+from rewinddb.backup.stores.directory import DirectoryStore
 from rewinddb.backup.vault_requests import (
     CaptureImage,
     CheckAccess,
@@ -71,7 +73,7 @@ def ref(location, is_known=True):
 
 
 def capture_request(location, label=None, is_known=True, lease_token=""):
-    writer = ServerJob(Path("/nowhere"), lease_token)
+    writer = ServerJob(Path(__file__).parent, lease_token)
     return CaptureImage(vault=ref(location, is_known), cluster_id="c1", label=label, writer=writer)
 
 
@@ -159,9 +161,10 @@ def test_capture_refuses_a_directory_with_another_label(tmp_path, label):
     assert pipe.sent == [] and files(tmp_path / "own") == ["vault.json"]
 
 
-def test_capture_refuses_an_empty_mount_point(tmp_path, label):
+@pytest.mark.parametrize("is_known", [True, False], ids=["claim recorded", "claim not yet recorded"])
+def test_capture_refuses_an_empty_mount_point(tmp_path, label, is_known):
     with pytest.raises(VaultMissing):
-        vault_jobs.capture(capture_request(tmp_path / "empty", label), Pipe())
+        vault_jobs.capture(capture_request(tmp_path / "empty", label, is_known), Pipe())
     assert not (tmp_path / "empty").exists()
 
 
@@ -354,3 +357,30 @@ def test_holds_are_idempotent_and_need_an_existing_backup():
         with pytest.raises(UnfitArchive, match="i3"):
             call(vault, "i3")
     assert list_contents(vault).held == {"i2"}
+
+
+@pytest.mark.parametrize("second", ["capture", "erasures", "sync"])
+def test_jobs_that_find_a_vault_new_together_write_one_label(tmp_path, directory, write, monkeypatch, second):
+    """A second label would invalidate the lease that the archiver acquired under the first."""
+    OfflineVault(f"file://{tmp_path}/source").claim("c1", 1)
+    writer, new = ServerJob(tmp_path), replace(ref(directory, is_known=False), cluster_id="c1")
+    handler, request = {
+        "capture": (vault_jobs.capture, CaptureImage(vault=new, cluster_id="c1", writer=writer)),
+        "erasures": (store_erasures, StoreErasures(vault=new, writer=writer, erasures=[ERASURE])),
+        "sync": (vault_jobs.sync, SyncVault(vault=ref(tmp_path / "source"), to=new, writer=writer)),
+    }[second]
+    labels, jobs, store = [], [], DirectoryStore.write
+
+    def slow_write(self, path, content, sync_directory):
+        if path.endswith("vault.json"):
+            labels.append(content)
+            if len(labels) == 1:
+                jobs.append(pool.submit(handler, request, Pipe(write)))
+                wait(jobs, timeout=0.3)
+        store(self, path, content, sync_directory)
+
+    monkeypatch.setattr(DirectoryStore, "write", slow_write)
+    with ThreadPoolExecutor() as pool:
+        writer.attach(new.open()).claim("c1", 1)
+        jobs[0].result()
+    assert labels == [(directory / "vault.json").read_bytes()]

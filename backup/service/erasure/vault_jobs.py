@@ -33,7 +33,7 @@ def store_erasures(request: StoreErasures, pipe: SimplePipe) -> None:
     ref = request.vault
     assert ref.cluster_id is not None
     opened = ref.open()
-    claim_if_new(opened, ref.cluster_id, ref.is_known, time.time_ns() // 1_000_000)
+    claim_if_new(request.writer.attach(opened), ref.cluster_id, ref.is_known, time.time_ns() // 1_000_000)
     with writing_to(opened, request.writer) as vault:
         add_erasures(vault, request.erasures, is_complete=True)
 

@@ -75,9 +75,9 @@ def test_truncated_segment_in_the_target_is_replaced(source, target):
 
 
 def test_each_object_is_read_back(source, target):
-    """Each read of the target fails once. The first two and the last are of its label."""
+    """Each read of the target fails once. The first three and the last are of its label."""
     count = len(objects(source))
-    for number in range(3, 3 + count):
+    for number in range(4, 4 + count):
         faulty = make_faulty(OfflineVault(f"{target.url}{number}"), at_operation(number, "flip", ("read",)))
         with pytest.raises(UnfitArchive, match="does not read back"):
             copy_vault(source, faulty, no_progress)

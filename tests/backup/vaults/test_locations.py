@@ -13,6 +13,7 @@ from rewinddb.backup.vaults.locations import (
     location_conflict,
     urls_overlap,
 )
+from rewinddb.backup.vaults.writers import OfflineTool
 from rewinddb.model.errors import BadSetting
 
 
@@ -91,7 +92,7 @@ def test_file_paths_become_absolute(tmp_path, home, field):
 @pytest.mark.parametrize("name", ["my backups", "100%20", "a#b?c", "ä"])
 def test_directory_url_round_trips(tmp_path, name):
     folder = tmp_path / name
-    open_vault(access_for_url(directory_url(str(folder)))).claim("c", 1)
+    OfflineTool().attach(open_vault(access_for_url(directory_url(str(folder))))).claim("c", 1)
     assert (folder / "vault.json").exists()
 
 
