@@ -6,7 +6,7 @@ field that is read, is not even scanned.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final, TypedDict
@@ -120,13 +120,14 @@ def decoder(fields: Fields) -> Decode:
     # The names come from a query. TypedDict's functional form accepts that, but a type checker cannot.
     shape = TypedDict("shape", dict.fromkeys(sorted(fields), Any), total=False)  # type: ignore[misc]
     complete = TypedDict("complete", dict.fromkeys(sorted(fields), Any))  # type: ignore[misc]
-    decode, decode_complete = msgspec.json.Decoder(shape).decode, msgspec.json.Decoder(complete).decode
+    decode = msgspec.json.Decoder(shape).decode
+    decode_complete: Callable[[bytes], list[Any]] = msgspec.json.Decoder(list[complete]).decode
 
     def decode_fields(texts: Sequence[bytes]) -> list[Any]:
         if len(texts) >= MIN_CUT_ROWS and (marker := _end_marker(texts[0], fields)):
             # A cut within a nested object leaves invalid JSON, and one before a field that is read leaves that missing.
             with suppress(*UNDECODABLE):
-                return [decode_complete(text[: text.find(marker)] + b"}") for text in texts]
+                return decode_complete(b"[%b}]" % b"},".join([text[: text.find(marker)] for text in texts]))
         try:
             return list(map(decode, texts))
         except UNDECODABLE:
@@ -143,6 +144,8 @@ def _end_marker(text: bytes, fields: Fields) -> bytes:
         names = list(_split_row(text))
         following = names[max(map(names.index, fields)) + 1]
     except (*UNDECODABLE, ValueError, IndexError):
+        return b""
+    if not following[:1].isidentifier():  # the marker could then begin inside a string
         return b""
     marker = b",%b:" % d.dumps(following)
     return marker if 0 < text.find(marker) <= len(text) - MIN_CUT_BYTES else b""
