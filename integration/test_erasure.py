@@ -3,6 +3,7 @@
 import json
 import random
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from rethinkdb import errors, r
@@ -199,6 +200,34 @@ def test_branches_and_copies_are_not_forgotten_with_the_history(start, config):
     assert row["warnings"] == []
     assert [PEOPLE.count().run(one) for one in (conn, older, migrated, nested)] == [0, 0, 0, 0]
     assert r.table("copy").count().run(conn) == 0
+
+
+@pytest.mark.parametrize("has_vault", [False, pytest.param(True, marks=pytest.mark.extended)])
+def test_history_stays_readable_during_purges(conn, server, tmp_path, has_vault):
+    r.table_create("people").run(conn)
+    PEOPLE.insert(r.range(20).map(lambda n: {"id": n})).run(conn)
+    if has_vault:
+        add_vault(conn, (tmp_path / "vault").as_uri())
+        done(conn)
+    reads = (
+        lambda conn: versions(conn, key=19),
+        lambda conn: done(conn, "restores", to="latest", table="test.people", replace=True, dry_run=True),
+    )
+
+    def repeat(read, purge):
+        with server.connect() as conn:
+            found = [read(conn)]
+            while not purge.done():
+                found.append(read(conn))
+            return found
+
+    with ThreadPoolExecutor(3) as pool:
+        for key in range(8):
+            purge = pool.submit(done, conn, "erasures", table="test.people", key=key, purge=True)
+            histories, restores = pool.map(repeat, reads, [purge, purge])
+            assert purge.result()["state"] == "successful"
+            assert all(found[-1]["row"] == {"id": 19} for found in histories)
+            assert not [warning for row in restores for warning in row["warnings"] if "could not be used" in warning]
 
 
 def test_versions_are_counted_for_each_key(conn, server):

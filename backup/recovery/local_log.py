@@ -63,6 +63,7 @@ class LocalLogInfo:
         folder: the WAL directory.
         terms: (first entry, raft_term) runs from `first_index` on.
         databases: (UUID, name) of the current databases.
+        generation: see `CheckpointManager`.
     """
 
     folder: Path
@@ -76,6 +77,7 @@ class LocalLogInfo:
     clock_steps: tuple[ClockStep, ...] = ()
     checkpoints_folder: Path | None = None
     checkpoints: tuple[Checkpoint, ...] = ()
+    generation: int = 0
 
     @classmethod
     def scan(cls, folder: Path, now_ms: int) -> LocalLogInfo:

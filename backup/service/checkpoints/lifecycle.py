@@ -94,6 +94,9 @@ class CheckpointManager:
     """The checkpoints of one server. Call `tick` once per second on the reactor thread.
 
     `disk` returns (free bytes, total bytes), and `in_thread` runs blocking calls.
+
+    Attributes:
+        generation: incremented before all history is deleted regardless of its readers.
     """
 
     def __init__(
@@ -115,6 +118,7 @@ class CheckpointManager:
         self._disk = disk
         self._in_thread = in_thread
         self._is_taking = self._is_deleting = self._is_stopped = self._has_delete_failed = False
+        self.generation = 0
         self._row_bytes = 0  # size of the files that only checkpoints link, as last measured
         self._freed_s = float("-inf")
         self._snapshots_installed = 0  # number of snapshots installed
@@ -170,6 +174,11 @@ class CheckpointManager:
         if not self._limits.disk_percent:
             return None
         return max(self._clocks.began_ms, self._clocks.retention_ms() - min(self._limits.keep_ms, DAY_MS))
+
+    @property
+    def is_deleting(self) -> bool:
+        """Whether `retained` may name files that are gone, or lack the checkpoint that is about to replace them."""
+        return self._is_deleting
 
     def retained(self) -> RetainedHistory:
         self._record_terms()
@@ -293,6 +302,7 @@ class CheckpointManager:
 
     async def _prune(self, everything: bool) -> None:
         """Deletes checkpoints that are too old, too large or of another history; or all, even locked ones."""
+        self.generation += everything
         existing = self._directory.checkpoints()  # excludes any that is completed meanwhile
         self._refresh()
         positioned = [] if everything else list(map(self._positions(0).place, self.available))

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
 from twisted.internet.defer import Deferred
 
+from rewinddb.backup.recovery.checkpoints import CheckpointDeleted
 from rewinddb.backup.recovery.history_source import HistorySource, SimpleHistoryRequest
 from rewinddb.backup.recovery.local_log import LocalLogInfo, LogSegmentReleased
 from rewinddb.backup.service.archiver import OK, STARTING, Archiver, LogState
@@ -39,6 +41,8 @@ ARCHIVE_WAIT_S: Final = 3.0
 POLL_S: Final = 0.05
 MAX_AHEAD_MS: Final = 4000  # more than the log's clock can lag the system clock, plus a second for rounding
 OUTSIDE_HISTORY: Final = ("NoBaseImage", "NotInLog", "OutsideHistory")  # as `WorkerFailed.kind`
+HISTORY_DELETED: Final = (LogSegmentReleased.__name__, CheckpointDeleted.__name__)
+MAX_RETRIES: Final = 2  # one purge can interrupt a read twice: it releases the log, and then deletes the checkpoints
 
 T = TypeVar("T")
 
@@ -109,10 +113,11 @@ class HistoryReader:
     async def describe_log(self, log_index: int) -> LocalLogInfo:
         """Describes the local log and checkpoints, once the log can be read up to an applied entry."""
         await self.wait_until_readable(log_index)
-        return self.current_log()
+        return await self._stable_log(0)
 
     def current_log(self) -> LocalLogInfo:
-        return self._local_log(self.now_ms(), self._state.archivable_index)
+        """Describes the local log at once. Its checkpoints may be unusable."""
+        return self._local_log(self.now_ms())
 
     def is_last_entry_at(self, log_index: int, time_ms: int) -> bool:
         """Whether the local log proves that nothing changed between an entry and a later time in the past.
@@ -128,28 +133,27 @@ class HistoryReader:
         return changed_ms is None or time_ms < changed_ms
 
     async def try_sources(
-        self, sources: Iterable[NamedSource], attempt: Callable[[str, HistorySource], Awaitable[T]]
+        self,
+        sources: Iterable[NamedSource],
+        attempt: Callable[[str, HistorySource], Awaitable[T]],
+        on_unusable: Callable[[str, WorkerFailed], None] = lambda name, error: None,
     ) -> T:
         """Returns the result from the first source that succeeds.
 
-        A source is retried without a damaged base backup, and once if its log was released during the read. Raises
+        A source is retried without a damaged base backup; `on_unusable` is told of such failures too. Raises
         WorkerFailed: at once for an error that is not the source's fault, or else the first source's error, since the
         others have less.
         """
         first: WorkerFailed | None = None
         for name, source in sources:
-            has_moved = False  # one retry suffices: the log is released only occasionally
             while True:
                 try:
-                    return await attempt(name, source)
+                    return await self._retry_if_deleted(partial(attempt, name), source)
                 except WorkerFailed as error:
                     if not error.is_of_source:
                         raise
-                    if error.kind == LogSegmentReleased.__name__ and not has_moved and source.log is not None:
-                        has_moved = True  # the same description would name the released segments again
-                        source = replace(source, log=self._local_log(source.now_ms, source.log.last_index))
-                        continue
                     log.warning("reading history from %s failed: %s", name, error)
+                    on_unusable(name, error)
                     first = first or error
                     if not error.image:
                         break
@@ -157,6 +161,34 @@ class HistoryReader:
                     source = replace(source, without=(*source.without, error.image))
         assert first is not None
         raise self._explain_in_branch(first) if self._is_branch else first
+
+    async def _retry_if_deleted(self, attempt: Callable[[HistorySource], Awaitable[T]], source: HistorySource) -> T:
+        """Repeats an attempt with the remaining local history if some was deleted during the read.
+
+        Files that vanish under a reader can cause any error, even one that reports corruption, so the generation
+        decides and not the error.
+        """
+        retries = 0
+        while True:
+            if self._is_outdated(source):
+                source = replace(source, log=await self._stable_log(source.now_ms))
+            try:
+                return await attempt(source)
+            except WorkerFailed as error:
+                is_outdated = self._is_outdated(source)
+                if source.log is None or not (is_outdated or error.kind in HISTORY_DELETED):
+                    raise
+                if retries < MAX_RETRIES:
+                    retries += 1
+                    source = replace(source, log=await self._stable_log(source.now_ms))
+                elif is_outdated:
+                    message = "A purge or a full disk deleted the server's history while it was being read."
+                    raise WorkerFailed(message, "Try again.", CheckpointDeleted.__name__, is_of_source=True) from error
+                else:
+                    raise
+
+    def _is_outdated(self, source: HistorySource) -> bool:
+        return source.log is not None and source.log.generation != self._checkpoints.generation
 
     def _explain_in_branch(self, error: WorkerFailed) -> WorkerFailed:
         """Replaces the advice to use a vault, which a branch cannot have."""
@@ -205,7 +237,7 @@ class HistoryReader:
         with the local log, which has what the vault lacks.
         """
         now_ms = await self._wait_for_targets(targets)
-        local_log = self._local_log(now_ms, self._state.archivable_index)
+        local_log = await self._stable_log(now_ms)
         local = HistorySource(log=local_log, now_ms=now_ms, is_chosen=vault is not None, scratch=self.scratch_dir)
         if isinstance(vault, VaultAccess):
             return [NamedSource(f"vault {vault.url}", replace(local, vault=VaultRef(vault)))]
@@ -249,12 +281,21 @@ class HistoryReader:
         images = (image for backup in self._documents.all(BACKUPS).values() for image in backup.images)
         return {one.image: one.manifest_sha256 for one in images if one.vault == vault and one.manifest_sha256}
 
-    def _local_log(self, now_ms: int, last_index: int) -> LocalLogInfo:
+    async def _stable_log(self, not_before_ms: int) -> LocalLogInfo:
+        """Describes the local log once no history is being deleted, and the log reaches the newest checkpoint."""
+        while True:
+            if not self._checkpoints.is_deleting:
+                info = self._local_log(max(self.now_ms(), not_before_ms))
+                if not info.checkpoints or info.checkpoints[-1].log_index <= info.last_index:
+                    return info
+            await self._sleeper.sleep(POLL_S)
+
+    def _local_log(self, now_ms: int) -> LocalLogInfo:
         retained, databases = self._checkpoints.retained(), self._documents.catalog().databases_by_uuid
         return LocalLogInfo(
             folder=Path(self._state.folder),
             first_index=retained.first_index,
-            last_index=last_index,
+            last_index=self._state.archivable_index,
             terms=retained.terms,
             now_ms=now_ms,
             databases=tuple((uuid, database.name) for uuid, database in databases.items()),
@@ -263,6 +304,7 @@ class HistoryReader:
             checkpoints_folder=retained.directory,
             checkpoints=retained.checkpoints,
             erasures=tuple(self._documents.all(ERASURE_LIST).values()),
+            generation=self._checkpoints.generation,
         )
 
     def _clock_steps(self) -> list[ClockStep]:

@@ -115,17 +115,16 @@ class RestoreRunner:
         async def from_source(name: str, source: HistorySource) -> _Attempt:
             job.check_cancelled()
             job.row = replace(job.row, phase=f"reading from {name}")
-            try:
-                return await self._from_source(job, scratch, source, warnings)
-            except WorkerFailed as error:
-                warnings.append(f"{name} could not be used: {error.message}")
-                raise
+            return await self._from_source(job, scratch, source, warnings)
+
+        def warn(name: str, error: WorkerFailed) -> None:
+            warnings.append(f"{name} could not be used: {error.message}")
 
         sources = await history.sources([job.row.to], parse_access(vault) if isinstance(vault, dict) else vault)
         if job.row.image is not None or job.row.history is not None:
             sources = [named for named in sources if named.source.vault is not None]
         try:
-            row, found, read, targets = await history.try_sources(sources, from_source)
+            row, found, read, targets = await history.try_sources(sources, from_source, warn)
         except WorkerFailed as error:
             raise RewindError(job.cancelled or str(error)) from error
         if row.keys is not None:

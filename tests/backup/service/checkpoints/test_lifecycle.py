@@ -222,7 +222,8 @@ def test_reclaim_deletes_locked_checkpoint(server):
     server.release_log()
     [checkpoint] = server.folder.checkpoints()
     reading = lock_checkpoint(server.folder.path / checkpoint.name)
-    assert server.checkpoints.reclaim()
+    assert server.checkpoints.generation == 0
+    assert server.checkpoints.reclaim() and server.checkpoints.generation == 1
     os.close(reading)
     assert (server.folder.checkpoints(), server.folder.log_files()) == ([], ())
     assert server.checkpoints.has_just_freed_space and not server.checkpoints.reclaim()

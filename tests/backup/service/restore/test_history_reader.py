@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 from twisted.internet.defer import DeferredLock, ensureDeferred, fail, succeed
 
+from rewinddb.backup.recovery.checkpoints import Checkpoint
 from rewinddb.backup.recovery.restore_jobs import DiffTargets, FindVersions
 from rewinddb.backup.service.checkpoints.lifecycle import RetainedHistory
 from rewinddb.backup.service.documents import VAULTS, parse_vault
@@ -32,6 +33,9 @@ class Server:
     cluster_id = "c"
     archivable_index = 8
     first_index = 9
+    generation = 0
+    is_deleting = False
+    checkpoints = ()
 
     def __init__(self):
         self.catalog = Catalog()
@@ -56,7 +60,7 @@ class Server:
         )
 
     def retained(self):
-        return RetainedHistory(1, ((0, 0),), Path("/kept"), ())
+        return RetainedHistory(1, ((0, 0),), Path("/kept"), self.checkpoints)
 
     def versions(self):
         return self.reader.run(FindVersions(table="a.b", key=1))
@@ -128,11 +132,40 @@ def test_damaged_image_is_excluded_on_retry(server):
     ]
 
 
-def test_released_log_is_retried_once(server):
-    answers = iter([fail(WorkerFailed("gone", kind="LogSegmentReleased", is_of_source=True)) for _ in range(3)])
+@pytest.mark.parametrize("kind", ["LogSegmentReleased", "CheckpointDeleted"])
+def test_deleted_history_is_retried_twice(server, kind):
+    answers = iter([fail(WorkerFailed("gone", kind=kind, is_of_source=True)) for _ in range(4)])
     server.answers = Answers(lambda name: next(answers, succeed({"rows": 8})))
     assert server.diff().result == {"rows": 8}
-    assert [name for name, _ in server.started] == ["far", "far", "near", "near"]
+    assert [name for name, _ in server.started] == ["far", "far", "far", "near", "near"]
+
+
+def test_any_error_during_a_purge_is_retried_with_the_new_checkpoint(server):
+    old, new = Checkpoint(4, 1, 4), Checkpoint(10, 1, 5)
+    server.checkpoints = (old,)
+    steps = iter([{"checkpoints": ()}, {"checkpoints": (new,), "is_deleting": False}, {"archivable_index": 10}])
+
+    def answer(name):
+        if server.generation:
+            return succeed({"rows": 1})
+        server.generation, server.is_deleting = 1, True
+        return fail(WorkerFailed("Corruption: no such file"))
+
+    server.answers = Answers(answer)
+    server.sleep = lambda seconds: succeed(vars(server).update(next(steps)))
+    assert server.diff().result == {"rows": 1}
+    logs = [request.source.log for _, request in server.started]
+    assert [(log.checkpoints, log.last_index) for log in logs] == [((old,), 8), ((new,), 10)]
+
+
+def test_repeated_purges_are_not_reported_as_corruption(server):
+    def answer(name):
+        server.generation += 1
+        return fail(WorkerFailed("Corruption: no such file"))
+
+    server.answers = Answers(answer)
+    error = "A purge or a full disk deleted the server's history while it was being read. Try again."
+    assert ask_both(server) == [error, error]
 
 
 class Answers:

@@ -60,6 +60,9 @@ class Job:
 class Server:
     """Fakes the launcher, its worker, the fibers and the compactions."""
 
+    generation = 0
+    is_deleting = False
+
     def __init__(self, folder: Path) -> None:
         self.clock = Clock()
         self.seconds, self.call_later = self.clock.seconds, self.clock.callLater
