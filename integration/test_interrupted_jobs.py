@@ -255,7 +255,8 @@ def test_backup_that_is_cancelled_after_its_manifest_names_it(start, tmp_path):
     assert stored["image"] in world.images(), text
 
 
-def test_deletion_is_completed_after_a_kill(start, tmp_path):
+@pytest.mark.parametrize(("task", "finished"), [("delete", 1), ("delete", 2), ("expire", 1)])
+def test_deletion_is_completed_after_a_kill(start, tmp_path, task, finished):
     world = World(partial(start, "--readers", "0"), tmp_path)
     add_vault(world.conn, (tmp_path / "vault").as_uri())
     backups = []
@@ -264,15 +265,49 @@ def test_deletion_is_completed_after_a_kill(start, tmp_path):
         backups.append(done(world.conn, full=True))
     first, second, last = (row["images"][0]["image"] for row in backups)
     request = {"id": "d", "name": "d", "task": "delete", "images": [first, second]}
+    if task == "expire":
+        request = {"id": "d", "name": "d", "task": "expire"}
+        SYSTEM.table("vaults").update({"retention": {"keep_images": 1}}).run(world.conn)
 
-    def delete_first():  # as if the worker had got that far
-        shutil.rmtree(tmp_path / "vault" / "images" / first)
+    def delete_some():  # as if the worker had got that far
+        for image in (first, second)[:finished]:
+            shutil.rmtree(tmp_path / "vault" / "images" / image)
 
-    world.interrupt("backup_tasks", request, 1, KILL, while_paused=delete_first)
+    world.interrupt("backup_tasks", request, 1, KILL, while_paused=delete_some)
 
     assert world.report("backup_tasks", "d")[0]
+    result = SYSTEM.table("backup_tasks").get("d")["result"]["main"].run(world.conn)
+    assert sorted(result["images"]) == sorted([first, second])
     assert set(world.images()) & {first, second, last} == {last}
     assert SYSTEM.table("backups").get(backups[0]["id"])["images"][0]["expired"].run(world.conn)
+
+
+def test_deletion_with_a_wrong_name_is_refused_after_a_kill(start, tmp_path):
+    world = World(partial(start, "--readers", "0"), tmp_path)
+    add_vault(world.conn, (tmp_path / "vault").as_uri())
+    first = done(world.conn)["images"][0]["image"]
+    world.fill("new")
+    done(world.conn, full=True)
+
+    world.interrupt("backup_tasks", {"id": "d", "name": "d", "task": "delete", "images": [first, "typo"]}, 1, KILL)
+
+    is_successful, text = world.report("backup_tasks", "d")
+    assert not is_successful and "typo" in text, text
+    assert first in world.images()
+
+
+def test_damaged_backup_is_not_taken_for_deleted_after_a_kill(start, tmp_path):
+    world = World(partial(start, "--readers", "0"), tmp_path)
+    add_vault(world.conn, (tmp_path / "vault").as_uri())
+    first = done(world.conn)["images"][0]["image"]
+    world.fill("new")
+    done(world.conn, full=True)
+    manifest = tmp_path / "vault" / "images" / first / "manifest"
+    manifest.write_bytes(b"damaged")
+
+    world.interrupt("backup_tasks", {"id": "d", "name": "d", "task": "delete", "images": [first]}, 1, KILL)
+
+    assert world.report("backup_tasks", "d")[0] == (not manifest.exists())
 
 
 class CutoverWorld(World):

@@ -38,6 +38,7 @@ from rewinddb.backup.vaults.access import VaultMissing, VaultRef
 from rewinddb.backup.vaults.inventory import VaultListing
 from rewinddb.backup.vaults.manifest import ImageSummary
 from rewinddb.backup.vaults.retention import parse_policy
+from rewinddb.backup.vaults.vault_contents import manifest_name
 from rewinddb.backup.vaults.writers import ServerJob
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace, to_datum
@@ -84,20 +85,20 @@ class VaultTaskRunner:
 
     async def run_task(self, job: Job[TaskJob], is_repeated: bool = False) -> TaskJob:
         """Runs a task on each of its vaults in turn. Failures are reported after all have been tried."""
-        resumes_deletion = is_repeated and job.row.task == "delete"  # then a missing base backup counts as deleted
-        skip_missing = resumes_deletion or len(job.row.vaults) > 1
         results: dict[str, TaskResult] = {}
         failures: list[str] = []
         try:
             for name in job.row.vaults:
                 try:
-                    result = await self._run_on_vault(job, self._vault(name), skip_missing)
+                    vault = self._vault(name)
+                    deleted = await self._already_deleted(job.row, vault) if is_repeated else []
+                    result = await self._run_on_vault(job, vault, deleted)
                 except RewindError as error:
                     job.check_cancelled()
                     failures.append(f"in vault {name}: {error}")
                     continue
-                if resumes_deletion and isinstance(result, DeletionReport):
-                    result = structs.replace(result, images=list(dict.fromkeys(job.row.images)))
+                if deleted and isinstance(result, DeletionReport):
+                    result = structs.replace(result, images=list(dict.fromkeys([*deleted, *result.images])))
                 results[name] = result
                 job.row = replace(job.row, result=to_datum(results))
                 if problems := _problems(result):
@@ -143,7 +144,21 @@ class VaultTaskRunner:
     def _owned_ref(self, vault: VaultDocument) -> VaultRef:
         return VaultRef(vault.access, vault.claimed, self._context.cluster_id)
 
-    async def _run_on_vault(self, job: Job[TaskJob], vault: VaultDocument, skip_missing: bool) -> TaskResult:
+    async def _already_deleted(self, task: TaskJob, vault: VaultDocument) -> list[str]:
+        """Returns what an interrupted task has deleted: the base backups of rows in `backups` that the vault lacks."""
+        if task.task not in ("delete", "expire"):
+            return []
+        written = [
+            image.image
+            for backup in self._documents.all(BACKUPS).values()
+            for image in backup.images
+            if image.vault == vault.name and (image.image in task.images if task.images else not image.expired)
+        ]
+        listing = await self.wait_for(self._context.launcher.start(ListVault(vault=self._owned_ref(vault))))
+        stored = {manifest_name(image.image) for image in listing.images} | {one.name for one in listing.damaged}
+        return [image for image in written if manifest_name(image) not in stored]
+
+    async def _run_on_vault(self, job: Job[TaskJob], vault: VaultDocument, deleted: list[str]) -> TaskResult:
         def on_progress(report: Progress) -> None:
             if report.phase is not None:
                 job.row = replace(job.row, phase=f"{report.phase} of {vault.name}")
@@ -152,7 +167,8 @@ class VaultTaskRunner:
         job.check_cancelled()
         began_ms, scratch = self._documents.now_ms(), self._context.work_dir / f"scratch-{secrets.token_hex(6)}"
         self._context.work_dir.mkdir(parents=True, exist_ok=True)
-        request = self._request(job.row, vault, scratch, skip_missing)
+        remaining = [image for image in job.row.images if image not in deleted]
+        request = self._request(replace(job.row, images=remaining), vault, scratch)
         worker = self._context.launcher.start(request, on_progress=on_progress)
         job.on_cancel = worker.kill
         try:
@@ -166,8 +182,8 @@ class VaultTaskRunner:
             await self.refresh_listing(vault)
         return result
 
-    def _request(self, task: TaskJob, vault: VaultDocument, scratch: Path, skip_missing: bool) -> SimpleRequest[Any]:
-        ref, writer = self._owned_ref(vault), ServerJob(self._context.data_dir)
+    def _request(self, task: TaskJob, vault: VaultDocument, scratch: Path) -> SimpleRequest[Any]:
+        ref, writer, skip_missing = self._owned_ref(vault), ServerJob(self._context.data_dir), len(task.vaults) > 1
         match task.task:
             case "look":
                 return ListVault(vault=ref)
