@@ -96,7 +96,7 @@ class CheckpointManager:
     `disk` returns (free bytes, total bytes), and `in_thread` runs blocking calls.
 
     Attributes:
-        generation: incremented before all history is deleted regardless of its readers.
+        generation: incremented before each forced deletion of all history, so that readers can detect it.
     """
 
     def __init__(
@@ -302,7 +302,8 @@ class CheckpointManager:
 
     async def _prune(self, everything: bool) -> None:
         """Deletes checkpoints that are too old, too large or of another history; or all, even locked ones."""
-        self.generation += everything
+        if everything:
+            self.generation += 1
         existing = self._directory.checkpoints()  # excludes any that is completed meanwhile
         self._refresh()
         positioned = [] if everything else list(map(self._positions(0).place, self.available))

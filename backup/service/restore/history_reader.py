@@ -113,10 +113,10 @@ class HistoryReader:
     async def describe_log(self, log_index: int) -> LocalLogInfo:
         """Describes the local log and checkpoints, once the log can be read up to an applied entry."""
         await self.wait_until_readable(log_index)
-        return await self._stable_log(0)
+        return await self._stable_log()
 
     def current_log(self) -> LocalLogInfo:
-        """Describes the local log at once. Its checkpoints may be unusable."""
+        """Describes the local log without waiting, so it may list checkpoints that are being deleted."""
         return self._local_log(self.now_ms())
 
     def is_last_entry_at(self, log_index: int, time_ms: int) -> bool:
@@ -136,12 +136,12 @@ class HistoryReader:
         self,
         sources: Iterable[NamedSource],
         attempt: Callable[[str, HistorySource], Awaitable[T]],
-        on_unusable: Callable[[str, WorkerFailed], None] = lambda name, error: None,
+        on_source_error: Callable[[str, WorkerFailed], None] = lambda name, error: None,
     ) -> T:
         """Returns the result from the first source that succeeds.
 
-        A source is retried without a damaged base backup; `on_unusable` is told of such failures too. Raises
-        WorkerFailed: at once for an error that is not the source's fault, or else the first source's error, since the
+        A source is retried without a damaged base backup. `on_source_error` is called for each error that is the
+        source's fault. Raises WorkerFailed: at once for any other error, or else the first source's error, since the
         others have less.
         """
         first: WorkerFailed | None = None
@@ -153,7 +153,7 @@ class HistoryReader:
                     if not error.is_of_source:
                         raise
                     log.warning("reading history from %s failed: %s", name, error)
-                    on_unusable(name, error)
+                    on_source_error(name, error)
                     first = first or error
                     if not error.image:
                         break
@@ -163,31 +163,31 @@ class HistoryReader:
         raise self._explain_in_branch(first) if self._is_branch else first
 
     async def _retry_if_deleted(self, attempt: Callable[[HistorySource], Awaitable[T]], source: HistorySource) -> T:
-        """Repeats an attempt with the remaining local history if some was deleted during the read.
+        """Retries an attempt with the remaining local history if some was deleted during the read.
 
-        Files that vanish under a reader can cause any error, even one that reports corruption, so the generation
-        decides and not the error.
+        Deleting files during a read can cause any error, even one that reports corruption. Every error is therefore
+        retried if the generation has changed.
         """
         retries = 0
         while True:
-            if self._is_outdated(source):
+            if self._is_stale(source):
                 source = replace(source, log=await self._stable_log(source.now_ms))
             try:
                 return await attempt(source)
             except WorkerFailed as error:
-                is_outdated = self._is_outdated(source)
-                if source.log is None or not (is_outdated or error.kind in HISTORY_DELETED):
+                is_stale = self._is_stale(source)
+                if source.log is None or not (is_stale or error.kind in HISTORY_DELETED):
                     raise
                 if retries < MAX_RETRIES:
                     retries += 1
                     source = replace(source, log=await self._stable_log(source.now_ms))
-                elif is_outdated:
+                elif is_stale:
                     message = "A purge or a full disk deleted the server's history while it was being read."
                     raise WorkerFailed(message, "Try again.", CheckpointDeleted.__name__, is_of_source=True) from error
                 else:
                     raise
 
-    def _is_outdated(self, source: HistorySource) -> bool:
+    def _is_stale(self, source: HistorySource) -> bool:
         return source.log is not None and source.log.generation != self._checkpoints.generation
 
     def _explain_in_branch(self, error: WorkerFailed) -> WorkerFailed:
@@ -281,7 +281,7 @@ class HistoryReader:
         images = (image for backup in self._documents.all(BACKUPS).values() for image in backup.images)
         return {one.image: one.manifest_sha256 for one in images if one.vault == vault and one.manifest_sha256}
 
-    async def _stable_log(self, not_before_ms: int) -> LocalLogInfo:
+    async def _stable_log(self, not_before_ms: int = 0) -> LocalLogInfo:
         """Describes the local log once no history is being deleted, and the log reaches the newest checkpoint."""
         while True:
             if not self._checkpoints.is_deleting:
