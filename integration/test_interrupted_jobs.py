@@ -255,15 +255,19 @@ def test_backup_that_is_cancelled_after_its_manifest_names_it(start, tmp_path):
     assert stored["image"] in world.images(), text
 
 
+def world_with_full_backups(start, tmp_path, number):
+    """Returns the world and the names of its base backups, oldest first."""
+    world, images = World(partial(start, "--readers", "0"), tmp_path), []
+    add_vault(world.conn, (tmp_path / "vault").as_uri())
+    for value in range(number):
+        world.fill(value)
+        images.append(done(world.conn, id=f"b{value}", full=True)["images"][0]["image"])
+    return world, images
+
+
 @pytest.mark.parametrize(("task", "finished"), [("delete", 1), ("delete", 2), ("expire", 1)])
 def test_deletion_is_completed_after_a_kill(start, tmp_path, task, finished):
-    world = World(partial(start, "--readers", "0"), tmp_path)
-    add_vault(world.conn, (tmp_path / "vault").as_uri())
-    backups = []
-    for value in range(3):
-        world.fill(value)
-        backups.append(done(world.conn, full=True))
-    first, second, last = (row["images"][0]["image"] for row in backups)
+    world, (first, second, last) = world_with_full_backups(start, tmp_path, 3)
     request = {"id": "d", "name": "d", "task": "delete", "images": [first, second]}
     if task == "expire":
         request = {"id": "d", "name": "d", "task": "expire"}
@@ -279,15 +283,11 @@ def test_deletion_is_completed_after_a_kill(start, tmp_path, task, finished):
     result = SYSTEM.table("backup_tasks").get("d")["result"]["main"].run(world.conn)
     assert sorted(result["images"]) == sorted([first, second])
     assert set(world.images()) & {first, second, last} == {last}
-    assert SYSTEM.table("backups").get(backups[0]["id"])["images"][0]["expired"].run(world.conn)
+    assert SYSTEM.table("backups").get("b0")["images"][0]["expired"].run(world.conn)
 
 
-def test_deletion_with_a_wrong_name_is_refused_after_a_kill(start, tmp_path):
-    world = World(partial(start, "--readers", "0"), tmp_path)
-    add_vault(world.conn, (tmp_path / "vault").as_uri())
-    first = done(world.conn)["images"][0]["image"]
-    world.fill("new")
-    done(world.conn, full=True)
+def test_deletion_of_an_unknown_backup_is_rejected_after_a_kill(start, tmp_path):
+    world, (first, _) = world_with_full_backups(start, tmp_path, 2)
 
     world.interrupt("backup_tasks", {"id": "d", "name": "d", "task": "delete", "images": [first, "typo"]}, 1, KILL)
 
@@ -296,18 +296,27 @@ def test_deletion_with_a_wrong_name_is_refused_after_a_kill(start, tmp_path):
     assert first in world.images()
 
 
-def test_damaged_backup_is_not_taken_for_deleted_after_a_kill(start, tmp_path):
-    world = World(partial(start, "--readers", "0"), tmp_path)
-    add_vault(world.conn, (tmp_path / "vault").as_uri())
-    first = done(world.conn)["images"][0]["image"]
-    world.fill("new")
-    done(world.conn, full=True)
+def test_deletion_of_a_damaged_backup_is_completed_after_a_kill(start, tmp_path):
+    world, (first, _) = world_with_full_backups(start, tmp_path, 2)
     manifest = tmp_path / "vault" / "images" / first / "manifest"
     manifest.write_bytes(b"damaged")
 
     world.interrupt("backup_tasks", {"id": "d", "name": "d", "task": "delete", "images": [first]}, 1, KILL)
 
-    assert world.report("backup_tasks", "d")[0] == (not manifest.exists())
+    assert world.report("backup_tasks", "d")[0]
+    assert not manifest.exists()
+
+
+def test_expiry_after_a_kill_ignores_backups_at_the_previous_url(start, tmp_path):
+    world, _ = world_with_full_backups(start, tmp_path, 1)
+    SYSTEM.table("vaults").update({"url": (tmp_path / "new").as_uri()}).run(world.conn)
+    done(world.conn)
+    SYSTEM.table("vaults").update({"retention": {"keep_images": 1}}).run(world.conn)
+
+    world.interrupt("backup_tasks", {"id": "d", "name": "d", "task": "expire"}, 1, KILL)
+
+    assert world.report("backup_tasks", "d")[0]
+    assert SYSTEM.table("backup_tasks").get("d")["result"]["main"]["images"].run(world.conn) == []
 
 
 class CutoverWorld(World):

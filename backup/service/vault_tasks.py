@@ -145,14 +145,15 @@ class VaultTaskRunner:
         return VaultRef(vault.access, vault.claimed, self._context.cluster_id)
 
     async def _already_deleted(self, task: TaskJob, vault: VaultDocument) -> list[str]:
-        """Returns what an interrupted task has deleted: the base backups of rows in `backups` that the vault lacks."""
+        """Returns the base backups that the first attempt deleted: those in `backups` that the vault lacks."""
         if task.task not in ("delete", "expire"):
             return []
         written = [
             image.image
             for backup in self._documents.all(BACKUPS).values()
             for image in backup.images
-            if image.vault == vault.name and (image.image in task.images if task.images else not image.expired)
+            if (image.vault, image.url) == (vault.name, vault.url)
+            and (image.image in task.images if task.images else not image.expired)
         ]
         listing = await self.wait_for(self._context.launcher.start(ListVault(vault=self._owned_ref(vault))))
         stored = {manifest_name(image.image) for image in listing.images} | {one.name for one in listing.damaged}
