@@ -5,13 +5,16 @@ import resource
 import socket
 import threading
 import time
+from contextlib import ExitStack
 
+import psutil
 import pytest
 from rethinkdb import errors, r
 
 from integration.backup_kit import add_vault, done
 from integration.cluster_kit import wait_until
 from integration.raw_driver import LOG_IN
+from rewinddb.open_files import ENGINE_SHARE, RESERVED
 
 
 def port_of(server, kind):
@@ -69,3 +72,16 @@ def test_connections_cannot_exhaust_file_descriptors(start, tmp_path, limit, fla
     for conn in crowds[len(ports) :]:
         conn.close()
     wait_until(server.connect, "a new connection once the server has noticed the closed ones").close()
+
+
+def test_bursts_of_http_connections_stay_within_the_descriptor_budget(start):
+    server = start(limit=lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (128, 128)))
+    address, process = ("127.0.0.1", port_of(server, "administrative HTTP")), psutil.Process(server.pid)
+    with ExitStack() as held:
+        for _ in range(4):
+            process.suspend()  # so that it accepts the whole burst in one event loop iteration
+            for _ in range(40):
+                held.enter_context(socket.create_connection(address, 10))
+            process.resume()
+            time.sleep(0.5)
+        assert process.num_fds() <= 128 - 128 // ENGINE_SHARE - RESERVED

@@ -54,6 +54,7 @@ log = logging.getLogger("rewinddb.proxy")
 
 _REQUEST_TIMEOUT_S: Final = 60  # time for a request to be received
 _MAX_SOCKETS: Final = 2000
+_EXTRA_DESCRIPTORS: Final = 4  # allowed over the budget, since an evicted connection does not close immediately
 _ANONYMOUS_BODY_BYTES: Final = 65536  # largest body that is buffered before the credentials are checked
 
 
@@ -346,7 +347,9 @@ class _ConnectionLimitingFactory(policies.WrappingFactory):
 
     def buildProtocol(self, addr: Any) -> Any:
         is_full = len(self.protocols) >= _MAX_SOCKETS or DESCRIPTORS.refusal() is not None
-        return None if is_full and not self._evict_idle_connection() else super().buildProtocol(addr)
+        if is_full and (not self._evict_idle_connection() or DESCRIPTORS.free() < -_EXTRA_DESCRIPTORS):
+            return None
+        return super().buildProtocol(addr)
 
     def _evict_idle_connection(self) -> bool:
         idle = [
