@@ -43,7 +43,7 @@ def give_all_away() -> None:
 
     from rewinddb.app.assembly import Assembly
     from rewinddb.app.lifecycle import Lifecycle
-    from rewinddb.proxy.connection import HandoffState
+    from rewinddb.proxy.connection import HandoffState, SendConnection
     from rewinddb.server.readers.reader_handle import ReaderHandle
     from rewinddb.server.readers.supervisor import ReaderSupervisor
 
@@ -57,11 +57,13 @@ def give_all_away() -> None:
 
     keep = ReaderSupervisor._adopt
 
-    def take(readers: ReaderSupervisor, connection: socket.socket, known: HandoffState | None) -> None:
+    def take(
+        readers: ReaderSupervisor, connection: socket.socket, known: HandoffState | None, send_back: SendConnection
+    ) -> None:
         reader = least(readers)
         opens_feed = known is not None and known.rest  # on a follower, every reader would return it
         if reader is None or opens_feed or not reader.send_connection(connection.fileno(), known):
-            keep(readers, connection, known)
+            keep(readers, connection, known, send_back)
         else:
             connection.close()
 

@@ -5,7 +5,7 @@ import resource
 import socket
 import threading
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import psutil
 import pytest
@@ -14,7 +14,10 @@ from rethinkdb import errors, r
 from integration.backup_kit import add_vault, done
 from integration.cluster_kit import wait_until
 from integration.raw_driver import LOG_IN
+from integration.readers_kit import DEADLINE_S, PROCESSES, readers_of
 from rewinddb.open_files import ENGINE_SHARE, RESERVED
+from rewinddb.server.readers.placement import INITIAL_QUERIES
+from tests import pem
 
 
 def port_of(server, kind):
@@ -85,3 +88,35 @@ def test_bursts_of_http_connections_stay_within_the_descriptor_budget(start):
             process.resume()
             time.sleep(0.5)
         assert process.num_fds() <= 128 - 128 // ENGINE_SHARE - RESERVED
+
+
+def connect_until_refused(server, held, options):
+    connections = []
+    with suppress(errors.ReqlDriverError):
+        while True:
+            connections.append(held.enter_context(server.connect(**options)))
+    return connections
+
+
+@pytest.mark.own_placement
+@pytest.mark.parametrize("uses_tls", [False, True], ids=["plain", "TLS"])
+def test_connections_that_leave_readers_stay_within_the_descriptor_budget(start, tmp_path, uses_tls):
+    flags, options = ["--readers", "4"], {}
+    if uses_tls:
+        certificate_file, key_file = pem.make(tmp_path)
+        config = tmp_path / "tls.yaml"
+        config.write_text(f"driver: {{tls: {{certificate_file: {certificate_file}, key_file: {key_file}}}}}")
+        flags += ["--config", str(config)]
+        options = {"ssl": {"ca_certs": str(certificate_file)}}
+    server = start(*flags, limit=lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (256, 256)))
+    with server.connect(**options) as conn, ExitStack() as held:
+        r.table_create("t").run(conn)
+        wait_until(lambda: len(readers_of(conn)) == 4, "the readers", DEADLINE_S)
+        connections = connect_until_refused(server, held, options)
+        for _ in range(INITIAL_QUERIES + 2):  # readers pass connections that only write to the server
+            for connection in connections:
+                assert r.table("t").insert({}).run(connection, durability="soft")["inserted"] == 1
+        descriptors = [psutil.Process(row["pid"]).num_fds() for row in PROCESSES.run(conn)]
+        assert len(descriptors) == 5
+        assert max(descriptors) <= 256 - 256 // ENGINE_SHARE
+        assert len(connections) > 256 // 2  # more than one process admits

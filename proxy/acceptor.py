@@ -144,15 +144,20 @@ class Acceptor:
             refusal = DESCRIPTORS.refusal(connection.fileno())
             if refusal is None:
                 self._serve(connection)
-                continue
-            connection.setblocking(False)
-            with suppress(OSError):  # the client may have disconnected
-                connection.send(refusal_text(refusal))
-            connection.close()
+            else:
+                refuse(connection, refusal)
 
     def _resume_accepting(self, listening: socket.socket) -> None:
         if listening in self.listening and not self._uses_loop_server:
             self._loop.add_reader(listening.fileno(), self._accept, listening)
+
+
+def refuse(connection: socket.socket, reason: str) -> None:
+    """Sends the reason for a refusal to a new connection and closes it."""
+    connection.setblocking(False)
+    with suppress(OSError):  # the client may have disconnected
+        connection.send(refusal_text(reason))
+    connection.close()
 
 
 class _RejectingProtocol(asyncio.Protocol):

@@ -54,6 +54,7 @@ class HandoffState(msgspec.Struct, frozen=True, array_like=True):
         address: The driver's address, if the socket does not reveal it.
         is_local_client: Whether that address belongs to this machine.
         rest: A query that was received but not started.
+        is_pinned: Another process returned it for lack of file descriptors, so it does not move again.
     """
 
     login: Login
@@ -62,6 +63,7 @@ class HandoffState(msgspec.Struct, frozen=True, array_like=True):
     address: tuple[str, int] | None = None
     is_local_client: bool = False
     rest: bytes = b""
+    is_pinned: bool = False
 
 
 SendConnection = Callable[[int, HandoffState], bool]
@@ -218,7 +220,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         is_tls = hasattr(wire, "open_tunnel")  # TLS session keys cannot leave this process
         if is_tls or (self.handoff_state is not None and self.handoff_state.address is not None):
             state = msgspec.structs.replace(state, address=self.address, is_local_client=self._has_local_address())
-        if wire.is_closing():
+        if wire.is_closing() or (self.handoff_state is not None and self.handoff_state.is_pinned):
             is_sent = False
         elif is_tls:
             is_sent = wire.open_tunnel(lambda fd: send(fd, state))

@@ -142,8 +142,11 @@ class DriverListener:
         factory: Any = protocol.Factory.forProtocol(lambda: TwistedAdapter(self._make()))
         options: Any = self._tls
         secured = TLSMemoryBIOFactory(options, False, factory)
-        self._reactor.adoptStreamConnection(connection.fileno(), connection.family, secured)
-        connection.close()  # the reactor has duplicated the descriptor
+        # The reactor makes its own copy of the descriptor. That copy has to take the original's number: a low number
+        # that stayed free would make `DescriptorBudget` admit every connection.
+        with connection.dup() as duplicate:
+            connection.close()
+            self._reactor.adoptStreamConnection(duplicate.fileno(), duplicate.family, secured)
 
     def _adopted(self, adopting: asyncio.Future[Any]) -> None:
         self.adopting -= 1

@@ -12,6 +12,8 @@ import socket
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
+from rewinddb.open_files import DESCRIPTORS
+
 HIGH_WATER_BYTES: Final = 1 << 20  # above this many bytes unsent to the other process, reading from the driver pauses
 
 
@@ -92,7 +94,9 @@ class _SocketPairProtocol(asyncio.Protocol):
 
 
 def open_tunnel(driver: TlsTransport, address: tuple[str, int], send: Callable[[int], bool]) -> Tunnel | None:
-    """Hands the decrypted side of a connection to another process. Returns None if it cannot accept one now."""
+    """Hands the decrypted side of a connection to another process. Returns None if that is not possible now."""
+    if DESCRIPTORS.free() <= 0:
+        return None
     ours, theirs = socket.socketpair()
     with theirs:
         if not send(theirs.fileno()):

@@ -40,8 +40,8 @@ def test_descriptors_are_reserved_for_server_and_members(max_files, caplog):
     refused = next(number for number in range(max_files) if budget.refusal(number))
     assert max_files // 4 < refused < max_files * 3 // 4
     assert f"only {max_files} open files" in budget.refusal(refused)
-    assert budget.refusal(refused, is_member=True) is None
-    assert budget.refusal(max_files - 1, is_member=True)
+    assert budget.refusal(refused, may_use_reserve=True) is None
+    assert budget.refusal(max_files - 1, may_use_reserve=True)
     assert [f"may have {max_files} open files" in record.getMessage() for record in caplog.records] == [True]
     now[0] += WARN_EVERY_S
     budget.refusal(refused)

@@ -82,7 +82,7 @@ class ClusterPortFactory(Factory):
 
     def buildProtocol(self, addr: Any) -> ClusterPortConnection | None:
         """Accepts a connection unless a connection limit is reached."""
-        if self.unidentified >= MAX_UNIDENTIFIED or DESCRIPTORS.refusal(is_member=True) is not None:
+        if self.unidentified >= MAX_UNIDENTIFIED or DESCRIPTORS.refusal(may_use_reserve=True) is not None:
             return None
         return ClusterPortConnection(self, addr)
 

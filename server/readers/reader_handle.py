@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import msgspec
 
-from rewinddb.proxy.connection import HandoffState
+from rewinddb.proxy.connection import HandoffState, SendConnection
 from rewinddb.proxy.forward import Forwarder
 from rewinddb.server.host.cpu import cpu_wait_s, schedstat_of
 from rewinddb.server.readers.channel import MessageKind, QueryChannel, ReaderChannel
@@ -33,7 +33,7 @@ log = logging.getLogger("rewinddb.readers")
 COMMAND: Final = [sys.executable, "-m", "rewinddb.app.reader"]
 UNRESPONSIVE_TICKS: Final = 3  # a reader silent for this many seconds gets no new work
 ForwarderFactory = Callable[[QueryChannel], Forwarder]
-AdoptConnection = Callable[[socket.socket, HandoffState | None], None]
+AdoptConnection = Callable[[socket.socket, HandoffState | None, SendConnection], None]
 
 
 class ReaderHandle:
@@ -44,7 +44,7 @@ class ReaderHandle:
         on_exit: Called once the reader has exited or been killed.
         make_forwarder: Creates the object that runs the queries forwarded by the reader.
         make_peer: Creates the object that shares scans with it.
-        adopt: Receives connections that the server is to serve.
+        adopt: Receives connections that the server is to serve, and a function that returns one to the reader.
         is_scanner: Whether the reader is dedicated to long scans.
         slot: Its slot number; see `sizing.SharedMemoryBudget`.
     """
@@ -172,7 +172,7 @@ class ReaderHandle:
         if isinstance(state, int):  # a listening socket that the reader never received
             connection.close()
         else:
-            self._adopt(connection, state)
+            self._adopt(connection, state, self.send_connection)
 
     def end(self) -> None:
         """Kills the process and its connections. Connections still in transit to it are served by the server."""

@@ -22,12 +22,13 @@ from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import RewindError
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import Clients
-from rewinddb.proxy.connection import Connection, HandoffState
+from rewinddb.proxy.connection import HandoffState, SendConnection
 from rewinddb.proxy.listener import DriverListener
 from rewinddb.reql.query_stats import QueryStats
 from rewinddb.reql.traffic import TableCounters
 from rewinddb.server.data.log_retention import LogRetention
 from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.readers.adoption import adopt_connection
 from rewinddb.server.readers.channel import MessageKind, ReaderChannel
 from rewinddb.server.readers.messages import RaftTerms, ReaderSetup, ReaderStatus
 from rewinddb.server.readers.placement import ServerPlacement, rebalance
@@ -389,9 +390,9 @@ class ReaderSupervisor:
         own = len(self.clients.connections) + self._listener().adopting
         return target.connection_count < own and target.send_connection(connection.fileno())
 
-    def _adopt(self, connection: socket.socket, state: HandoffState | None) -> None:
+    def _adopt(self, connection: socket.socket, state: HandoffState | None, send_back: SendConnection) -> None:
         """Serves a connection that a reader passed back or never received."""
-        self._listener().adopt(connection, None if state is None else lambda: Connection(self.clients, state))
+        adopt_connection(self._listener(), self.clients, connection, state, send_back)
 
     def _least_loaded(self, is_new: bool = False) -> ReaderHandle | None:
         """The least loaded reader that long scans do not delay. `is_new`: the connection's workload is unknown."""

@@ -81,16 +81,17 @@ class DescriptorBudget:
         total = self._max_files()
         return total - total // ENGINE_SHARE - RESERVED - total // RESERVED_SHARE - _next_descriptor()
 
-    def refusal(self, number: int | None = None, is_member: bool = False) -> str | None:
+    def refusal(self, number: int | None = None, may_use_reserve: bool = False) -> str | None:
         """The reason for refusing a new connection, or None.
 
         Args:
             number: The connection's descriptor, or None if it has none yet.
-            is_member: The connection may be from another cluster member, which can use part of the reserve.
+            may_use_reserve: The connection may be from another cluster member, or is already logged in, and can
+                use half of the reserve.
         """
         total = self._max_files()
         others = RESERVED + total // RESERVED_SHARE
-        kept = total // ENGINE_SHARE + (others // 2 if is_member else others)
+        kept = total // ENGINE_SHARE + (others // 2 if may_use_reserve else others)
         if (_next_descriptor() if number is None else number) < total - kept:
             return None
         now_s = self._seconds()

@@ -897,6 +897,16 @@ def test_busy_connection_is_not_handed_off(movable, frame):
     assert connection.move(send)
 
 
+@pytest.mark.parametrize("is_pinned", [False, True])
+def test_returned_connection_opens_its_feed_without_another_handoff(movable, world, frame, is_pinned):
+    _, _, _, send, sent = movable
+    w = world()
+    w.clients.feed_target = lambda: send
+    state = HandoffState(Login("admin"), False, rest=frame(1, b"[1,[152,[]]]"), is_pinned=is_pinned)
+    Connection(w.clients, state).connected(FakeSocketTransport(), ("10.0.0.7", 4711))
+    assert (len(w.evaluator.contexts), len(sent)) == ((1, 0) if is_pinned else (0, 1))
+
+
 def test_unauthenticated_connection_is_not_handed_off(world, movable):
     w = world()
     _, _, _, send, sent = movable
