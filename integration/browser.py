@@ -10,6 +10,7 @@ from pathlib import Path
 import requests
 
 from integration import DEADLINE_S
+from integration.cluster_kit import free_port
 
 FLAGS = [
     "--headless=new",
@@ -38,10 +39,9 @@ class Browser:
     """One window. A selector is CSS, or text=... for the innermost element with exactly that text."""
 
     def __init__(self):
-        self._driver = subprocess.Popen(["chromedriver", "--port=0"], stdout=subprocess.PIPE, text=True)
-        port = next(
-            found[1] for line in self._driver.stdout if (found := re.search(r"successfully on port (\d+)", line))
-        )
+        port = free_port()  # with --port=0, chromedriver can choose a port that is in use
+        self._driver = subprocess.Popen(["chromedriver", f"--port={port}"], stdout=subprocess.PIPE, text=True)
+        assert any("started successfully" in line for line in self._driver.stdout), "chromedriver did not start"
         # Chromium's sandbox does not start as root.
         flags = [*FLAGS, "--no-sandbox"] if hasattr(os, "geteuid") and os.geteuid() == 0 else FLAGS
         capabilities = {

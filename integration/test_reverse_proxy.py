@@ -3,7 +3,6 @@
 import io
 import json
 import re
-import socket
 import struct
 import subprocess
 
@@ -11,7 +10,7 @@ import pycurl
 import pytest
 
 from integration import DEADLINE_S
-from integration.cluster_kit import wait_until
+from integration.cluster_kit import free_port, wait_until
 from tests import pem
 from tests.manual.code_blocks import read_blocks
 
@@ -21,12 +20,6 @@ EVENTS = "daemon off; pid {folder}/pid; error_log stderr; events {{}}\nhttp {{ a
 PATHS = " ".join(
     f"{kind}_temp_path {{folder}}/{kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
 )
-
-
-def free_port():
-    with socket.socket() as one:
-        one.bind(("127.0.0.1", 0))
-        return one.getsockname()[1]
 
 
 class Browser:
