@@ -13,7 +13,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.features_in_use import features_in_use
 from rewinddb.model.issue import Issue
-from rewinddb.server.cluster.members import current_members, read_members
+from rewinddb.server.cluster.members import current_members
 
 
 class FeatureGate:
@@ -54,7 +54,7 @@ class FeatureGate:
 
     def leader_issues(self, leader_id: int | None) -> Iterator[Issue]:
         """Reports a downgraded leader. It answers `current_issues` without `issues`, but lists those of followers."""
-        leader = read_members(self._catalog, self._cluster_id).get(leader_id or 0)
+        leader = current_members(self._catalog, self._cluster_id).get(leader_id or 0)
         if leader is None or leader_id == self._member_id:
             return
         for feature in self._required_features():
@@ -67,5 +67,5 @@ class FeatureGate:
 
     def _members_without(self, feature: str) -> list[str]:
         """Ignores this member, whose document is outdated for a moment after an upgrade."""
-        members = current_members(read_members(self._catalog, self._cluster_id))
+        members = current_members(self._catalog, self._cluster_id).values()
         return [one.name for one in members if one.member_id != self._member_id and feature not in one.features]

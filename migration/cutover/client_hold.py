@@ -54,15 +54,14 @@ class ClientHold:
 
     def missing(self, attempt: str) -> list[int]:
         """On the leader: the members that have not reported that their clients are held and their writes finished."""
-        present = [member for member, info in self._members.members.items() if not info.is_removed]
-        return [member for member in present if self._reports.get(member) != attempt]
+        return [member for member in self._members.members if self._reports.get(member) != attempt]
 
     def unreleased(self, job_id: str) -> list[str]:
         """On the leader: the names of the members that have not confirmed that their clients run again."""
         return [
             info.name
             for member, info in self._members.members.items()
-            if not info.is_removed and CONFIRMS_RELEASE in info.features
+            if CONFIRMS_RELEASE in info.features
             if self._reports.get(member) != _release_id(job_id)
         ]
 

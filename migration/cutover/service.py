@@ -179,7 +179,7 @@ class CutoverService:
         return [one for status in self._replication.statuses() for one in checks.replication_problems(status, now_s)]
 
     def _members(self) -> list[Member]:
-        return [member for member in self._server.cluster.members.values() if not member.is_removed]
+        return list(self._server.cluster.members.values())
 
     def _member_problems(self) -> Iterator[Problem]:
         for member in self._members():

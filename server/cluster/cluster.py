@@ -43,10 +43,11 @@ from rewinddb.server.cluster.members import (
     LocalMember,
     Member,
     choose_successor,
+    current_members,
     delete_foreign_members,
     must_step_down,
     next_conf_changes,
-    read_members,
+    read_member_documents,
     role_of,
     split_address,
 )
@@ -173,6 +174,7 @@ class Cluster:
         self._every_second_call = LoopingCall(self.every_second)
         self._every_second_call.clock = reactor
         self._members: dict[int, Member] = {}
+        self._member_documents: dict[int, Member] = {}
         self._members_revision = -1  # catalog revision of the cached members
         self._addresses: dict[int, str] = {}  # the addresses that members reported
         self._previous_leader: int | None = None
@@ -184,16 +186,26 @@ class Cluster:
 
     @property
     def members(self) -> dict[int, Member]:
-        """All member documents, as applied on this server."""
-        if self._members_revision != self._catalog.revision:
-            self._members = read_members(self._catalog, self.cluster_id)
-            self._members_revision = self._catalog.revision
+        """The `current_members`, as applied on this server."""
+        self._refresh_members()
         return self._members
+
+    @property
+    def _documents(self) -> dict[int, Member]:
+        """Includes the removed members."""
+        self._refresh_members()
+        return self._member_documents
+
+    def _refresh_members(self) -> None:
+        if self._members_revision != self._catalog.revision:
+            self._members = current_members(self._catalog, self.cluster_id)
+            self._member_documents = read_member_documents(self._catalog, self.cluster_id)
+            self._members_revision = self._catalog.revision
 
     @property
     def name(self) -> str:
         """This server's name in the cluster."""
-        return self.members[self.member_id].name if self.member_id in self.members else self.me.name
+        return self._documents[self.member_id].name if self.member_id in self._documents else self.me.name
 
     @property
     def conf(self) -> ConfState:
@@ -239,7 +251,7 @@ class Cluster:
 
     def admit(self, member_id: int, server_id: str) -> str:
         """Returns the reason for refusing a server's link, or "" (the `Admit` port of consensus/link_protocol)."""
-        member = self.members.get(member_id)
+        member = self._documents.get(member_id)
         if member is None:
             return ""  # it may have joined after the applied index; it must know the secret anyway
         if self._has_left(member):
@@ -326,8 +338,8 @@ class Cluster:
 
     def connect(self) -> None:
         """Connects the links to all known members."""
-        addresses = {member: address for member, address in self.me.peers.items() if member not in self.members}
-        for member in self.members.values():
+        addresses = {member: address for member, address in self.me.peers.items() if member not in self._documents}
+        for member in self._documents.values():
             if not self._has_left(member):
                 addresses[member.member_id] = self._addresses.get(member.member_id, member.address)
         addresses.pop(self.member_id, None)
@@ -347,13 +359,13 @@ class Cluster:
         self._check_own_removal()
 
     def _check_own_removal(self) -> None:
-        own = self.members.get(self.member_id)
+        own = self._documents.get(self.member_id)
         if own is not None and self._has_left(own):
             self._on_removed(REMOVED_ERROR)
 
     def conf_changed(self) -> None:
         """Called after the Raft configuration has changed."""
-        for member in self.members.values():
+        for member in self._documents.values():
             if self._has_left(member):
                 self._links.send_query(member.member_id, REMOVAL_NOTICE)
         self._reactor.callLater(REMOVED_LINK_GRACE_S, self.connect)
@@ -422,7 +434,7 @@ class Cluster:
         node, core = self._node, self._node.core
         if not node.can_serve or node.applied_index < self._pending_change:
             return
-        members, conf = self.members, self.conf
+        members, conf = self._documents, self.conf
         if must_step_down(members, conf, self.member_id):
             self.step_down("it is being removed or demoted")
         changes = next_conf_changes(members, conf, self._follower_progress(), core.last_index, self.member_id)
@@ -472,7 +484,7 @@ class Cluster:
         unfit, unready = [], []
         for member in followers:
             status = self.status_of(member)
-            wanted = self.members[member].wanted if member in self.members else LEARNER
+            wanted = self._documents[member].wanted if member in self._documents else LEARNER
             if status is None or status.is_disk_low or wanted != "voter":
                 unfit.append(member)
             elif status.indexes_waiting:
@@ -510,7 +522,7 @@ class Cluster:
         """Keeps this member's document up to date, and creates it on the founding server."""
         if self._is_updating_document or self._node.leader_id is None:
             return
-        own = self.members.get(self.member_id)
+        own = self._documents.get(self.member_id)
         about = self._details()
         reported: dict[str, Any] = {
             "address": self.me.address,

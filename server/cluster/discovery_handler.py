@@ -100,7 +100,7 @@ class DiscoveryHandler:
             )
         is_learner = False
         for member in list(cluster.members.values()):
-            if member.address == request.address and member.server_id != request.server_id and not member.is_removed:
+            if member.address == request.address and member.server_id != request.server_id:
                 if cluster.status_of(member.member_id) is not None:
                     raise JoinRefused(f"Member {member.member_id} is still running at the address {request.address}.")
                 log.warning("member %d lost its disk: the server at its address is empty", member.member_id)

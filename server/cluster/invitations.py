@@ -23,7 +23,7 @@ from rewinddb.server.cluster.join_protocol import (
     encode_token,
     invitation_key,
 )
-from rewinddb.server.cluster.members import INVITATIONS, read_members
+from rewinddb.server.cluster.members import INVITATIONS, current_members
 from rewinddb.server.jobs.documents import time_at
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
 
@@ -95,9 +95,7 @@ def invitations_table(cluster: Cluster, has_port: bool = True) -> SystemTable:
             return dict(_invite(change, change.new))
         secret = secrets.token_bytes(SECRET_BYTES)
         row = _invite(change, {**change.new, "key": invitation_key(secret).hex()})
-        members = [
-            member for member in read_members(change.catalog, cluster.cluster_id).values() if not member.is_removed
-        ]
+        members = list(current_members(change.catalog, cluster.cluster_id).values())
         members.sort(key=lambda member: member.member_id != cluster.leader_id)
         addresses = tuple(member.address for member in members)
         row["token"] = encode_token(Invitation(addresses, cluster.cluster_id, change.key, secret))

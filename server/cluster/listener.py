@@ -264,7 +264,7 @@ def add_member(cluster: Cluster, secret: bytes, payload: JoiningServer, invitati
     about = {"address": payload.address, "version": payload.program, "features": list(payload.features)}
     fields = {"invitation": invitation_id, "server_id": payload.server_id, "name": payload.name, **about}
     row = cluster.run_query(insert_member(fields))["changes"][0]["new_val"]
-    addresses = {member.member_id: member.address for member in cluster.members.values() if not member.is_removed}
+    addresses = {member.member_id: member.address for member in cluster.members.values()}
     addresses.pop(row["id"], None)
     addresses.setdefault(cluster.member_id, cluster.me.address)
     log.info("server %s joins as member %d", payload.server_id, row["id"])

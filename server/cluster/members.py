@@ -12,7 +12,7 @@ This module does no I/O. It uses two collections of the catalog:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final
 
@@ -74,8 +74,14 @@ class Member:
         return (int(Kind.PUT_SYSTEM), MEMBERS, str(self.member_id), document)
 
 
-def read_members(catalog: Catalog, cluster_id: str) -> dict[int, Member]:
-    """Returns all current and former members by ID, with their current names from `server_config`.
+def current_members(catalog: Catalog, cluster_id: str) -> dict[int, Member]:
+    """Returns the members by ID, oldest first: voters and learners, reachable or not, until their removal commits."""
+    documents = read_member_documents(catalog, cluster_id)
+    return {member_id: member for member_id, member in sorted(documents.items()) if not member.is_removed}
+
+
+def read_member_documents(catalog: Catalog, cluster_id: str) -> dict[int, Member]:
+    """Returns current and former members by ID, with their names from `server_config`, for changes of membership.
 
     Ignores documents of another cluster, which restored data may contain.
     """
@@ -222,8 +228,3 @@ def split_address(address: str) -> tuple[str, int] | None:
         return None
     number = parse_port(port) if port.isascii() else None
     return (host, number) if colon and host and number is not None else None
-
-
-def current_members(members: Mapping[int, Member]) -> Sequence[Member]:
-    """Returns the current members, oldest first."""
-    return [members[member_id] for member_id in sorted(members) if not members[member_id].is_removed]

@@ -30,7 +30,7 @@ from rewinddb.server.cluster.members import (
     VOTER,
     Member,
     next_member_id,
-    read_members,
+    read_member_documents,
     removal_refusal,
     role_of,
     split_address,
@@ -81,12 +81,12 @@ def members_table(cluster: Cluster, allows_older_members: bool = False) -> Syste
     """Returns `rethinkdb.members`. RethinkDB has no such table, so it is usable but not listed."""
 
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
-        for member in read_members(env.data.catalog, cluster.cluster_id).values():
+        for member in read_member_documents(env.data.catalog, cluster.cluster_id).values():
             if not member.is_removed or role_of(member.member_id, cluster.conf):
                 yield _member_row(cluster, member)
 
     def write(change: RowChange) -> Row | None:
-        members = read_members(change.catalog, cluster.cluster_id)
+        members = read_member_documents(change.catalog, cluster.cluster_id)
         if change.old is None:
             return None if change.new is None else _add(cluster, change, members, allows_older_members)
         member = members[change.old["id"]]

@@ -14,7 +14,7 @@ from rewinddb.server.cluster.discovery_client import REQUEST_ERRORS, DiscoveryCl
 from rewinddb.server.cluster.discovery_protocol import PeerState, StateRequest
 from rewinddb.server.cluster.discovery_state import read_discovery_state, update_discovery_state
 from rewinddb.server.cluster.member_queries import delete_member
-from rewinddb.server.cluster.members import Member, current_members
+from rewinddb.server.cluster.members import Member
 from rewinddb.server.host.data_directory import DataDirectory
 
 log = logging.getLogger("rewinddb.server")
@@ -88,7 +88,7 @@ class ScaleDownMonitor:
         return True
 
     def _members(self) -> list[Member]:
-        return [member for member in current_members(self._cluster.members) if member.address in self._dropped]
+        return [member for member in self._cluster.members.values() if member.address in self._dropped]
 
     async def _remove(self, member: Member) -> None:
         cluster = self._cluster

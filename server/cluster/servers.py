@@ -22,7 +22,7 @@ def cluster_servers(cluster: Cluster, info: ServerInfo, catalog: Catalog) -> lis
     found = []
     for member_id, member in members.items():
         role = role_of(member_id, conf)
-        if not role or member.is_removed:
+        if not role:
             continue
         is_own = member_id == cluster.member_id
         links = cluster.linked_members(member_id)

@@ -102,6 +102,11 @@ class MemberErasures:
             branch_bytes=self._branches.sizes(),
         )
 
+    def names(self) -> dict[int, str]:
+        """Returns the names of the members by ID. A founder counts even before it has stored its document."""
+        cluster = self._server.cluster
+        return {cluster.member_id: cluster.name} | {one.member_id: one.name for one in cluster.members.values()}
+
     def state_of(self, member_id: int) -> MemberState | None:
         """Returns a member's recent state, or None if it is unreachable."""
         if member_id == self._server.cluster.member_id:

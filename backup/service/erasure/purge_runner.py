@@ -58,7 +58,7 @@ class PurgeRunner:
             await backups.tasks.refresh_listing(vault)
 
     async def request_of_members(self, log_index: int) -> None:
-        request = PurgeRequest(log_index=log_index, members=sorted(self._server.cluster.members))
+        request = PurgeRequest(log_index=log_index, members=sorted(self._member.names()))
         await self._documents.change(lambda catalog: [PURGES.put(catalog, PURGE_KEY, request)])
 
     def tick(self) -> None:
@@ -70,7 +70,7 @@ class PurgeRunner:
         request = PURGES.get(catalog, PURGE_KEY)
         if request is None:
             return
-        states = {one: self._member.state_of(one) for one in request.members if one in self._server.cluster.members}
+        states = {one: self._member.state_of(one) for one in request.members if one in self._member.names()}
         pending = [one for one, state in states.items() if state is None or state.purged_index < request.log_index]
         if not pending:
             yield PURGES.delete(PURGE_KEY)

@@ -237,7 +237,7 @@ class ErasureRunner:
 
     def _states(self) -> dict[str, MemberState | None]:
         """The state of each member, by name."""
-        return {one.name: self._member.state_of(member_id) for member_id, one in self._server.cluster.members.items()}
+        return {name: self._member.state_of(member_id) for member_id, name in self._member.names().items()}
 
     def forget_keys(self) -> None:
         """Drops the keys of jobs that were cancelled before they started, or that another leader has ended."""

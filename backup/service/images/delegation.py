@@ -90,7 +90,7 @@ def candidates(cluster: Cluster) -> Iterator[ImageCandidate]:
     """Yields the other responsive members. Meaningful only on the leader."""
     for member_id, member in cluster.members.items():
         stats = cluster.status_of(member_id)
-        if member_id == cluster.member_id or member.is_removed or stats is None:
+        if member_id == cluster.member_id or stats is None:
             continue
         row = cluster.member_status_fields(member)
         yield ImageCandidate(

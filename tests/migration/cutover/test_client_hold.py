@@ -41,8 +41,7 @@ class Member:
     def __init__(self, number, world):
         self.member_id = number
         self.leader_id = 1
-        self.members = {one: SimpleNamespace(is_removed=False, name=f"s{one}", features=FEATURES) for one in (1, 2)}
-        self.members[3] = SimpleNamespace(is_removed=True)
+        self.members = {one: SimpleNamespace(name=f"s{one}", features=FEATURES) for one in (1, 2)}
         self.switch = FakeSwitch(writes=3 * number)
         self._world = world
         self.held = ClientHold(lambda: world.catalog, self.switch, self, world.clock.callLater, world.clock.seconds)

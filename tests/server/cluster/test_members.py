@@ -23,7 +23,7 @@ from rewinddb.server.cluster.members import (
     must_step_down,
     next_conf_changes,
     next_member_id,
-    read_members,
+    read_member_documents,
     removal_refusal,
     role_of,
     split_address,
@@ -132,7 +132,7 @@ def test_documents_of_another_cluster_are_ignored():
     mine = member(2, features=("a",), version="1", joined_ms=5, about={"pid": 1})
     catalog.apply(mine.effect())
     catalog.apply(replace(member(1), cluster_id="other").effect())
-    assert read_members(catalog, "c") == {2: mine}
+    assert read_member_documents(catalog, "c") == {2: mine}
     for effect in delete_foreign_members(catalog, "c"):
         catalog.apply(effect)
     assert set(catalog.documents("members")) == {"2"}
@@ -144,15 +144,15 @@ def test_name_comes_from_server_config():
         catalog.apply(effect)
     renamed = {"name": "gamma", "tags": ["default"], "cache_size_mb": "auto"}
     catalog.apply((int(Kind.PUT_SYSTEM), "servers", "server-2", renamed))
-    assert [one.name for one in read_members(catalog, "c").values()] == ["s1", "gamma"]
-    assert unique_name("gamma", read_members(catalog, "c").values(), 3) == "gamma_3"
+    assert [one.name for one in read_member_documents(catalog, "c").values()] == ["s1", "gamma"]
+    assert unique_name("gamma", read_member_documents(catalog, "c").values(), 3) == "gamma_3"
 
 
 def test_unknown_fields_are_ignored():
     catalog = Catalog()
     kind, collection, key, document = member(2).effect()
     catalog.apply((kind, collection, key, {**document, "from the future": 1}))
-    assert read_members(catalog, "c")[2] == member(2)
+    assert read_member_documents(catalog, "c")[2] == member(2)
 
 
 def test_removal_needs_a_remaining_quorum():

@@ -10,7 +10,7 @@ from rewinddb.model.errors import ReqlPermissionError
 from rewinddb.model.features import GATED_FEATURES
 from rewinddb.server.cluster.invitations import MAX_INVITATIONS, invitations_table
 from rewinddb.server.cluster.join_protocol import decode_token, invitation_key
-from rewinddb.server.cluster.members import LEARNER, REMOVED, VOTER, Member, read_members, role_of
+from rewinddb.server.cluster.members import LEARNER, REMOVED, VOTER, Member, read_member_documents, role_of
 from rewinddb.server.cluster.members_tables import members_table
 from tests.reql.conftest import SmallWorld
 from tests.user_documents import user_effect
@@ -44,7 +44,7 @@ class FakeCluster:
         if self.is_stuck:
             return
         voters, learners = [], []
-        for member in read_members(self.world.machine.catalog, "c").values():
+        for member in read_member_documents(self.world.machine.catalog, "c").values():
             if member.wanted != REMOVED:
                 (voters if member.wanted == VOTER else learners).append(member.member_id)
         self.conf = ConfState(tuple(voters), tuple(learners))
@@ -65,7 +65,7 @@ INVITATIONS = r.db("rethinkdb").table("invitations")
 
 
 def member(world, number):
-    return read_members(world.machine.catalog, "c")[number]
+    return read_member_documents(world.machine.catalog, "c")[number]
 
 
 def test_rows_show_roles(world):
@@ -191,7 +191,7 @@ def test_invitation_without_a_key_returns_a_token(world):
     invitation = decode_token(change["new_val"]["token"])
     assert invitation.invitation_id == answer["generated_keys"][0]
     assert set(invitation.addresses) == {
-        one.address for one in read_members(world.data.catalog, world.group.cluster_id).values()
+        one.address for one in read_member_documents(world.data.catalog, world.group.cluster_id).values()
     }
     kept = world.data.catalog.documents("invitations")[invitation.invitation_id]
     assert invitation_key(invitation.secret).hex() in str(kept) and invitation.secret.hex() not in str(kept)

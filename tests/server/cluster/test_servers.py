@@ -8,7 +8,7 @@ from typing import Any
 from rewinddb.consensus.messages import ConfState
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
-from rewinddb.server.cluster.members import LEARNER, REMOVED, Member
+from rewinddb.server.cluster.members import LEARNER, Member
 from rewinddb.server.cluster.servers import cluster_servers
 from rewinddb.server.cluster.service import server_details
 from rewinddb.server.system_tables import ServerInfo
@@ -41,7 +41,6 @@ def test_servers_have_the_reported_details() -> None:
         1: member(1),
         2: member(2, about=server_details(OTHER)),
         3: member(3, wanted=LEARNER),
-        4: member(4, wanted=REMOVED),
         5: member(5),
     }
     view = View(

@@ -8,7 +8,7 @@ from rewinddb.consensus.messages import ConfState
 
 def test_candidates_are_the_other_responsive_members():
     names = ("leader", "removed", "silent", "ok", "building indexes", "catching up")
-    members = {at: SimpleNamespace(name=name, is_removed=name == "removed") for at, name in enumerate(names, 1)}
+    members = {at: SimpleNamespace(name=name) for at, name in enumerate(names, 1) if name != "removed"}
     status = {
         at: SimpleNamespace(commit_index=50, applied_index=applied, is_disk_low=at == 6, indexes_waiting=int(at == 5))
         for at, applied in ((1, 50), (2, 50), (4, 30), (5, 50), (6, 55))
