@@ -125,7 +125,8 @@ metadata:
 spec:
   # A Job's template cannot be changed, so a finished Job would make the next `kubectl apply` with a new image fail.
   ttlSecondsAfterFinished: 0
-  backoffLimit: 20
+  # That also deletes a failed Job, with its logs. So this one never gives up, and stays listed until there are backups.
+  backoffLimit: 2147483647
   template:
     spec:
       restartPolicy: OnFailure

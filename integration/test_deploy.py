@@ -88,6 +88,14 @@ def test_the_manifest_applies_over_earlier_ones():
     }
 
 
+def test_the_backup_job_disappears_only_after_success():
+    """`ttlSecondsAfterFinished` also deletes a Job that has failed, so nothing may make it fail for good."""
+    [job] = [one["spec"] for one in yaml.safe_load_all(KUBERNETES.read_text()) if one["kind"] == "Job"]
+    assert job["backoffLimit"] == 2**31 - 1
+    assert not job.keys() & {"activeDeadlineSeconds", "podFailurePolicy"}
+    assert job["template"]["spec"]["restartPolicy"] == "OnFailure"  # one pod, and not one for each attempt
+
+
 def test_the_compose_file_is_valid():
     read = yaml.safe_load(COMPOSE.read_text())
     services = PyCompose.from_json(json.dumps(read)).service_names()
