@@ -33,6 +33,7 @@ READER = "rewinddb.app.reader"
 LONG_ELECTION_MS = 2000
 """An election timeout for tests that assume a stable leader. A failover must still fit into `LEADER_WAIT_S`."""
 PORTS = range(10_000, 20_000)  # below the ephemeral ports and those of branches
+PORT_RANGES = range(20_000, 28_000, 125)  # the first port of each; a test has up to 100 branches
 
 
 def wait_until(condition, what, deadline_s=DEADLINE_S):
@@ -147,10 +148,10 @@ class LinkProxies:
 
 
 @functools.cache
-def _own_ports():
+def _own_ports(pool):
     """Cycles through the ports that no other xdist worker uses, in random order."""
     worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
-    ports = list(PORTS[worker :: int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))])
+    ports = list(pool[worker :: int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))])
     secrets.SystemRandom().shuffle(ports)
     return itertools.cycle(ports)
 
@@ -158,13 +159,18 @@ def _own_ports():
 def free_port():
     """Returns a port that is free, and that no other test takes before its server starts or while it restarts."""
     while True:
-        port = next(_own_ports())
+        port = next(_own_ports(PORTS))
         with socket.socket() as probe:
             try:
                 probe.bind(("127.0.0.1", port))
             except OSError:
                 continue
             return port
+
+
+def free_port_range():
+    """Returns a value for `branches.first_port` whose following ports no other test takes."""
+    return next(_own_ports(PORT_RANGES))
 
 
 class Member:

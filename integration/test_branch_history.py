@@ -1,7 +1,6 @@
 """The history inside a branch, and `rewinddb branch diff`."""
 
 import json
-import random
 import re
 import shutil
 import subprocess
@@ -14,6 +13,7 @@ from rethinkdb import errors, r
 from integration.backup_kit import moment
 from integration.branch_kit import BRANCHES, enter, make
 from integration.cli import run_cli
+from integration.cluster_kit import free_port_range
 from rewinddb.app.server_process import COMMAND
 
 USERS = r.table("users")
@@ -24,7 +24,7 @@ MASK = json.dumps([["mask", USERS.update({"email": "masked"}).build()]], default
 def serve(start, tmp_path):
     """Starts the test's server, or starts it again. It has ten users with a secret email address."""
     config = tmp_path / "settings.yaml"
-    config.write_text(json.dumps({"branches": {"first_port": random.randrange(20_000, 28_000)}}))
+    config.write_text(json.dumps({"branches": {"first_port": free_port_range()}}))
 
     def serve():
         server = start("--config", str(config), data_dir=tmp_path / "data")

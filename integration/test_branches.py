@@ -4,7 +4,6 @@ import hashlib
 import itertools
 import json
 import os
-import random
 import re
 import signal
 import subprocess
@@ -19,7 +18,7 @@ from rethinkdb import errors, r
 from integration.backup_kit import SYSTEM, moment, until
 from integration.backup_kit import vault as vault_of
 from integration.branch_kit import BRANCHES, enter, make
-from integration.cluster_kit import LONG_ELECTION_MS, Cluster
+from integration.cluster_kit import LONG_ELECTION_MS, Cluster, free_port_range
 from integration.replication_kit import follow, in_sync
 from integration.small_disk import SmallDisk
 from rewinddb.app.server_process import COMMAND
@@ -31,7 +30,7 @@ HTTP_PORT = re.compile("administrative HTTP connections")
 @pytest.fixture
 def serve(start, tmp_path):
     """Starts the test's server. A restart keeps the port range for branches."""
-    first_port = random.randrange(20_000, 28_000)
+    first_port = free_port_range()
 
     def serve(*flags, branches=None, data_dir=tmp_path / "data", command=COMMAND, **sections):
         config = tmp_path / "settings.yaml"

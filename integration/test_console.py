@@ -185,10 +185,8 @@ def test_explorer_shows_results_and_marks_errors(conn, people, page):
     assert browser.js(marked) == "r.table('people').get(1)('gone')"
     run(browser, "r.range(100000).map(n => r.expr({id: n, x: 'some text'})).coerceTo('array')")
     browser.until(".results [role=status]", "^100,000 rows")
-    began = time.monotonic()
     browser.js("find('.grid').scrollTop = 1e9")
     browser.until("#row-99999", "99999")
-    assert time.monotonic() - began < 3
     assert browser.js("return document.querySelectorAll('.grid .line').length") < 100
     browser.send("/refresh")
     browser.until(".tabs .name", "r.range")

@@ -11,7 +11,7 @@ from rethinkdb import errors, r
 from integration.backup_kit import SYSTEM, add_vault, done, job, moment, shipped, until, vault
 from integration.branch_kit import enter, make
 from integration.cli import run_cli
-from integration.cluster_kit import Cluster
+from integration.cluster_kit import Cluster, free_port_range
 from integration.erasure_kit import files_with
 from integration.small_disk import SmallDisk
 from rewinddb.backup.vaults.sealing import read_key_file
@@ -28,7 +28,7 @@ NEEDLES = (KEY[2:], *SECRETS)  # a storage file may omit the start of a key
 def config(tmp_path):
     file = tmp_path / "settings.yaml"
     settings = {
-        "branches": {"first_port": random.randrange(20_000, 28_000)},
+        "branches": {"first_port": free_port_range()},
         "logging": {"audit_file": str(tmp_path / "audit.log")},
         "log": {"segment_bytes": 1 << 20},
     }
@@ -448,7 +448,7 @@ def test_purge_leaves_no_bytes(start, config, tmp_path):
 @pytest.mark.extended
 def test_cluster_erases_across_failover_and_purges_every_member(tmp_path):
     config = tmp_path / "settings.yaml"
-    settings = {"log": {"segment_bytes": 1 << 20}, "branches": {"first_port": random.randrange(20_000, 28_000)}}
+    settings = {"log": {"segment_bytes": 1 << 20}, "branches": {"first_port": free_port_range()}}
     config.write_text(json.dumps(settings))
     cluster = Cluster(tmp_path, "--config", str(config), is_proxied=False, election_timeout_ms=3000)
     try:
