@@ -39,10 +39,10 @@ class FilterWriter:
         name = filter_name(segment)
         stored = seal(name, build_filter(content), self._vault.keyring, self._vault.level).stored
         try:
-            self._vault.put_stored(name, stored, False, True)
+            self._vault.put_stored(name, stored, sync_directory=False, is_new=True)
         except UnfitArchive:  # that of a segment that was damaged and has been written again
             self._vault.delete(name)
-            self._vault.put_stored(name, stored, False, True)
+            self._vault.put_stored(name, stored, sync_directory=False, is_new=True)
 
     def write_queued(self, should_yield: Callable[[], bool]) -> None:
         if self._queued:

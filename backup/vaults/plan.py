@@ -16,7 +16,7 @@ from rewinddb.model.errors import RewindError
 LATEST: Final = "latest"
 
 ReadEntries = Callable[["ReplayPlan"], Iterable[tuple[int, int, int, bytes]]]
-"""Yields (log_index, raft_term, time_ms or 0, payload) for a plan's replays. See `recovery.entries.iter_entries`."""
+"""Yields (log_index, raft_term, time_ms or 0, payload) for a plan. See `recovery.log_entries.iter_entries`."""
 
 
 class NoBaseImage(RewindError):

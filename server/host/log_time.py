@@ -208,16 +208,22 @@ class LogTime:
 
     def _queue_step(self, last_index: int, by_ms: int) -> None:
         """Queues a step for recording in the log, if any entry was written since the previous step."""
-        began = self._settings.copy()  # a setting predates a reboot if entries would otherwise be out of order
-        while len(began) > 1 and began[-1].time_ms + by_ms < began[-1].before_ms - TOLERANCE // MS:
-            began.pop()
-        first = began[-1].first_index
-        if not began[-1].before_ms:  # another leader stepped it, perhaps a few entries before this server noticed
-            recorded = [step.last_index + 1 for step in parse_steps(self._documents(CLOCK_STEPS).values())]
-            first = max((index for index in recorded if index <= first), default=first)
+        first = self._first_index_affected_by(by_ms)
         if first <= last_index:
             doubted = min(max(first, self._doubted_index), last_index)
             self._unrecorded_steps.append(ClockStep(first, doubted, last_index, by_ms))
+
+    def _first_index_affected_by(self, step_ms: int) -> int:
+        """The first log entry that was stamped by the clock that a step corrects."""
+        for setting in reversed(self._settings):
+            # If the correction would put entries out of order, the clock was already wrong before this reboot.
+            if setting.time_ms + step_ms >= setting.before_ms - TOLERANCE // MS:
+                break
+        if setting.before_ms:
+            return setting.first_index
+        # The setting came from a step, which another leader may have made a few entries before this server noticed.
+        recorded = [step.last_index + 1 for step in parse_steps(self._documents(CLOCK_STEPS).values())]
+        return max((index for index in recorded if index <= setting.first_index), default=setting.first_index)
 
     def _record_next_step(self) -> None:
         """Proposes the oldest unrecorded step to the log."""

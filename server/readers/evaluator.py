@@ -71,7 +71,7 @@ class ReaderEvaluator(ScanningEvaluator):
             self._data.prepare_read("outdated" if accepts_outdated(body) else "single")
 
     def try_inline(self, body: bytes, context: QueryContext) -> bytes | DeferredResponse | None:
-        """See `proxy.answers.Evaluator`."""
+        """See `reql.responses.Evaluator`."""
         if self.noreply_in_flight or not body.startswith(POINT_GET):
             return None
         return super().try_inline(body, context)

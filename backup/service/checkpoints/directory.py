@@ -167,7 +167,7 @@ class CheckpointDirectory:
             self._stored_terms = terms
 
     def take(self, segment: Segment) -> bool:
-        """Takes over a segment that the WAL releases (`wal.released.RetainSegment`)."""
+        """Takes over a segment that the WAL releases (`wal.recycling.RetainSegment`)."""
         if not self.retains_log or segment.number <= self.refused_number:
             return False
         path = self._log_directory / segment.path.name
