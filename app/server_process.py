@@ -49,6 +49,7 @@ class ServerProcess:
         self.data_dir = data_dir
         self.lines: list[str] = []
         self.port = 0
+        self._has_output_ended = False
         self._changed = threading.Condition()
         self._process = subprocess.Popen(
             [*command, "serve", "--data-dir", str(data_dir), *FREE_PORTS, *flags],
@@ -120,11 +121,12 @@ class ServerProcess:
                     self.port = port
                 self._changed.notify_all()
         with self._changed:
+            self._has_output_ended = True
             self._changed.notify_all()
 
     def _wait_until_ready(self, deadline_s: float) -> None:
         with self._changed:
-            self._changed.wait_for(lambda: self.port or not self._reader.is_alive() or not self.is_running, deadline_s)
+            self._changed.wait_for(lambda: self.port or self._has_output_ended or not self.is_running, deadline_s)
         if not self.port:
             self.kill()
             self._reader.join(5)
