@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from rethinkdb import r
 
 from integration import DEADLINE_S
+from integration.server_watch import poll_pause
 
 SYSTEM = r.db("rethinkdb")
 
@@ -19,7 +20,7 @@ def until(ask, deadline_s=DEADLINE_S):
         if answer:
             return answer
         assert time.monotonic() < ends, "what was waited for did not happen in time"
-        time.sleep(0.1)
+        poll_pause(0.1)
 
 
 def moment(conn):

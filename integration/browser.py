@@ -11,6 +11,7 @@ import requests
 
 from integration import DEADLINE_S
 from integration.cluster_kit import free_port
+from integration.server_watch import poll_pause
 
 FLAGS = [
     "--headless=new",
@@ -82,14 +83,14 @@ class Browser:
         deadline = time.monotonic() + DEADLINE_S
         while not (self.exists(selector) and re.search(pattern, text := self.text(selector))):
             assert time.monotonic() < deadline, f"{selector} never matched {pattern!r}: {self.text('body')}"
-            time.sleep(0.02)
+            poll_pause(0.02)
         return text
 
     def until_gone(self, selector):
         deadline = time.monotonic() + DEADLINE_S
         while self.exists(selector):
             assert time.monotonic() < deadline, f"{selector} is still there"
-            time.sleep(0.02)
+            poll_pause(0.02)
 
     def click(self, selector):
         self.until(selector)

@@ -25,11 +25,13 @@ import yaml
 from rethinkdb import errors, r
 
 from integration import DEADLINE_S
+from integration.server_watch import expect_exit, expect_traceback, poll_pause
 from integration.small_disk import SmallDisk
 from rewinddb.app.server_process import COMMAND, ServerProcess, StartupFailed
 from rewinddb.server.cluster.join_protocol import SECRET_BYTES, Invitation, encode_token, invitation_key
 
 READER = "rewinddb.app.reader"
+DISK_FULL = "No space left|File too large"
 LONG_ELECTION_MS = 2000
 """An election timeout for tests that assume a stable leader. A failover must still fit into `LEADER_WAIT_S`."""
 PORTS = range(10_000, 20_000)  # below the ephemeral ports and those of branches
@@ -39,7 +41,6 @@ PORT_RANGES = range(20_000, 28_000, 125)  # the first port of each; a test has u
 def wait_until(condition, what, deadline_s=DEADLINE_S):
     """Polls until `condition()` is truthy, and returns its value."""
     until = time.monotonic() + deadline_s
-    pause = threading.Event()
     last = None
     while time.monotonic() < until:
         try:
@@ -49,7 +50,7 @@ def wait_until(condition, what, deadline_s=DEADLINE_S):
         else:
             if last:
                 return last
-        pause.wait(0.05)
+        poll_pause(0.05)
     raise AssertionError(f"{what} did not happen within {deadline_s} s; last seen: {last!r}")
 
 
@@ -454,6 +455,8 @@ class Faults:
     def fill_disk(self):
         """Fills a server's disk for a while. The server exits if it runs out of space."""
         member = self._victim()
+        expect_exit(DISK_FULL)
+        expect_traceback(DISK_FULL)
         member.fill_disk()
         self._sleep(0.5, 4.0)
         member.free_disk()

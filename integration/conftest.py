@@ -12,6 +12,7 @@ from integration import DEADLINE_S
 from integration.console_kit import browser, page, people  # noqa: F401  (fixtures
 from integration.readers_kit import BY_READERS
 from integration.replication_kit import impatient, source, there  # noqa: F401  (fixtures
+from integration.server_watch import pytest_runtest_teardown, watch_servers  # noqa: F401  (a hook and a fixture
 from integration.suites import is_extended, missing_requirement
 from integration.upstream_kit import behind, front  # noqa: F401  (fixtures
 from rewinddb.app.server_process import COMMAND, ServerProcess

@@ -15,6 +15,7 @@ from typing import Any
 from rethinkdb import r
 
 from integration.raw_driver import DriverPool, RawDriver, encode
+from integration.server_watch import poll_pause
 from rewinddb.app.server_process import ServerProcess
 
 ROOT = Path(__file__).parents[1]
@@ -40,7 +41,7 @@ def wait_for_readers(server: ServerProcess, count: int) -> list[dict[str, Any]]:
         while len(found := readers_of(conn)) < count:
             if time.monotonic() > until_s:
                 raise TimeoutError(f"there are {len(found)} readers and not {count}:\n{server.output}")
-            time.sleep(0.05)
+            poll_pause(0.05)
     return found
 
 

@@ -11,6 +11,7 @@ from integration import DEADLINE_S
 from integration.backup_kit import moment
 from integration.cli import run_cli
 from integration.cluster_kit import LONG_ELECTION_MS, Cluster, wait_until
+from integration.server_watch import poll_pause
 
 HASTY = [sys.executable, "-m", "integration.altered_server", "hasty"]
 SYSTEM = r.db("rethinkdb")
@@ -65,7 +66,7 @@ def wait_for(condition, what):
     until = time.monotonic() + DEADLINE_S
     while not (found := condition()):
         assert time.monotonic() < until, f"timed out waiting for: {what}"
-        time.sleep(0.05)
+        poll_pause(0.05)
     return found
 
 

@@ -14,6 +14,7 @@ from integration.cluster_kit import free_port
 from integration.cutover_kit import CUT_OVERS, Front, Writers, compare, make_shop, prepared
 from integration.readers_kit import ROOT
 from integration.replication_kit import SHOP
+from integration.server_watch import expect_exit
 
 OVER = ("holding", "the source refuses writes", "the last changes arrive", "comparing both sides", "here")
 BACK = ("returning", "the last changes are written back", "returned")
@@ -86,6 +87,7 @@ def make_tables(there):
 
 def kill_at_each(steps, victim, source, directory):
     """For each step, runs a cutover or rollback and kills the victim there. No write may be lost or duplicated."""
+    expect_exit("code -9")
     world = World(source, directory)
     writers = Writers(world.port, count=4, are_patient=True, rest_s=0.03)
     try:

@@ -9,6 +9,7 @@ import pytest
 from rethinkdb import errors, r
 
 from integration import DEADLINE_S
+from integration.server_watch import expect_exit, expect_traceback
 from integration.small_disk import SmallDisk
 from rewinddb.app.server_process import StartupFailed
 
@@ -30,6 +31,7 @@ def check_rows(server, acknowledged):
 
 
 def test_write_error_stops_server_and_keeps_acknowledged_writes(start):
+    expect_traceback("File too large")
     server = start()
     conn = server.connect()
     r.table_create("t").run(conn)
@@ -142,6 +144,7 @@ def test_server_starts_on_disk_filled_by_its_log(on_small_disk, small_disk):
 
 
 def test_failed_sync_stops_server_without_retry(start, tmp_path):
+    expect_traceback("Input/output error")
     trigger = tmp_path / "now"
     server = start(command=(sys.executable, "-m", "integration.failing_sync", str(trigger)))
     conn = server.connect()
@@ -175,6 +178,8 @@ def test_server_exits_when_its_volume_disappears(on_small_disk, small_disk, sign
     conn = server.connect()
     r.table_create("t").run(conn)
     r.table("t").insert({"id": 1}).run(conn)
+    expect_exit("code 1")
+    expect_traceback("No such file or directory")
     small_disk.run("umount", "-l", str(small_disk.folder))
     if signals:
         server.stop(deadline_s=DEADLINE_S)

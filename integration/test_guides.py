@@ -8,6 +8,7 @@ import pytest
 
 from integration import DEADLINE_S
 from integration.guide_kit import Guide
+from integration.server_watch import expect_exit
 from tests.manual.code_blocks import parse, read_blocks, written_pages
 
 PAGES = [page for page in written_pages() if any(block.is_run for block in read_blocks(page))]
@@ -15,6 +16,7 @@ PAGES = [page for page in written_pages() if any(block.is_run for block in read_
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.removeprefix("docs/").removesuffix(".md"))
 def test_examples(page, tmp_path, monkeypatch, request):
+    expect_exit("This server was removed from its cluster")
     Guide(page, tmp_path, monkeypatch, request.addfinalizer).run(read_blocks(page))
 
 

@@ -27,6 +27,7 @@ from integration.readers_kit import (
     readers_of,
     wait_for_readers,
 )
+from integration.server_watch import poll_pause
 from integration.test_web import asker
 from rewinddb.proxy.handshake import MAGIC_V0_4, WIRE_JSON
 from tests import pem
@@ -109,7 +110,7 @@ def test_hung_reader_is_replaced(start):
         until = time.monotonic() + DEADLINE_S
         while first in {row["pid"] for row in PROCESSES.run(conn)}:
             assert time.monotonic() < until, server.output
-            time.sleep(0.2)
+            poll_pause(0.2)
     for feed, was_hung in zip(feeds, is_hung, strict=True):
         with pytest.raises(ReqlDriverError) if was_hung else nullcontext():
             assert feed.next(wait=DEADLINE_S)["new_val"] == {"id": 1}
@@ -187,7 +188,7 @@ def test_reader_switches_checkpoint_when_an_index_is_ready(start):
         until = time.monotonic() + DEADLINE_S
         while server.output.count("requested a new checkpoint") < 2:
             assert time.monotonic() < until, server.output
-            time.sleep(0.1)
+            poll_pause(0.1)
         for number in range(300):  # spans the checkpoint switch
             ROWS.get(number).update({"n": 10}).run(conn)
             assert ROWS.get_all(10, index="n").count().run(conn) == number + 1

@@ -17,6 +17,7 @@ from rethinkdb.errors import ReqlOpFailedError, ReqlPermissionError
 from integration import DEADLINE_S, ROOT
 from integration.backup_kit import moment, stuck
 from integration.cli import run_cli
+from integration.server_watch import poll_pause
 from rewinddb.app.server_process import ServerProcess
 
 NODES = 20
@@ -33,7 +34,7 @@ def wait_for(condition, what, deadline_s=DEADLINE_S):
     until = time.monotonic() + deadline_s
     while not (found := condition()):
         assert time.monotonic() < until, f"timed out waiting until {what}"
-        time.sleep(0.05)
+        poll_pause(0.05)
     return found
 
 

@@ -12,6 +12,7 @@ from rethinkdb import errors, r
 
 from integration import DEADLINE_S
 from integration.cluster_kit import wait_until
+from integration.server_watch import poll_pause
 from tests import pem
 
 
@@ -54,6 +55,7 @@ def test_sighup_reloads_certificates_and_log_files(start, tmp_path, files):
     until = time.monotonic() + DEADLINE_S
     while [ssl.get_server_certificate(("127.0.0.1", port)) for port in ports] != [files[0].read_text()] * 2:
         assert time.monotonic() < until
+        poll_pause(0.05)
     wait_until(lambda: "reloaded certificate" in log.read_text(), "a line in the new log file")
     assert files[0].read_text() != before[0]
     assert r.db_list().run(conn) == ["rethinkdb", "test"]  # connections stay
@@ -61,6 +63,7 @@ def test_sighup_reloads_certificates_and_log_files(start, tmp_path, files):
     os.kill(server.pid, signal.SIGHUP)
     while "cannot reload certificate" not in log.read_text():
         assert time.monotonic() < until
+        poll_pause(0.05)
     assert ssl.get_server_certificate(("127.0.0.1", ports[0])) != before[0]
     assert server.stop() == 0
 
