@@ -1,8 +1,7 @@
-"""Runs the published test vectors of a Raft library, if they are available."""
+"""The runner of etcd's Raft cases. `make conformance-upstream` runs the cases themselves."""
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import pytest
@@ -10,18 +9,6 @@ import pytest
 from tests.consensus import vectors
 from tests.consensus.group import Group
 from tests.consensus.transcript import parse
-
-FOLDERS = [
-    directory
-    for directory in [Path(os.environ.get("REWINDDB_RAFT_VECTORS", "../shared/raft-vectors"))]
-    if (directory / "interaction").is_dir()
-]
-
-
-@pytest.mark.parametrize("directory", FOLDERS, ids=str)
-def test_published_cases(directory: Path) -> None:
-    failed = [outcome.difference() for outcome in vectors.run_directory(directory) if not outcome.passed]
-    assert not failed, "\n\n".join(failed)
 
 
 def test_a_difference_is_found_and_counted(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -46,6 +33,13 @@ def test_log_lines_are_not_compared(tmp_path: Path) -> None:
 def test_directory_without_cases_fails(tmp_path: Path) -> None:
     assert vectors.main([str(tmp_path)]) == 1
     assert vectors.main([]) == 2
+
+
+def test_checkout_needs_every_kind_of_case(tmp_path: Path) -> None:
+    (tmp_path / "quorum/testdata").mkdir(parents=True)
+    (tmp_path / "quorum/testdata/votes.txt").write_text("vote cfg=(1) votes=(y)\n----\nVoteWon\n")
+    with pytest.raises(FileNotFoundError, match="confchange"):
+        vectors.main([str(tmp_path)])
 
 
 OWN = """

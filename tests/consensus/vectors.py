@@ -2,7 +2,8 @@
 
     python -m tests.consensus.vectors FOLDER
 
-runs every `*.txt` in FOLDER's quorum/, confchange/ and interaction/, counts one case per directive,
+FOLDER is a checkout of etcd-io/raft, or has copies of its cases in quorum/, confchange/ and interaction/.
+The command runs every `*.txt`, counts one case per directive,
 shows what differs, and ends with `N passed, N failed`. Messages and states are compared line by
 line; free text that a library logs on the way (lines that start with a level) is not.
 """
@@ -24,6 +25,7 @@ from tests.consensus.group import Group
 from tests.consensus.transcript import Directive, parse
 
 Runner = Callable[[Directive], str]
+IN_CHECKOUT = {"quorum": "quorum/testdata", "confchange": "confchange/testdata", "interaction": "testdata"}
 FREE_TEXT = re.compile(r"\s*(DEBUG|INFO|WARN|ERROR|FATAL)( |$)")
 
 
@@ -62,8 +64,13 @@ def run_directory(directory: Path) -> Iterator[Outcome]:
         "confchange": conf_change_cases,
         "interaction": lambda: Group().run,
     }
+    is_checkout = any((directory / path).is_dir() for path in IN_CHECKOUT.values())
     for name, make in makers.items():
-        for file in sorted((directory / name).glob("*.txt")):
+        cases = directory / (IN_CHECKOUT[name] if is_checkout else name)
+        files = sorted(cases.glob("*.txt"))
+        if is_checkout and not files:
+            raise FileNotFoundError(f"{cases} has no cases.")
+        for file in files:
             yield from run_file(file, make())
 
 
