@@ -2,24 +2,28 @@
 # The fastest of the machine's Pythons, whose builds differ by a quarter; looked for once, and only if it is needed.
 PYTHON ?= $(eval PYTHON := $(shell for p in python3 python3.11 python3.12 python3.13; do \
 	$$p benchmarks/interpreter.py --fastest 2>/dev/null && break; done))$(PYTHON)
-BIN := .venv/bin
-INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --editable
+VENV := .venv
+BIN := $(VENV)/bin
+# As variables, the constraints also reach the environments in which pip builds packages.
+CONSTRAINTS := deploy/constraints.txt
+PINNED := $(if $(CONSTRAINTS),PIP_CONSTRAINT=$(CONSTRAINTS) PIP_BUILD_CONSTRAINT=$(CONSTRAINTS))
+INSTALL := $(PINNED) $(BIN)/python -m pip install --quiet --disable-pip-version-check --editable
+CORES ?= $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 ROUNDS ?= 20
 FAULTS_S ?= 60
 SOAK_S ?= 600
 SEEDS ?= 200
 START ?= 1
 FUZZ_S ?= 300
-JOBS ?= 1
+JOBS ?= $(CORES)
 COUNT ?= 20
 SEED ?= 1
-# More options for pytest, such as ARGS=--random-order or ARGS="-k undo".
+# More options for pytest or another tool, such as ARGS=--random-order or ARGS="-k undo".
 ARGS ?=
-# External test suites, which are not part of this repository.
-SUITES ?= ../shared
-TESTS := tests -q -rfEs -n 2 --dist worksteal $(ARGS)
+TESTS := tests -q -rfEs -n $(CORES) --dist worksteal $(ARGS)
 # Integration tests need no reactor and mostly wait for servers, so they get more workers than there are cores.
-REAL := -q -rfEs -p no:twisted -o addopts=--import-mode=importlib -n 6 --dist loadfile --no-loadscope-reorder --durations 15 $(ARGS)
+REAL := -q -rfEs -p no:twisted -o addopts=--import-mode=importlib -n $$((3 * $(CORES))) --maxprocesses 24 \
+	--dist loadfile --no-loadscope-reorder --durations 15 $(ARGS)
 ALONE := $(BIN)/pytest integration -q -p no:twisted -o addopts=--import-mode=importlib -m alone
 # Without cached bytecode, every process that a test starts would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -28,25 +32,28 @@ FOLDERS := app backup branches cli conf consensus dump migration model proxy req
 
 .PHONY: demo serve cluster test test-slow lint check test-all format integration integration-core \
 	integration-extended conformance conformance-readers explore crash starts soak sim fuzz mutants console console-check \
-	pictures docs site clean
+	pictures docs site clean conformance-upstream upgrades dist bench constraints test-newest
+# Most targets use all cores. Only test-all runs some side by side.
+ifndef SIDE_BY_SIDE
 .NOTPARALLEL:
+endif
 
-demo: .venv/.compiled  ## restores a dropped table and undoes a wrong update, on a temporary server
+demo: $(VENV)/.compiled  ## restores a dropped table and undoes a wrong update, on a temporary server
 	$(BIN)/python -m rewinddb.cli.demo
 
-serve: .venv/.compiled  ## a server on RethinkDB's ports, data in rewinddb_data/
+serve: $(VENV)/.compiled  ## a server on RethinkDB's ports, data in rewinddb_data/
 	$(BIN)/rewinddb serve --config conf/single.yaml
 
-cluster: .venv/.compiled  ## three servers on this machine, until Ctrl-C (docs/cluster.md)
+cluster: $(VENV)/.compiled  ## three servers on this machine, until Ctrl-C (docs/cluster.md)
 	$(BIN)/python -m rewinddb.cli.local_cluster
 
-test: .venv/.tools .venv/.compiled  ## the unit tests, with a fifth of the random examples and seeds
+test: $(VENV)/.tools $(VENV)/.compiled  ## the unit tests, with a fifth of the random examples and seeds
 	HYPOTHESIS_PROFILE=quick $(BIN)/pytest $(TESTS) -m "not slow"
 
-test-slow: .venv/.tools .venv/.compiled  ## the slow unit tests, and all random examples and seeds
+test-slow: $(VENV)/.tools $(VENV)/.compiled  ## the slow unit tests, and all random examples and seeds
 	HYPOTHESIS_PROFILE=ci $(BIN)/pytest $(TESTS) -m "slow or hypothesis"
 
-lint: .venv/.tools  ## format, lint, types and import layers
+lint: $(VENV)/.tools  ## format, lint, types and import layers
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy --strict --package rewinddb
@@ -54,52 +61,80 @@ lint: .venv/.tools  ## format, lint, types and import layers
 
 check: lint test test-slow
 
-test-all: check console-check site integration-core conformance integration-extended conformance-readers  ## every test
-	$(MAKE) sim START=13 SEEDS=48 JOBS=2
+test-all: $(VENV)/.tools $(VENV)/.extra-site $(VENV)/.compiled  ## every test that needs only this clone
+	$(MAKE) SIDE_BY_SIDE=1 -j $(CORES) -O lint console-check site
+	$(MAKE) test test-slow integration-core integration-extended upgrades dist
+	$(MAKE) SIDE_BY_SIDE=1 -j 3 -O conformance conformance-readers sim START=13 SEEDS=48
 
-format: .venv/.tools
+test-newest:  ## tests with the newest versions of all libraries, in an environment of their own
+	rm -rf build/newest
+	$(MAKE) VENV=build/newest CONSTRAINTS= test conformance integration-core
+
+constraints: $(VENV)/.tools  ## pins new dependencies; ARGS=--upgrade moves all pins to the newest versions
+	$(BIN)/uv pip compile pyproject.toml --quiet --all-extras --universal --python $(BIN)/python --python-version 3.11 \
+		--fork-strategy fewest --no-annotate --custom-compile-command "make constraints" -o $(CONSTRAINTS) $(ARGS)
+
+format: $(VENV)/.tools
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
-integration: .venv/.tools .venv/.compiled  ## real processes: kill -9, the official tools, full disk
-	$(BIN)/pytest integration $(REAL) -m "not alone" --rounds $(ROUNDS) --cluster-seconds $(FAULTS_S)
+integration: $(VENV)/.tools $(VENV)/.compiled  ## real processes: kill -9, the official tools, full disk
+	$(BIN)/pytest integration $(REAL) -m "not alone and not release" --rounds $(ROUNDS) --cluster-seconds $(FAULTS_S)
 	$(ALONE)
 
-integration-core: .venv/.tools .venv/.compiled  ## the integration tests that protect data
-	$(BIN)/pytest integration $(REAL) -m "not extended" --rounds 6 --cluster-seconds 30 --seed 1
+integration-core: $(VENV)/.tools $(VENV)/.compiled  ## the integration tests that protect data
+	$(BIN)/pytest integration $(REAL) -m "not extended and not release" --rounds 6 --cluster-seconds 30 --seed 1
 
-integration-extended: .venv/.tools .venv/.compiled  ## the others: see integration/suites.py
-	$(BIN)/pytest integration $(REAL) -n 4 -m "extended and not alone" --rounds 6 --cluster-seconds 30 --seed 1
+integration-extended: $(VENV)/.tools $(VENV)/.compiled  ## the others: see integration/suites.py
+	$(BIN)/pytest integration $(REAL) -n $$((2 * $(CORES))) -m "extended and not alone" --rounds 6 --cluster-seconds 30 --seed 1
 	$(ALONE)
 
-conformance: .venv/.tools .venv/.compiled  ## RethinkDB's own test suite, its recorded answers, and published Raft cases
-	bash .ci/conformance $(SUITES)
+conformance: $(VENV)/.tools $(VENV)/.compiled  ## compares answers with those recorded from RethinkDB
+	$(BIN)/python -m integration.conformance check
 
-conformance-readers: .venv/.tools .venv/.compiled  ## the recorded answers, served by reader processes
-	bash .ci/conformance $(SUITES) --readers
+conformance-readers: $(VENV)/.tools $(VENV)/.compiled  ## the same, served by reader processes
+	$(BIN)/python -m integration.conformance check --readers
 
-explore: .venv/.tools  ## random tests with new examples, many more of them
+checkout = $(or $($1),$(error $1 must name a checkout: see "Conformance" in CONTRIBUTING.md))
+POLYGLOT = $(call checkout,RETHINKDB_SOURCE)/test/rql_test/src
+conformance-upstream: $(VENV)/.tools $(VENV)/.compiled  ## the suites of RETHINKDB_SOURCE=DIRECTORY and RAFT_SOURCE=DIRECTORY
+	$(BIN)/python -m tests.consensus.vectors "$(call checkout,RAFT_SOURCE)"
+	$(BIN)/python -m integration.conformance polyglot "$(POLYGLOT)"
+
+upgrades: $(VENV)/.tools $(VENV)/.compiled  ## opens what each release stores, and upgrades a cluster of each
+	$(BIN)/pytest integration/test_released_data.py integration/test_rolling_upgrade.py integration/test_public_surface.py \
+		$(REAL) -n $(CORES) --dist worksteal
+
+dist: $(VENV)/.tools $(VENV)/.extra-release  ## an sdist and a wheel in dist/, each checked by a backup and a restore
+	rm -rf dist src/*.egg-info/SOURCES.txt
+	$(BIN)/python -m build --quiet --no-isolation
+	$(BIN)/twine check --strict dist/*
+	$(BIN)/pytest integration/test_dist.py $(REAL) -n $(CORES) --dist load
+
+bench: $(VENV)/.tools $(VENV)/.extra-plots $(VENV)/.compiled  ## measures and writes the README's figures, or ONLY="disk undo"; SHORT=1 for a trial
+	$(BIN)/python -m benchmarks.report $(ONLY) $(if $(SHORT),--short)
+
+explore: $(VENV)/.tools  ## random tests with new examples, many more of them
 	HYPOTHESIS_PROFILE=explore $(BIN)/pytest $(TESTS) --timeout 1200
 	HYPOTHESIS_PROFILE=explore $(BIN)/pytest integration/stateful $(REAL) --dist load
-	$(BIN)/python -m integration.chaos --seeds 20 --rounds 3 --jobs 2
+	$(BIN)/python -m integration.chaos --seeds 20 --rounds 3 --jobs $(CORES)
 
-crash: .venv/.tools  ## the long crash test
+crash: $(VENV)/.tools  ## the long crash test
 	$(BIN)/pytest integration/test_crash.py $(REAL) --dist load --rounds 200
 
-starts: .venv/.tools  ## a hundred starts of three servers at once, with changed addresses: always one cluster
+starts: $(VENV)/.tools  ## a hundred starts of three servers at once, with changed addresses: always one cluster
 	$(BIN)/pytest integration/test_peers.py $(REAL) -k many_starts --rounds 100 --timeout 0
 
-soak: .venv/.tools  ## ten minutes of every kind of load, and what of the memory does not come back
+soak: $(VENV)/.tools  ## ten minutes of every kind of load, and what of the memory does not come back
 	$(BIN)/pytest integration/test_soak.py $(REAL) --soak-seconds $(SOAK_S) --timeout 0 -s
 
-sim: .venv/.tools  ## a simulated cluster: SEEDS=20000 histories, JOBS=2 processes
+sim: $(VENV)/.tools  ## a simulated cluster: SEEDS=20000 histories, JOBS=2 processes
 	$(BIN)/python -m tests.sim --start $(START) --seeds $(SEEDS) --jobs $(JOBS)
 
-fuzz: .venv/.tools  ## every parser for FUZZ_S=300 seconds, or only IN="tar query"; needs Linux on x86-64
-	@$(INSTALL) '.[fuzz]'
+fuzz: $(VENV)/.tools $(VENV)/.extra-fuzz  ## every parser for FUZZ_S=300 seconds, or only IN="tar query"; needs Linux on x86-64
 	$(BIN)/python -m tests.fuzz $(IN) --seconds $(FUZZ_S)
 
-mutants: .venv/.tools  ## would the tests notice a mistake? IN=wal SEED=2 COUNT=50, JOBS=2 processes, WITH="tests/wal tests/sim"
+mutants: $(VENV)/.tools  ## would the tests notice a mistake? IN=wal SEED=2 COUNT=50, JOBS=2 processes, WITH="tests/wal tests/sim"
 	$(BIN)/python -m tests.mutants $(IN) --count $(COUNT) --seed $(SEED) --jobs $(JOBS) $(if $(WITH),--tests $(WITH))
 
 console:  ## builds the web console from console/ (needs node 20 and npm)
@@ -112,42 +147,42 @@ console-check:  ## fails if the committed files of the console differ from a bui
 		{ echo "The console does not build, or proxy/console/ is out of date: run 'make console' and commit the result."; exit 1; }; \
 	else echo "SKIPPED console-check: npm is missing or cannot reach its registry"; fi
 
-pictures: .venv/.tools  ## the console's pictures in docs/ (needs chromedriver; writes a history of three weeks first)
+pictures: $(VENV)/.tools  ## the console's pictures in docs/ (needs chromedriver; writes a history of three weeks first)
 	$(BIN)/python -m integration.console_pictures docs/pictures
 
-docs: .venv/.tools  ## regenerates the reference pages in docs/ from the code
+docs: $(VENV)/.tools  ## regenerates the reference pages in docs/ from the code
 	$(BIN)/python -m rewinddb.cli.compatibility > docs/compatibility.md
 	WRITE_DOCS=1 $(BIN)/pytest tests/manual -q
 
-site: .venv/.site  ## the manual as a searchable site in build/site/; fails on a broken link
+site: $(VENV)/.extra-site  ## the manual as a searchable site in build/site/; fails on a broken link
 	rm -rf build/manual && mkdir -p build/manual
 	tar cf - *.md docs conf/*.yaml integration/*/__init__.py $$(find $(filter-out src/%,$(FOLDERS)) -name DESIGN.md) \
 		| tar xf - -C build/manual
 	$(BIN)/mkdocs build
 
 clean:
-	rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache *.egg-info
+	rm -rf $(VENV) build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache *.egg-info
 
-.venv/bin/python:
+$(VENV)/bin/python:
 	@test -n "$(PYTHON)" || { echo "RewindDB needs Python 3.11 or newer; none was found."; exit 1; }
-	@echo "Making the environment in .venv with $(PYTHON) ..."
-	@$(PYTHON) -m venv .venv
+	@echo "Making the environment in $(VENV) with $(PYTHON) ..."
+	@$(PYTHON) -m venv $(VENV)
 
-.venv/.installed: pyproject.toml | .venv/bin/python
-	@echo "Installing RewindDB in .venv (half a minute) ..."
+$(VENV)/.installed: pyproject.toml $(CONSTRAINTS) | $(VENV)/bin/python
+	@echo "Installing RewindDB in $(VENV) (half a minute) ..."
 	@$(INSTALL) .
 	@touch $@
 
 # Without this, each start would compile all of it where PYTHONDONTWRITEBYTECODE is set, which takes longer than the start.
-.venv/.compiled: .venv/.installed $(shell find $(FOLDERS) -name '*.py')
+$(VENV)/.compiled: $(VENV)/.installed $(shell find $(FOLDERS) -name '*.py')
 	@$(BIN)/python -m compileall -q $(FOLDERS)
 	@touch $@
 
-.venv/.tools: pyproject.toml | .venv/bin/python
-	@echo "Installing RewindDB and what its tests and checks need in .venv (one or two minutes) ..."
+$(VENV)/.tools: pyproject.toml $(CONSTRAINTS) | $(VENV)/bin/python
+	@echo "Installing RewindDB and what its tests and checks need in $(VENV) (one or two minutes) ..."
 	@$(INSTALL) '.[dev]'
-	@touch .venv/.installed $@
+	@touch $(VENV)/.installed $@
 
-.venv/.site: pyproject.toml | .venv/bin/python
-	@$(INSTALL) '.[site]'
-	@touch $@
+$(VENV)/.extra-%: pyproject.toml $(CONSTRAINTS) | $(VENV)/bin/python
+	@$(INSTALL) '.[$*]'
+	@touch $(VENV)/.installed $@

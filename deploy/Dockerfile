@@ -1,10 +1,12 @@
 # A RewindDB server in a container. From the top of a checkout: docker build -t rewinddb -f deploy/Dockerfile .
 # Without a checkout, with the URL of the repository: docker build -t rewinddb -f deploy/Dockerfile URL
+# With a URL, `rewinddb version` names the commit only after --build-arg BUILDKIT_CONTEXT_KEEP_GIT_DIR=1.
 FROM debian:bookworm-slim AS build
-RUN apt-get update && apt-get install -y --no-install-recommends python3-venv
+RUN apt-get update && apt-get install -y --no-install-recommends python3-venv git
 COPY . /source
 # The kinds of vaults besides directories: s3, sftp, gcs, azure. Several with commas: --build-arg EXTRAS=s3,sftp
 ARG EXTRAS=s3
+ENV PIP_CONSTRAINT=/source/deploy/constraints.txt PIP_BUILD_CONSTRAINT=/source/deploy/constraints.txt
 RUN python3 -m venv /opt/rewinddb && /opt/rewinddb/bin/pip install --no-cache-dir "/source${EXTRAS:+[$EXTRAS]}" \
     && ln -s rewinddb /opt/rewinddb/bin/rethinkdb
 

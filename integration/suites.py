@@ -64,6 +64,7 @@ REQUIREMENTS = (
         (ROOT / "console/node_modules/axe-core").exists,
         ("test_console_accessibility.py*",),
     ),
+    ("the packages: run `make dist`", (ROOT / "dist").exists, ("test_dist.py*",)),
     ("nginx and caddy", _has("nginx", "caddy"), ("test_reverse_proxy.py*",)),
     (
         "ip, and permission to create network namespaces",

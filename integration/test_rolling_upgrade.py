@@ -1,9 +1,8 @@
 """A cluster of an earlier version is upgraded one server at a time, and servers of both versions can join each other.
 
-REWINDDB_PREVIOUS names the `rewinddb` executable of the earlier version.
+`make upgrades` runs this for each release.
 """
 
-import os
 import secrets
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -13,13 +12,19 @@ from rethinkdb import r
 
 from integration.cluster_clients import prepare, run_clients
 from integration.cluster_kit import Cluster, Member, wait_until
+from integration.releases import OTHER_BUILD, RELEASES, Release
 from rewinddb.app.server_process import COMMAND
 
-PREVIOUS = [os.environ.get("REWINDDB_PREVIOUS", "")]
 SYSTEM = r.db("rethinkdb")
+TARGETS = SYSTEM.table("alert_targets")
 OPERATIONS_PER_STEP = 200
 
-pytestmark = pytest.mark.skipif(not PREVIOUS[0], reason="needs an earlier version, named by REWINDDB_PREVIOUS")
+pytestmark = pytest.mark.release
+
+
+@pytest.fixture(params=[OTHER_BUILD] if OTHER_BUILD else RELEASES)
+def previous(request):
+    return [OTHER_BUILD] if OTHER_BUILD else Release(request.param).install()
 
 
 def transfer_leadership(cluster, member):
@@ -39,13 +44,16 @@ def accepts_atomic_queries(member):
             return False
 
 
-def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng):
-    with closing(Cluster(tmp_path, is_proxied=False, commands=[PREVIOUS])) as cluster:
+def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous):
+    with closing(Cluster(tmp_path, is_proxied=False, commands=[previous])) as cluster:
         cluster.grow(3)
         with cluster.leader().connect() as conn:
             prepare(conn)
-            SYSTEM.table("alert_targets").insert({"name": "t", "url": "http://127.0.0.1:1", "enabled": False}).run(conn)
-            target = SYSTEM.table("alert_targets").get("t").run(conn)
+            target = None
+            if "alert_targets" in SYSTEM.table_list().run(conn):
+                TARGETS.insert({"name": "t", "url": "https://alerts.invalid", "enabled": False}).run(conn)
+                target = TARGETS.get("t").run(conn)
+                assert target
         had_atomic_queries = accepts_atomic_queries(cluster.leader())
         history, stop_clients = run_clients(4, cluster.members, rng.random())
 
@@ -76,7 +84,7 @@ def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng):
         assert history.added
         with cluster.leader().connect() as conn:
             history.check(conn)
-            assert SYSTEM.table("alert_targets").get("t").run(conn).items() >= target.items()
+            assert not target or TARGETS.get("t").run(conn).items() >= target.items()
         row_ids = r.table("rows", read_mode="outdated")["id"].coerce_to("array")
         for member in cluster.members:
             with member.connect() as conn:
@@ -86,15 +94,16 @@ def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng):
                 wait_until(lambda conn=conn: r.expr(True).run(conn, atomic=True), "atomic queries after the upgrade")
 
 
-@pytest.mark.parametrize("commands", [(PREVIOUS, COMMAND), (COMMAND, PREVIOUS)], ids=["new joins old", "old joins new"])
-def test_join_with_a_token_across_versions(tmp_path, commands):
+@pytest.mark.parametrize("is_founder_old", [True, False], ids=["new joins old", "old joins new"])
+def test_join_with_a_token_across_versions(tmp_path, previous, is_founder_old):
+    commands = (previous, COMMAND) if is_founder_old else (COMMAND, previous)
     with closing(Cluster(tmp_path, is_proxied=False, commands=commands)) as cluster:
         cluster.grow(2)
         with cluster.members[1].connect() as conn:
             assert r.table_create("t").run(conn)["tables_created"] == 1
 
 
-def test_peers_of_both_versions_found_one_cluster(tmp_path):
+def test_peers_of_both_versions_found_one_cluster(tmp_path, previous):
     secret = tmp_path / "secret"
     secret.write_text(secrets.token_hex(24))
     with closing(Cluster(tmp_path, is_proxied=False)) as cluster:
@@ -104,7 +113,7 @@ def test_peers_of_both_versions_found_one_cluster(tmp_path):
         with ThreadPoolExecutor() as pool:
             list(
                 pool.map(
-                    lambda member, command: member.start(*flags, command=command), cluster.members, (PREVIOUS, COMMAND)
+                    lambda member, command: member.start(*flags, command=command), cluster.members, (previous, COMMAND)
                 )
             )
         cluster.wait_for_voters(2)
