@@ -17,16 +17,17 @@ from pathlib import Path
 from typing import Any
 
 import click
-import psutil
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
+from benchmarks.closed_loop import cpu_seconds
 from benchmarks.mixed_load import TABLE, FixedRateGets, background_process
+from benchmarks.tables import print_columns, print_row
+from integration.cluster_kit import free_port_range
 from rewinddb.app.server_process import ServerProcess
 
 BATCH = 5000
 PAUSE_S = 1.0  # between two branches, while gets are measured
-FIRST_PORT = 28500
 BRANCHES = r.db("rethinkdb").table("branches")
 MASK = [
     TABLE.update({"email": r.row["id"].coerce_to("string") + "@example.org"}),
@@ -59,22 +60,12 @@ def update_rows(port: int, rows: int, changes: int) -> None:
         TABLE.sync().run(conn)
 
 
-def cpu_s(pid: int) -> float:
-    """Returns the CPU time of a process and its children, including terminated ones."""
-    parent = psutil.Process(pid)
-    total_s = 0.0
-    for member in (parent, *parent.children(recursive=True)):
-        times = member.cpu_times()
-        total_s += times.user + times.system + times.children_user + times.children_system
-    return total_s
-
-
 @contextmanager
 def measured(label: str, server: ServerProcess) -> Iterator[None]:
-    start_s, start_cpu_s = time.perf_counter(), cpu_s(server.pid)
+    start_s, start_cpu_s = time.perf_counter(), cpu_seconds(server.pid)
     yield
-    timing = f"{time.perf_counter() - start_s:7.2f} s, {cpu_s(server.pid) - start_cpu_s:6.2f} s CPU"
-    click.echo(f"{label:36} {timing}")
+    timing = f"{time.perf_counter() - start_s:.2f} s ({cpu_seconds(server.pid) - start_cpu_s:.2f} s)"
+    print_row(label, timing)
 
 
 def create_branch(conn: Any, name: str, **fields: Any) -> dict[str, Any]:
@@ -101,9 +92,7 @@ def measure_gets(
 ) -> None:
     def measure_latency() -> None:
         times = sorted(gets.run(lambda elapsed_s: elapsed_s >= seconds))
-        click.echo(
-            f"{name:36} {len(times)} gets, p50 {times[len(times) // 2]:.2f}, p99 {times[-len(times) // 100]:.2f} ms"
-        )
+        print_row(name, f"p50 {times[len(times) // 2]:.2f}, p99 {times[-len(times) // 100]:.2f} ms")
 
     if fields is None:
         measure_latency()
@@ -126,8 +115,9 @@ def main(rows: int, changes: int, seconds: float, rate: int, keep: Path | None) 
         directory = keep or Path(name)
         is_new = not (directory / "data").exists()
         config = Path(name) / "settings.yaml"
-        config.write_text(f"branches: {{first_port: {FIRST_PORT}}}\n")
+        config.write_text(f"branches: {{first_port: {free_port_range()}}}\n")
         with ServerProcess(directory / "data", "--no-http", "--config", str(config)) as server:
+            print_columns("operation", "cost")
             if is_new:
                 with measured(f"load {rows:,} rows", server):
                     load(server, rows)
@@ -141,7 +131,7 @@ def measure_diffs(server: ServerProcess, conn: Any, rows: int, changes: int) -> 
         update_rows(port, rows, count)
         with measured(f"diff after {count:,} changes", server):
             assert diffs.get("changed").run(conn)["has_changes"]
-    with measured("    the same with another branch", server):
+    with measured("the same with another branch", server):
         assert diffs.get(["first", "changed"]).run(conn)["has_changes"]
     BRANCHES.get("changed").delete().run(conn)
 
@@ -153,7 +143,7 @@ def measure(server: ServerProcess, rows: int, changes: int, seconds: float, rate
         for name in ("first", "second", "third"):
             with measured(f"{name} branch at the current time", server):
                 branch = create_branch(conn, name)
-            with measured("    connect to it, and get a row", server):
+            with measured("connect to it, and get a row", server):
                 branch_conn = r.connect(port=branch["port"], password=branch.get("password", ""))
                 assert TABLE.get(rows - 1).run(branch_conn)
             if name != "first":
@@ -174,7 +164,7 @@ def measure(server: ServerProcess, rows: int, changes: int, seconds: float, rate
             r.db("rethinkdb").table("branch_diffs").get(["first", "masked"]).run(conn)
         for listed in BRANCHES.order_by("name").run(conn):
             sizes = f"{listed['own_bytes'] / 1e6:.1f} MB exclusive, {listed['shared_bytes'] / 1e6:.1f} MB shared"
-            click.echo(f"{listed['name']:36} {sizes}")
+            print_row(f"disk space of the branch `{listed['name']}`", sizes)
         BRANCHES.delete().run(conn)
     gets = FixedRateGets(server.port, rows, rate)
     gets.run(lambda elapsed_s: elapsed_s >= 2.0)

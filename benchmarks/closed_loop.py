@@ -1,7 +1,8 @@
 """Closed-loop load generator: each connection sends its next query when the previous one completes.
 
 Queries are encoded before the clock starts, and responses are parsed only far enough to detect their end and errors, so
-that the client uses little CPU compared with the server.
+that the client uses little CPU compared with the server. Unlike the faster `benchmarks.load`, it also takes a stream
+of queries that is endless or does not fit in memory.
 """
 
 from __future__ import annotations

@@ -23,7 +23,8 @@ import orjson
 from rethinkdb import r
 
 from benchmarks.closed_loop import encode, run
-from benchmarks.operations import key
+from benchmarks.load.dataset import key
+from benchmarks.tables import print_columns, print_row
 from rewinddb.app.server_process import ServerProcess
 
 BASELINE_ROWS = 10_000
@@ -205,15 +206,15 @@ def main(most: int, seconds: float, cache_bytes: str, folder: Path | None, plot:
             fill(baseline, 0, BASELINE_ROWS)
             loaded = load(server, baseline, size, size * 10)
             size *= 10
-            click.echo(f"{size:,} rows; the logarithm is {logarithm(size):.2f} times that of {BASELINE_ROWS:,}")
             results[size] = {**measure(server, baseline, size, seconds), "load, per row": loaded}
-            for name, cost in results[size].items():
-                click.echo(f"  {name:17} {cost.cpu_us:6.1f} µs, {cost.ratio:.2f} times; cold {cost.cold_us:.0f} µs")
+            if len(results) == 1:
+                print_columns("rows", "the logarithm", *results[size])
+            cells = (f"{one.ratio:.2f} ({one.cpu_us:.0f} µs; cold {one.cold_us:.0f})" for one in results[size].values())
+            print_row(size, logarithm(size), *cells)
             with baseline.connect() as conn:
                 r.table_drop("rows").run(conn)
     if plot is not None:
         draw(results, plot)
-        click.echo(f"Wrote {plot}")
 
 
 if __name__ == "__main__":

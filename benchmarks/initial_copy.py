@@ -27,6 +27,7 @@ import psutil
 from rethinkdb import r
 
 from benchmarks import app_user
+from benchmarks.tables import print_columns, print_row
 from integration.rethinkdb_process import BINARY, RethinkDB
 from rewinddb.app.server_process import ServerProcess
 
@@ -97,8 +98,7 @@ def main(rows: int, apart: bool) -> None:
             start_s, before_s = time.time(), cpu_s(*pids)
             work()
             elapsed_s, used_s = time.time() - start_s, cpu_s(*pids) + child_cpu_s(replica.pid) - before_s
-            speed = "" if label == QUIET else f"{rows / elapsed_s:,.0f} rows/s, "
-            click.echo(f"{label}: {speed}{used_s:.1f} s CPU{format_latencies(drain(times))}")
+            print_row(label, "" if label == QUIET else rows / elapsed_s, used_s, *median_and_p99(drain(times)))
 
         try:
             with source.connect() as source_conn, replica.connect() as conn:
@@ -110,14 +110,16 @@ def main(rows: int, apart: bool) -> None:
                 client.start()
                 os.sched_setaffinity(0, replica_cores)
                 times.get()
+                click.echo(f"The source is {'RethinkDB' if BINARY else 'another RewindDB'}.\n")
+                print_columns("activity", "rows per s", "CPU seconds", "other clients' gets: p50 ms", "p99 ms")
                 phase(QUIET, lambda: time.sleep(QUIET_S))
-                phase("dump", lambda: dump(source.port, directory))
-                phase("copy", lambda: copy(source.port, conn))
+                phase("`rethinkdb-dump`, source busy", lambda: dump(source.port, directory))
+                phase("initial copy, source busy", lambda: copy(source.port, conn))
                 phase(QUIET, lambda: time.sleep(QUIET_S))
                 client.kill()
-                phase("dump", lambda: dump(source.port, directory))
+                phase("`rethinkdb-dump`, source idle", lambda: dump(source.port, directory))
                 drop_copy(conn)
-                phase("copy", lambda: copy(source.port, conn))
+                phase("initial copy, source idle", lambda: copy(source.port, conn))
         finally:
             client.kill()
             source.kill()
@@ -131,11 +133,8 @@ def drain(times: Any) -> list[float]:
     return latencies
 
 
-def format_latencies(ms: list[float]) -> str:
-    if not ms:
-        return ""
-    ms.sort()
-    return f", gets: median {ms[len(ms) // 2]:.1f} ms, p99 {ms[len(ms) * 99 // 100]:.1f} ms"
+def median_and_p99(ms: list[float]) -> tuple[float | str, ...]:
+    return tuple(sorted(ms)[len(ms) * percent // 100] if ms else "" for percent in (50, 99))
 
 
 def child_cpu_s(pid: int) -> float:

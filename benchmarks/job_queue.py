@@ -12,7 +12,7 @@ import click
 from rethinkdb import r
 
 from benchmarks.closed_loop import encode, run
-from benchmarks.operations import key
+from benchmarks.load.dataset import key
 from rewinddb.app.server_process import ServerProcess
 
 TABLE = r.table("jobs")

@@ -30,6 +30,7 @@ import click
 from rethinkdb import r
 
 from benchmarks import app_user
+from benchmarks.tables import print_columns, print_row
 from integration.raw_driver import CONTINUE, DriverPool, RawDriver, encode
 from rewinddb.app.server_process import ServerProcess
 
@@ -238,29 +239,20 @@ LOADS: dict[str, Callable[[ServerProcess, Path], AbstractContextManager[Any]]] =
 CONTINUOUS = frozenset({"quiet", "full scans", "sorts", "loads", "1000 feeds", "busy cores"})
 
 
-def measure(
-    name: str, server: ServerProcess, gets: FixedRateGets, directory: Path, seconds: float, quiet: float
-) -> float:
-    """Runs one phase, prints its line and returns its p99 latency."""
+def measure(name: str, server: ServerProcess, gets: FixedRateGets, directory: Path, seconds: float) -> None:
+    """Runs one phase and prints its row."""
     with server.connect() as conn:
         stalls = r.db("rethinkdb").table("stats").get(["reactor", conn.server()["id"]])
         before = stalls.run(conn)["stalls_over_50_ms"]
         with LOADS[name](server, directory) as ended:
-            start = time.perf_counter()
             times = sorted(
                 gets.run(
                     lambda elapsed_s: elapsed_s >= seconds and (ended is None or ended.is_set() or name in CONTINUOUS)
                 )
             )
-            duration_s = time.perf_counter() - start
         after = stalls.run(conn)
     p50, p99 = times[len(times) // 2], times[len(times) * 99 // 100]
-    click.echo(
-        f"{name:16} {duration_s:6.1f} s {len(times):7d} gets  p50 {p50:7.2f}  p99 {p99:7.2f}  max {times[-1]:7.1f} ms"
-        f"  {p99 / (quiet or p99):5.1f} x quiet  longest stall in a minute {after['longest_stall_ms']:6.1f} ms"
-        f"  {after['stalls_over_50_ms'] - before} over 50 ms"
-    )
-    return p99
+    print_row(name, p50, p99, times[-1], after["stalls_over_50_ms"] - before)
 
 
 @click.command()
@@ -276,10 +268,9 @@ def main(rows: int, seconds: float, rate: int, only: str) -> None:
             load(server, rows)
             gets = FixedRateGets(server.port, rows, rate)
             gets.run(lambda elapsed_s: elapsed_s >= 2.0)
-            quiet = 0.0
+            print_columns("concurrent work", "p50 ms", "p99 ms", "longest, ms", "stalls over 50 ms")
             for load_name in only.split(","):
-                p99 = measure(load_name, server, gets, directory, seconds, quiet)
-                quiet = quiet or p99
+                measure(load_name, server, gets, directory, seconds)
 
 
 if __name__ == "__main__":

@@ -1,135 +1,93 @@
-"""Throughput and latency with and without reader processes (server/readers), measured by C clients.
+"""Throughput and latency with and without reader processes: python -m benchmarks.readers.
 
-    python -m benchmarks.readers --kit DIRECTORY [--readers 1] [--turns 7] [--seconds 5] [--docs 100000]
-        [--only updates "p99 of gets"]
-
---kit is the directory of the load generator `replay` and its Python modules `dataset` and `workloads`. The two servers
-are measured alternately, with one ratio per round. On a machine with other load, rely on the CPU times. "CPU bound" is
-the ratio at which server and clients together would saturate all cores.
+The two servers are measured in turns. The ceiling is the ratio at which server and clients would saturate all cores.
 """
 
 from __future__ import annotations
 
-import argparse
 import os
-import resource
-import statistics
-import subprocess
-import sys
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from rethinkdb import r
+import click
+import psutil
 
-from benchmarks import app_user
+from benchmarks.closed_loop import encode
+from benchmarks.load.dataset import BATCH, Dataset
+from benchmarks.load.generator import Result, background_load, frames
+from benchmarks.load.workloads import FILTER, Target, filter_scan, mix
+from benchmarks.scale.serving import Endpoint, in_turns
+from benchmarks.tables import print_columns, print_row
 from integration.readers_kit import wait_for_readers
 from rewinddb.app.server_process import ServerProcess
 
-Result = dict[str, Any]
-SCANNERS: Final = 4
-GOALS: Final = {"gets": 1.6, "gets, 16 at a time": 1.6, "scans": 1.6, "one scan at a time": 1.5, "updates": 0.95}
-"""Target ratios of the rate with one reader to the rate without."""
+CACHE: Final = ("--cache-bytes", str(2 << 30))
 
 
-class Workloads:
-    """The workloads by name. `kit` is the load generator's module `workloads`."""
-
-    def __init__(self, kit: Any, data: Any) -> None:
-        self._kit = kit
-        self._data = data
-        self._gets = kit.gets(data)
-        scan = r.table("docs").filter((r.row["age"] > 30) & (r.row["city"] == "Oslo")).count()
-        self._scan = data.frames("filter_scan", lambda: [kit.encode(scan)])
-        self.by_name: dict[str, Callable[[Any], Result]] = {
-            "gets": lambda target: kit.ycsb(target, self._gets),
-            "gets, 16 at a time": lambda target: kit.ycsb(target, self._gets, depth=16),
-            "scans": lambda target: target.replay(self._scan, connections=2 * SCANNERS, per_op=data.count),
-            "one scan at a time": lambda target: target.replay(self._scan, connections=1, per_op=data.count),
-            "updates": lambda target: kit.ycsb(target, kit.updates(data, 1)),
-            "p99 of gets": lambda target: target.replay(self._gets, **kit.LIGHT_LOAD),
-            "p99 of gets during scans": self._gets_during_scans,
-        }
-
-    def _gets_during_scans(self, target: Any) -> Result:
-        scanning = subprocess.Popen(
-            target.command("replay", self._scan, connections=SCANNERS, seconds=3600), stdout=subprocess.DEVNULL
-        )
-        try:
-            result: Result = target.replay(self._gets, **self._kit.LIGHT_LOAD)
-            return result
-        finally:
-            scanning.terminate()
-            scanning.wait()
+@contextmanager
+def both_servers(readers: int, rows: int, seconds: float, *, is_pinned: bool = False) -> Iterator[dict[str, Target]]:
+    """A server without readers, and one with them. `is_pinned` gives each of a server's processes its own core."""
+    data = Dataset(rows - rows % BATCH)
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        ServerProcess(Path(directory, "alone"), *CACHE, "--readers", "0") as single,
+        ServerProcess(Path(directory, "readers"), *CACHE, "--readers", str(readers)) as parallel,
+    ):
+        pids = [parallel.pid, *(row["pid"] for row in wait_for_readers(parallel, readers))]
+        for core, pid in ((0, single.pid), *enumerate(pids)) if is_pinned else ():
+            psutil.Process(pid).cpu_affinity([core])
+        click.echo(f"The table has {data.count:,} rows of 1.3 KB.\n")
+        yield {one.data_dir.name: Target(Endpoint(one.port, one.pid), data, seconds) for one in (single, parallel)}
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kit", type=Path, required=True)
-    parser.add_argument("--readers", type=int, default=1)
-    parser.add_argument("--turns", type=int, default=7)
-    parser.add_argument("--seconds", type=float, default=5.0)
-    parser.add_argument("--docs", type=int, default=100_000)
-    parser.add_argument("--cache-bytes", type=int, default=2 << 30)
-    parser.add_argument("--only", nargs="+", metavar="WORKLOAD", help="run only these workloads")
-    options = parser.parse_args()
-    subprocess.run(["make", "-s", "-C", str(options.kit)], check=True)
-    sys.path.insert(0, str(options.kit))
-    import dataset
-    import workloads
-
-    cache = ("--cache-bytes", str(options.cache_bytes))
-    with tempfile.TemporaryDirectory(prefix="readers-") as directory:
-        path = Path(directory)
-        with (
-            ServerProcess(path / "alone", *cache) as single,
-            ServerProcess(path / "readers", *cache, "--readers", str(options.readers)) as parallel,
-        ):
-            wait_for_readers(parallel, options.readers)
-            data = dataset.Dataset(options.docs, directory)
-            targets = [
-                workloads.Target(f"127.0.0.1:{one.port}:{one.pid}", options.seconds, app_user.USER)
-                for one in (single, parallel)
-            ]
-            for target in targets:
-                workloads.need_docs(target, data)
-            by_name = Workloads(workloads, data).by_name
-            names = options.only or list(by_name)
-            _print_row("", "alone", "readers", "ratio", "min .. max", "CPU bound", "CPU us, alone", "readers", "goal")
-            for name in names:
-                run = by_name[name]
-                _report(name, [[_measure(run, target) for target in targets] for _ in range(options.turns)])
+def _steady_gets(target: Target) -> Result:
+    return mix(target, gets=1, connections=8, rate=200)
 
 
-def _measure(run: Callable[[Any], Result], target: Any) -> Result:
-    """Runs a workload and adds the clients' CPU time to its result."""
-    before = resource.getrusage(resource.RUSAGE_CHILDREN)
+def _gets_beside_scans(target: Target) -> Result:
+    with background_load(target.server, frames([encode(FILTER)]), connections=4):
+        return _steady_gets(target)
+
+
+RATES: Final = {
+    "gets per s, 64 clients": partial(mix, gets=1),
+    "the same, 16 at a time": partial(mix, gets=1, depth=16),
+    "rows scanned per s, 8 clients": partial(filter_scan, clients=8),
+    "the same, one client": filter_scan,
+    "updates per s, 64 clients": partial(mix, updates=1),
+}
+LATENCIES: Final = {"p99 of gets, ms": _steady_gets, "the same beside four clients that scan": _gets_beside_scans}
+
+
+def _measure(run: Callable[[Target], Result], target: Target) -> tuple[float, float, float]:
+    """Returns the rate, the rate that would saturate all cores, and the p99 latency in ms."""
+    target.prepare(has_indexes=False)
     result = run(target)
-    after = resource.getrusage(resource.RUSAGE_CHILDREN)
-    result["client_cpu_s"] = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
-    return result
+    saturated = (os.cpu_count() or 1) * result.units / (result.server_cpu_s + result.client_cpu_s)
+    return result.rate, saturated, result.p99_us / 1000
 
 
-def _report(name: str, rounds: list[list[Result]]) -> None:
-    """Prints the medians of a workload, and the median and range of the per-round ratios."""
-    metric = "p99_us" if name.startswith("p99") else "rate"
-    ratios = [parallel[metric] / single[metric] for single, parallel in rounds]
-    single, parallel = (statistics.median(pair[at][metric] for pair in rounds) for at in (0, 1))
-    costs = [statistics.median(pair[at]["server_cpu_us_per_unit"] for pair in rounds) for at in (0, 1)]
-    spread = f"{min(ratios):.2f} .. {max(ratios):.2f}"
-    ratio, goal = f"{statistics.median(ratios):.2f}", str(GOALS.get(name, ""))
-    cpu_bound = ""
-    if metric == "rate":
-        client_us = statistics.median(pair[1]["client_cpu_s"] * 1e6 / pair[1]["units"] for pair in rounds)
-        cpu_bound = f"{(os.cpu_count() or 1) * 1e6 / (costs[1] + client_us) / single:.2f}"
-    _print_row(
-        name, f"{single:,.0f}", f"{parallel:,.0f}", ratio, spread, cpu_bound, *(f"{cost:.1f}" for cost in costs), goal
-    )
-
-
-def _print_row(name: str, *cells: str) -> None:
-    print(name.ljust(26), *(cell.rjust(14) for cell in cells), flush=True)  # noqa: T201
+@click.command(help=__doc__)
+@click.option("--readers", default=1)
+@click.option("--rows", default=50_000)
+@click.option("--seconds", default=2.0, help="The duration of each measurement.")
+@click.option("--rounds", default=5, help="Measurements of each server; the median is printed.")
+@click.option("--only", multiple=True, type=click.Choice([*RATES, *LATENCIES]))
+def main(readers: int, rows: int, seconds: float, rounds: int, only: Sequence[str]) -> None:
+    workloads = RATES | LATENCIES
+    with both_servers(readers, rows, seconds) as targets:
+        print_columns("workload", "alone", "with readers", "ratio", "ceiling")
+        for label in only or workloads:
+            measures = {name: partial(_measure, workloads[label], target) for name, target in targets.items()}
+            (alone, _, alone_ms), (rate, saturated, p99_ms) = in_turns(measures, rounds).values()
+            if label in RATES:
+                print_row(label, alone, rate, rate / alone, saturated / alone)
+            else:
+                print_row(label, alone_ms, p99_ms, p99_ms / alone_ms, "")
 
 
 if __name__ == "__main__":

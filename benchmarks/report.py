@@ -1,158 +1,153 @@
-"""Runs the benchmarks behind the README and docs/: RETHINKDB=BINARY python -m benchmarks.report --kit DIRECTORY.
+"""Measures the figures of the manual and writes them into its pages: `make bench`.
 
-By default it runs those of docs/performance.md, in about 25 minutes plus the time to load 5 GB into both servers. It
-needs an otherwise idle machine. RETHINKDB names a RethinkDB 2.4.4 binary; --kit is the directory of the C load
-generator and its `bench.py`. Queries run as an ordinary user. Each result is printed under its page and heading.
+Without NAMES, it runs the parts that the README quotes; `all` runs every part. Each part is written as soon as it has
+been measured, and leaves the others as they are. RethinkDB is measured too if RETHINKDB names its binary.
 """
 
 from __future__ import annotations
 
-import json
-import statistics
+import os
+import platform
+import re
+import shlex
+import shutil
 import subprocess
 import sys
-import tempfile
+import textwrap
+import time
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import click
+import psutil
 
-from benchmarks import app_user
-from integration.rethinkdb_process import BINARY, RethinkDB
-from rewinddb.app.server_process import ServerProcess
+from benchmarks import headlines
+from benchmarks.scale.serving import RETHINKDB
+from benchmarks.tables import read_rows
+from integration import ROOT
+from integration.rethinkdb_process import BINARY
+from rewinddb.source_commit import source_commit
 
-CACHE_MB: Final = 4096
-
-# The kit's workloads, with their labels and units in the first table of docs/performance.md.
-WORKLOADS: Final = {
-    "connect": ("connect (SCRAM)", "handshake"),
-    "connect_v0_4": ("connect (the older handshake)", "handshake"),
-    "load_batch": ("batches of 200 inserts, hard", "document"),
-    "load_batch_soft": ("batches of 200 inserts, soft", "document"),
-    "insert_1_latency": ("single inserts, one client", "insert"),
-    "insert_1_throughput": ("single inserts, 64 clients", "insert"),
-    "index_build": ("build four indexes", "document"),
-    "ycsb_c": ("point gets, 64 clients", "get"),
-    "ycsb_c_pipelined": ("point gets, 64 clients, 16 at a time", "get"),
-    "get_1": ("point gets, one client", "get"),
-    "ycsb_b": ("95 gets to 5 updates", "operation"),
-    "ycsb_a": ("half gets, half updates", "operation"),
-    "ycsb_f": ("half gets, half read-modify-write", "operation"),
-    "ycsb_e": ("ranges of 50 rows", "query"),
-    "hot_counter": ("64 clients update one row", "update"),
-    "sindex_get_all": ("`get_all` by an index, 10 rows", "query"),
-    "sindex_between": ("`between` by an index, 20 rows", "query"),
-    "sindex_compound": ("compound index, 17 rows", "query"),
-    "filter_scan": ("`filter` over a table", "row"),
-    "map_sum": ("`map` and `sum` over a table", "row"),
-    "group_count": ("`group` and `count`", "row"),
-    "group_sum": ("`group` and `sum`", "row"),
-    "order_by_limit": ("`order_by` and `limit` without an index", "row"),
-    "eq_join": ("`eq_join`", "row"),
-    "full_read": ("read a whole table", "row"),
-    "distinct_index": ("`distinct` of an index, 50 values", "query"),
-    "changefeed": ("changefeed, 50 subscribers, one writer", "event"),
-    "dump": ("`rethinkdb-dump`", "row"),
-    "restore": ("`rethinkdb-restore`", "row"),
-}
+README: Final = "README.md"
+QUERIES: Final = "docs/performance.md"
+BACKUPS: Final = "docs/backup-performance.md"
+SHORT_OUTPUT: Final = ROOT / "build/bench"
+BUSY_CORES: Final = 0.5
+BRIEFLY: Final = "--seconds 0.2 --rounds 1"
 
 
 class Part(NamedTuple):
-    """A benchmark and the documentation that quotes its results.
+    """A benchmark that prints Markdown, and the page that shows it.
 
     Attributes:
-        command: What follows `python -m benchmarks.`. KIT stands for the kit's directory, DATA for that of --data,
-            RETHINKDB for the port of a RethinkDB. Empty for the kit's own workloads.
+        command: What follows `python -m benchmarks.`.
+        short: More options, for a run that only shows that the benchmark works.
+        headline: Returns the README's sentence about the results.
     """
 
-    pages: str
+    page: str
     command: str
+    short: str
+    headline: Callable[[headlines.Rows], str] | None = None
 
 
 PARTS: Final = {
-    "throughput": Part("docs/performance.md, Throughput; README.md", ""),
-    "everyday": Part("docs/performance.md, Everyday queries", "everyday --other RETHINKDB --rows 4000 --rounds 2"),
-    "disk": Part("docs/performance.md, Data beyond memory", "scale disk --seconds 2 --clients 64 --directory DATA"),
-    "memory": Part("docs/performance.md, Throughput", "scale memory"),
-    "feeds": Part("docs/performance.md, Many changefeeds", "scale feeds --seconds 1"),
-    "followers": Part("docs/performance.md, Reads in a cluster", "scale cluster --seconds 2 --clients 64"),
-    "mixed_load": Part("docs/performance.md, Gets beside other work", "mixed_load"),
-    "start_and_memory": Part("docs/performance.md, Memory and start", "start_and_memory"),
-    "recovery": Part("docs/backup-performance.md", "recovery"),
-    "tools": Part("docs/backup-performance.md; README.md", "recovery --sizes 500 --only tools"),
-    "readers": Part("docs/readers.md, Speedup", "readers --kit KIT --turns 5 --seconds 2 --docs 50000"),
-    "long_queries": Part("docs/readers.md, Speedup", "long_queries --kit KIT"),
-    "undo": Part("docs/undo.md, What it costs", "undo"),
-    "growth": Part("docs/sizing.md, Growth, and docs/growth.svg", "growth --most 10000000"),
-    "initial_copy": Part("docs/live-replication.md, Load on the source", "initial_copy --rows 60000"),
-    "upstream": Part("docs/proxy-mode.md, Latency", "upstream --rounds 60"),
-    "branches": Part("docs/branches.md, What it costs", "branches"),
-    "cluster": Part("docs/cluster.md, Failover", "cluster"),
+    "throughput": Part(QUERIES, "throughput", f"--rows 2000 {BRIEFLY}", headlines.throughput),
+    "recovery": Part(
+        BACKUPS, "recovery --sizes 100,1000 --only backups,past,restore", "--sizes 10", headlines.recovery
+    ),
+    "beyond_cache": Part(
+        QUERIES,
+        "scale disk --data-mb 640 --cache-mb 64 --compressible --latency-ms 0 "
+        "--workload get --workload lookup --seconds 1",
+        f"--data-mb 80 --cache-mb 8 {BRIEFLY}",
+        headlines.beyond_cache,
+    ),
+    "dump": Part(QUERIES, "throughput dump restore", "--rows 1000"),
+    "bytecodes": Part(QUERIES, "bytecodes", ""),
+    "large_query": Part(QUERIES, "scale large-query", "--terms 10000"),
+    "filters": Part(QUERIES, "filters --seconds 0.15 --rounds 9", "--rows 5000 --rounds 1"),
+    "disk": Part(QUERIES, "scale disk --rounds 5 --seconds 1.5", f"--data-mb 80 --cache-mb 8 {BRIEFLY}"),
+    "feeds": Part(QUERIES, "scale feeds --seconds 1", f"--feeds 100 --kind get_all {BRIEFLY}"),
+    "followers": Part(QUERIES, "scale cluster --seconds 2 --clients 64", f"--rows 1000 {BRIEFLY}"),
+    "mixed_load": Part(QUERIES, "mixed_load", "--rows 2000 --seconds 0.5"),
+    "memory": Part(QUERIES, "start_and_memory", "--rows 10000"),
+    "growth": Part(
+        QUERIES,
+        "growth --most 10000000 --plot docs/growth.svg",
+        "--most 100000 --seconds 0.2 --plot build/bench/docs/growth.svg",
+    ),
+    "initial_copy": Part(QUERIES, "initial_copy", "--rows 5000"),
+    "readers": Part(QUERIES, "readers", "--rows 2000 --seconds 0.5 --rounds 1"),
+    "long_queries": Part(QUERIES, "long_queries", "--rows 2000 --rounds 1"),
+    "tools": Part(BACKUPS, "recovery --sizes 1000 --only tools", "--sizes 5"),
+    "undo": Part(BACKUPS, "undo", "--rows 10000"),
+    "branches": Part(BACKUPS, "branches", "--rows 10000 --changes 1000 --seconds 1"),
+    "archiving": Part(BACKUPS, "archiving costs", "--scale 0.05"),
 }
-DEFAULT_PARTS: Final = [name for name, part in PARTS.items() if part.pages.startswith("docs/performance.md")]
 
 
-def compare_throughput(kit: Path, directory: Path, rethinkdb: RethinkDB) -> None:
-    """Runs the kit's workloads on both servers alternately and prints the comparison."""
-    out = directory / "pair.json"
-    with ServerProcess(directory / "rewinddb", "--no-http") as server:
-        bench = [sys.executable, str(kit / "bench.py"), "pair", "--json", str(out), "--user", app_user.USER]
-        addresses = [f"127.0.0.1:{rethinkdb.port}:{rethinkdb.process.pid}", f"127.0.0.1:{server.port}:{server.pid}"]
-        options = ["--docs", "50000", "--seconds", "2", "--repeat", "2"]
-        subprocess.run([*bench, "--a", addresses[0], "--b", addresses[1], *options], check=True, stdout=sys.stderr)
-    _print_table(json.loads(out.read_text()))
+def replace_block(page: str, name: str, content: str) -> str:
+    """Replaces the text between `<!-- bench: NAME -->` and `<!-- end -->`."""
+    pattern = rf"(?<=<!-- bench: {name} -->)(?:(?!<!-- bench).)*?(?=<!-- end -->)"
+    changed, count = re.subn(pattern, lambda _: content, page, flags=re.DOTALL)
+    if count != 1:
+        raise click.ClickException(f"The page must have one block `<!-- bench: {name} -->`, but has {count}.")
+    return changed
 
 
-def _print_table(result: dict[str, Any]) -> None:
-    """Prints the kit's result, in which `a` is RethinkDB and `b` is RewindDB."""
-    click.echo("| workload | unit | RewindDB, CPU µs | RethinkDB, CPU µs | RewindDB per s | RethinkDB per s | ratio |")
-    click.echo(f"|{' --- |' * 7}")
-    for workload, (name, unit) in WORKLOADS.items():
-        (cpu, rate), (other_cpu, other_rate) = (
-            _means(result[side]["workloads"][workload]["runs"], workload) for side in ("b", "a")
-        )
-        costs = f"{cpu:,.1f} | {other_cpu:,.1f} | {rate:,.0f} | {other_rate:,.0f} | {rate / other_rate:.2f}"
-        click.echo(f"| {name} | {unit} | {costs} |")
+def _write(path: Path, name: str, content: str) -> None:
+    path.write_text(replace_block(path.read_text(encoding="utf-8"), name, content), encoding="utf-8")
 
 
-def _means(runs: list[dict[str, Any]], workload: str) -> tuple[float, float]:
-    """Returns the mean CPU microseconds per unit and the mean units per second."""
-    if any("failed" in run for run in runs):
-        raise click.ClickException(f"{workload}: {runs}")
-    return statistics.fmean(run["server_cpu_us_per_unit"] for run in runs), statistics.fmean(
-        run["rate"] for run in runs
-    )
+def _machine() -> str:
+    """Describes this machine, and says so if something else is using it."""
+    model = re.search(r"^model name\s*: (.+)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+    state = "**busy**" if sum(psutil.cpu_percent(1, percpu=True)) > 100 * BUSY_CORES else "idle"
+    return f"{os.cpu_count()} {state} cores ({model[1] if model else platform.machine()})"
 
 
-@click.command()
-@click.option("--kit", type=click.Path(path_type=Path, exists=True, file_okay=False), required=True)
-@click.option("--only", default=",".join(DEFAULT_PARTS), help=f"Comma-separated parts of: {', '.join(PARTS)}.")
-@click.option("--data", type=click.Path(exists=True, file_okay=False), help="Keeps the large table for later runs.")
-def main(kit: Path, only: str, data: str | None) -> None:
-    """Prints each result under the page and heading where it belongs."""
-    if not BINARY:
-        raise click.UsageError("The environment variable RETHINKDB must name RethinkDB's binary.")
-    for part in only.split(","):
-        pages, command = PARTS[part]
-        click.echo(f"\n== {pages}")
-        with tempfile.TemporaryDirectory(prefix="report-") as name:
-            directory = Path(name)
-            if command and "RETHINKDB" not in command:
-                _run(command.replace("KIT", str(kit.resolve())).replace("DATA", data or name))
-                continue
-            rethinkdb = RethinkDB(directory / "rethinkdb", cache_mb=CACHE_MB)
-            try:
-                if command:
-                    _run(command.replace("RETHINKDB", str(rethinkdb.port)))
-                else:
-                    compare_throughput(kit.resolve(), directory, rethinkdb)
-            finally:
-                rethinkdb.kill()
+def _measure(command: str, commit: str) -> str:
+    """Returns a benchmark's output, followed by how it was measured."""
+    method = f"Measured at commit {commit} on {_machine()} with Python {platform.python_version()}"
+    output, arguments = "", [sys.executable, "-m", *shlex.split(f"benchmarks.{command}")]
+    with subprocess.Popen(arguments, stdout=subprocess.PIPE, encoding="utf-8", cwd=ROOT) as process:
+        assert process.stdout is not None
+        for line in process.stdout:
+            click.echo(line, nl=False)
+            output += line
+    if process.returncode or not output:
+        raise click.ClickException(f"`python -m benchmarks.{command}` failed, so its figures were not written.")
+    if BINARY and RETHINKDB in output:
+        method += f" and {RETHINKDB} {subprocess.check_output([BINARY, '--version'], text=True).split()[1]}"
+    click.echo(f"\n{method}.")
+    return f"{output.strip()}\n\n{method}:\n`python -m benchmarks.{command}`."
 
 
-def _run(command: str) -> None:
-    click.echo(f"   python -m benchmarks.{command}")
-    subprocess.run([sys.executable, "-m", *f"benchmarks.{command}".split()], check=True)
+@click.command(help=__doc__)
+@click.argument("names", nargs=-1, type=click.Choice(["all", *PARTS]))
+@click.option(
+    "--short", "is_short", is_flag=True, help="Use little data, and write copies of the pages to build/bench/."
+)
+def main(names: Sequence[str], is_short: bool) -> None:
+    if BINARY and not shutil.which(BINARY):
+        raise click.UsageError(f"RETHINKDB names {BINARY}, which is not an executable.")
+    root, commit = SHORT_OUTPUT if is_short else ROOT, source_commit()
+    if is_short:
+        (root / "docs").mkdir(parents=True, exist_ok=True)
+        for page in (README, QUERIES, BACKUPS):
+            shutil.copy(ROOT / page, root / page)
+    for name in PARTS if "all" in names else names or [name for name, part in PARTS.items() if part.headline]:
+        part, start_s = PARTS[name], time.monotonic()
+        click.echo(f"\n== {name}\n")
+        results = _measure(f"{part.command} {part.short}".strip() if is_short else part.command, commit)
+        _write(root / part.page, name, f"\n\n{results}\n\n")
+        if part.headline:
+            _write(root / README, name, f"\n{textwrap.fill(part.headline(read_rows(results)), 120)} ")
+        if name == "throughput":
+            headlines.draw_chart(read_rows(results), root / headlines.CHART)
+        click.echo(f"Wrote {(root / part.page).relative_to(ROOT)} after {time.monotonic() - start_s:.0f} s.")
 
 
 if __name__ == "__main__":

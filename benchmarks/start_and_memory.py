@@ -20,6 +20,7 @@ from rethinkdb import r
 
 from benchmarks import app_user
 from benchmarks.closed_loop import cpu_seconds, run
+from benchmarks.tables import print_columns, print_row
 from integration.raw_driver import CONTINUE, DriverPool, RawDriver, encode, resident_bytes
 from rewinddb.app.server_process import ServerProcess
 
@@ -55,7 +56,7 @@ class MemoryMonitor:
         Path(f"/proc/{self._server.pid}/clear_refs").write_text("5")
         now = resident_bytes(self._server.pid)
         verdict = "" if peak <= self._limit else f", {(peak - self._limit) // MB} MB over cache + 300 MB"
-        click.echo(f"{label:44} {now // MB:6d} MB resident, {peak // MB:6d} MB peak{verdict}")
+        print_row(label, f"{now // MB} MB resident, {peak // MB} MB peak{verdict}")
 
 
 def load(server: ServerProcess, first: int, last: int, max_s: float = 3600.0) -> int:
@@ -118,8 +119,7 @@ def start(directory: Path, cache_mb: int, after: str) -> ServerProcess:
     driver.ask(encode(TABLE.get(1)))
     elapsed_s, cpu_s = time.monotonic() - started, cpu_seconds(server.pid)
     driver.close()
-    recovered = "".join(line for line in server.lines if "Recovered" in line)
-    click.echo(f"serving {elapsed_s:.2f} s after {after}, of which {cpu_s:.2f} s of CPU ({recovered})")
+    print_row(f"from `rewinddb serve` to the first response, after {after}", f"{elapsed_s:.1f} s (CPU: {cpu_s:.1f} s)")
     return server
 
 
@@ -151,6 +151,7 @@ def run_demanding_clients(server: ServerProcess, monitor: MemoryMonitor, rows: i
 @click.option("--cache-mb", default=512, show_default=True, help="storage.cache_bytes of the server.")
 def main(rows: int, cache_mb: int) -> None:
     """Measures memory and start-up."""
+    print_columns("measurement", "result")
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name) / "data"
         with ServerProcess(directory, "--no-http", "--cache-bytes", str(cache_mb * MB)) as server:
@@ -160,7 +161,7 @@ def main(rows: int, cache_mb: int) -> None:
             monitor.report("empty")
             started = time.monotonic()
             load(server, 0, rows)
-            click.echo(f"loaded {rows} rows in {time.monotonic() - started:.0f} s")
+            print_row(f"load {rows:,} rows", f"{time.monotonic() - started:.0f} s")
             monitor.report("loaded")
             with server.connect() as conn:
                 assert TABLE.count().run(conn) == rows
@@ -173,13 +174,13 @@ def main(rows: int, cache_mb: int) -> None:
             run_demanding_clients(server, monitor, rows)
             started = time.monotonic()
             server.stop(signal.SIGTERM)
-            click.echo(f"clean stop: {time.monotonic() - started:.2f} s")
+            print_row("a clean stop", f"{time.monotonic() - started:.2f} s")
         with start(directory, cache_mb, "a clean stop") as server:
             MemoryMonitor(server, cache_mb).report("started")
             acknowledged = load(server, rows, rows + 10_000_000, max_s=10.0)
             server.kill()
         with start(directory, cache_mb, "kill -9 under load") as server, server.connect() as conn:
-            click.echo(f"{TABLE.count().run(conn) - rows} of {acknowledged} rows written with soft durability survived")
+            print_row("soft writes that survived it", f"{TABLE.count().run(conn) - rows} of {acknowledged}")
 
 
 if __name__ == "__main__":

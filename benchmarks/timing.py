@@ -23,12 +23,8 @@ class Timing(NamedTuple):
     wall_s: float
     cpu_s: float
 
-    def format_rates(self, rows: int, size: int) -> str:
-        rates = f"{rows / self.wall_s:,.0f} rows/s, {size / self.wall_s / MB:.1f} MB/s"
-        return f"{self.wall_s:.1f} s: {rates} (CPU: {self.cpu_s:.1f} s, {self.cpu_s / rows * 1e6:.0f} µs per row)"
-
-    def format_speedup(self, other: Timing) -> str:
-        return f"{other.wall_s / self.wall_s:.1f} times as fast, by CPU time {other.cpu_s / self.cpu_s:.1f}"
+    def __str__(self) -> str:
+        return f"{self.wall_s:.1f} s (CPU: {self.cpu_s:.1f} s)"
 
 
 def cpu_seconds(server: ServerProcess) -> float:

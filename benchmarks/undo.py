@@ -1,8 +1,7 @@
 """Cost of undoing a query: python -m benchmarks.undo [--rows N].
 
 One server without a vault holds a table of small rows. One query overwrites 2,300 of them and another all; both are
-undone, and compared with a restore of the table. Prints the table "What it costs" of docs/undo.md. CPU time depends
-little on other load on the machine.
+undone, and compared with a restore of the table. CPU time depends little on other load on the machine.
 """
 
 from __future__ import annotations
@@ -87,7 +86,6 @@ def main(rows: int, folder: Path | None) -> None:
     """Measures undos."""
     with tempfile.TemporaryDirectory(dir=folder) as name, ServerProcess(Path(name) / "data") as server:
         load(server, rows)
-        click.echo(f"{rows:,} rows of about 110 bytes (`python -m benchmarks.undo`):\n")
         click.echo("| Operation | Seconds | CPU seconds | MB |\n| --- | --- | --- | --- |")
         measure_undo(server, ITEMS.get_all(*range(0, FEW_ROWS * 3, 3)), FEW_ROWS)
         measure_undo(server, ITEMS, rows)

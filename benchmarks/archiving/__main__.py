@@ -1,6 +1,6 @@
 """Requests and bytes of log archiving on S3: python -m benchmarks.archiving simulate|real.
 
-Prints the figures of "What a vault costs" in docs/vaults.md. Exits with 1 if one exceeds its limit.
+`simulate` and `real` exit with 1 if a figure exceeds its limit.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import click
 
 from benchmarks.archiving import real_s3
 from benchmarks.archiving.simulation import DAY_S, Costs, Simulation
+from benchmarks.tables import print_columns, print_row
 from rewinddb.backup.vault_requests import ArchiveReady, SegmentRewritten
 
 MAX_IDLE_REQUESTS_PER_S = 0.5
@@ -20,6 +21,7 @@ MAX_REQUESTS_PER_SEGMENT = 5
 MAX_AMPLIFICATION = 4
 START = "with the start"
 METHODS = ("PUT", "LIST", "GET", "HEAD", "DELETE")
+LATENCY_S = 0.03
 COLUMNS = ("period", "requests/s", "per segment", "sent", "fetched", "names listed/min", "lag", "objects", "CPU/min")
 
 
@@ -47,6 +49,20 @@ def report(periods: Mapping[str, Costs]) -> None:
         raise click.ClickException(f"Over the limits: {', '.join(exceeded)}.")
 
 
+def _simulate(period_s: int, periods: int, rate: int, hours: float, age: float, latency: float) -> Simulation:
+    with tempfile.TemporaryDirectory() as directory:
+        # Even an idle server has a first entry.
+        simulation = Simulation(
+            Path(directory), lambda second: rate * (second % DAY_S < hours * 3600) or int(second == 1), latency
+        )
+        if age:
+            simulation.age(age, rate)
+        simulation.run(periods * period_s + 1, period_s)
+    if errors := [event for event in simulation.events if not isinstance(event, ArchiveReady | SegmentRewritten)]:
+        raise click.ClickException(f"The archiver reported {errors[0]}.")
+    return simulation
+
+
 @click.group()
 def main() -> None:
     pass
@@ -57,23 +73,33 @@ def main() -> None:
 @click.option("--rate", default=1000, show_default=True, help="Bytes of log a second, after compression; 0 for none.")
 @click.option("--hours", default=1.0, show_default=True, help="Hours with writes each day.")
 @click.option("--age", default=0.0, help="Begin with the names of the segments of so many earlier days.")
-@click.option("--latency", default=0.03, show_default=True, help="Seconds per request.")
+@click.option("--latency", default=LATENCY_S, show_default=True, help="Seconds per request.")
 @click.option("--periods", default=6, show_default=True, help="Lines of the report.")
 def simulate(days: float, rate: int, hours: float, age: float, latency: float, periods: int) -> None:
     """Runs the archiver against a simulated store and clock."""
-    with tempfile.TemporaryDirectory() as directory:
-        # Even an idle server has a first entry.
-        simulation = Simulation(
-            Path(directory), lambda second: rate * (second % DAY_S < hours * 3600) or int(second == 1), latency
-        )
-        if age:
-            simulation.age(age, rate)
-        period_s = int(days * DAY_S / periods)
-        simulation.run(periods * period_s + 1, period_s)
-    if errors := [event for event in simulation.events if not isinstance(event, ArchiveReady | SegmentRewritten)]:
-        raise click.ClickException(f"The archiver reported {errors[0]}.")
+    period_s = int(days * DAY_S / periods)
+    simulation = _simulate(period_s, periods, rate, hours, age, latency)
     names = [START if age and at == 1 else f"until hour {at * period_s / 3600:.1f}" for at in range(1, periods + 1)]
     report(dict(zip(names, simulation.costs, strict=True)))
+
+
+@main.command("costs")
+@click.option("--scale", default=1.0, help="A factor for the simulated time.")
+def steady_costs(scale: float) -> None:
+    """Prints the costs of the steady state at three rates of writes."""
+    print_columns(
+        "Log after compression", "Requests a second", "Of these, PUT or LIST", "Bytes sent ÷ log", "Bytes fetched ÷ log"
+    )
+    for label, rate, period_s, periods, age in (
+        ("None", 0, 7200, 3, 0),
+        ("1 KB/s", 1000, 7200, 3, 0),
+        ("1 MB/s", 10**6, 864, 2, 30),
+    ):
+        last = _simulate(int(period_s * scale), periods, rate, 24, age * scale, LATENCY_S).costs[-1]
+        traffic = (last.counts[what] / last.counts["log"] if rate else "" for what in ("sent", "fetched"))
+        print_row(
+            label, last.requests / last.seconds, (last.counts["PUT"] + last.counts["LIST"]) / last.seconds, *traffic
+        )
 
 
 @main.command()

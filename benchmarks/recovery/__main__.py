@@ -15,14 +15,15 @@ import click
 
 from benchmarks.recovery import backups, new_member, past, restore, tools
 from benchmarks.recovery.loaded_server import LoadedServer, loaded_server
+from benchmarks.tables import print_columns, print_row
 
-PARTS: Final[dict[str, Callable[[LoadedServer], None]]] = {
-    "backups": backups.measure,
-    "past": past.measure,
-    "restore": restore.measure_offline,
-    "member": new_member.measure,
-    "online": restore.measure_online,
-    "tools": tools.measure,
+PARTS: Final[dict[str, tuple[str, Callable[[LoadedServer], None]]]] = {
+    "backups": ("Base backup", backups.measure),
+    "past": ("Query on the past", past.measure),
+    "restore": ("Restore", restore.measure),
+    "member": ("New member", new_member.measure),
+    "online": ("Restore", restore.measure_online),
+    "tools": ("Operation", tools.measure),
 }
 DEFAULT_PARTS: Final = [name for name in PARTS if name != "tools"]  # RethinkDB's tools take 100 s per GB
 
@@ -37,11 +38,19 @@ def main(sizes: str, only: str, folder: Path | None) -> None:
         raise click.BadParameter(f"there is no part {min(unknown)!r}.", param_hint="--only")
     if not all(size.isdecimal() and int(size) for size in sizes.split(",")):
         raise click.BadParameter("expected whole numbers of MB, such as 500,5000.", param_hint="--sizes")
+    columns = {}
     for size_mb in map(int, sizes.split(",")):
         with tempfile.TemporaryDirectory(dir=folder) as name, loaded_server(Path(name), size_mb) as loaded:
-            for part, measure in PARTS.items():
+            for part, (title, measure) in PARTS.items():
                 if part in selected:
+                    loaded.title = title
                     measure(loaded)
+            columns[f"{size_mb:,} MB"] = loaded.figures
+    for title, labels in loaded.figures.items():
+        print_columns(title, *columns)
+        for label in labels:
+            print_row(label, *(figures[title][label] for figures in columns.values()))
+        click.echo()
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
@@ -40,6 +40,8 @@ class LoadedServer:
     server: ServerProcess
     work_dir: Path
     size_mb: int
+    title: str = "Load"
+    figures: dict[str, dict[str, str]] = field(default_factory=dict)  # by title and label
 
     @property
     def rows(self) -> int:
@@ -50,8 +52,9 @@ class LoadedServer:
         return (self.work_dir / "vault").as_uri()
 
     def report(self, label: str, text: str) -> None:
-        """Prints a figure."""
-        click.echo(f"{self.size_mb:>6} MB  {label:28} {text}")
+        """Records a figure for the current table, and shows it as progress."""
+        self.figures.setdefault(self.title, {})[label] = text
+        click.echo(f"{self.size_mb:>6} MB  {label}: {text}", err=True)
 
     def run(self, query: Any) -> Any:
         """Runs a query as `admin`."""
@@ -98,8 +101,10 @@ def loaded_server(work_dir: Path, size_mb: int) -> Iterator[LoadedServer]:
         is_loaded.set()
         sampler.join()
         assert loaded.run(ROWS.count()) == loaded.rows
-        loaded.report("load", timing.format_rates(loaded.rows, size_mb * MB))
-        loaded.report("archive lag", f"median {sorted(lags_s)[len(lags_s) // 2]:.2f} s, max {max(lags_s):.2f} s")
+        loaded.report("rows", f"{loaded.rows:,}")
+        loaded.report("soft inserts in batches", str(timing))
+        loaded.report("archive lag, median", f"{sorted(lags_s)[len(lags_s) // 2]:.1f} s")
+        loaded.report("archive lag, longest", f"{max(lags_s):.1f} s")
         loaded.wait_until_archived()
         yield loaded
 

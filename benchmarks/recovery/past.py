@@ -64,11 +64,11 @@ def _measure_times(loaded: LoadedServer, conn: Any) -> None:
         return "latest"
 
     first_query = _insert_of(conn, 7)["query"]
-    report("history of one row", lambda _: _insert_of(conn, 7))
-    report("undo of 10 rows", lambda query: _job(conn, "undos", queries=[query]), update_ten_rows)
+    report("`history` of one row", lambda _: _insert_of(conn, 7))
+    report("undo of a recent update of 10 rows", lambda query: _job(conn, "undos", queries=[query]), update_ten_rows)
     oldest = {"queries": [first_query], "table": "bench.rows", "keys": list(range(10)), "dry_run": True}
-    report("the same, oldest; dry run", lambda _: _job(conn, "undos", **oldest))
-    report("at, table of 10 rows", lambda at: SMALL.sum("n").run(conn, at=at), update_small_table)
+    report("dry run of an undo of 10 rows at the start of the log", lambda _: _job(conn, "undos", **oldest))
+    report("`at` on a table of 10 rows", lambda at: SMALL.sum("n").run(conn, at=at), update_small_table)
 
 
 def _measure_memory(loaded: LoadedServer, conn: Any) -> None:
@@ -80,11 +80,13 @@ def _measure_memory(loaded: LoadedServer, conn: Any) -> None:
     rows = loaded.rows
     last = _insert_of(conn, rows - 1)["log_index"]
     targets = [f"index:{_insert_of(conn, rows - rows // DIFF_SHARE)['log_index']}", f"index:{last}"]
-    report(f"diff of {rows // DIFF_SHARE:,} rows", lambda: SYSTEM.table("differences").get(targets).run(conn))
+    report(f"`diff` of 1/{DIFF_SHARE} of the rows", lambda: SYSTEM.table("differences").get(targets).run(conn))
     queries = [f"{_insert_of(conn, rows - rows // UNDO_SHARE)['query']}..{last}"]
-    report(f"undo of {rows // UNDO_SHARE:,}; dry run", lambda: _job(conn, "undos", queries=queries, dry_run=True))
+    report(
+        f"dry run of an undo of 1/{UNDO_SHARE} of the rows", lambda: _job(conn, "undos", queries=queries, dry_run=True)
+    )
     keys = {"table": "bench.rows", "keys": list(range(0, rows, rows // 100)), "vault": "main", "dry_run": True}
-    report("100 keys from the vault", lambda: _job(conn, "restores", to="latest", **keys))
+    report("dry run of a restore of 100 keys from the vault", lambda: _job(conn, "restores", to="latest", **keys))
 
 
 def _insert_of(conn: Any, key: int) -> Any:

@@ -1,4 +1,4 @@
-"""The recovery time of a table with four secondary indexes: into a new directory, and into the running server."""
+"""The recovery time of a table: into a new directory, and into the running server."""
 
 from __future__ import annotations
 
@@ -19,7 +19,12 @@ INDEXES: Final = {
 }
 
 
-def measure_offline(loaded: LoadedServer) -> None:
+def measure(loaded: LoadedServer) -> None:
+    _measure_offline(loaded)
+    loaded.report("into the running server, without indexes", _restore_online(loaded, "latest", 0))
+
+
+def _measure_offline(loaded: LoadedServer) -> None:
     target, directory = _target_with_indexes(loaded), loaded.work_dir / "restored"
     location = ("--vault", loaded.vault_uri, "--data-dir", str(directory))
     timing, result = loaded.command("restore", "--to", target, *location, remote=False)
@@ -30,18 +35,22 @@ def measure_offline(loaded: LoadedServer) -> None:
         assert ROWS.between(r.minval, r.maxval, index="city_price").limit(1000).count().run(conn) == 1000
     shutil.rmtree(directory)
     index_s = result["index_seconds"]
-    parts = f"rows {timing.wall_s - index_s:.1f}, indexes {index_s:.1f}, startup {startup_s:.1f}"
-    ready = f"ready after {timing.wall_s + startup_s:.1f} s ({parts}; CPU: {timing.cpu_s:.1f} s)"
-    loaded.report("restore, 4 indexes, offline", ready)
+    loaded.report("into a new data directory: rows", f"{timing.wall_s - index_s:.1f} s")
+    loaded.report("then four secondary indexes", f"{index_s:.1f} s")
+    loaded.report("then the server's startup", f"{startup_s:.1f} s")
 
 
 def measure_online(loaded: LoadedServer) -> None:
-    target = _target_with_indexes(loaded)
+    duration = _restore_online(loaded, _target_with_indexes(loaded), len(INDEXES))
+    loaded.report("into the running server, with four indexes", duration)
+
+
+def _restore_online(loaded: LoadedServer, target: str, indexes: int) -> str:
     timing, result = loaded.command("restore", "--to", target, "-i", "bench.rows", "--as", "bench.rows=bench.copy")
     assert result["rows"] == loaded.rows
-    assert loaded.run(DB.table("copy").index_status()["ready"]) == [True] * len(INDEXES)
-    loaded.report("restore, 4 indexes, online", f"ready after {timing.wall_s:.1f} s")
+    assert loaded.run(DB.table("copy").index_status()["ready"]) == [True] * indexes
     loaded.run(DB.table_drop("copy"))
+    return f"{timing.wall_s:.1f} s"
 
 
 def _target_with_indexes(loaded: LoadedServer) -> str:

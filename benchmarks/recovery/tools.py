@@ -27,11 +27,10 @@ def measure(loaded: LoadedServer) -> None:
 
 def _measure_backup(loaded: LoadedServer, dump: Path) -> None:
     timing, row = loaded.command("backup", "--full")
-    size, stored = row["bytes"], row["images"][0]["bytes"]
-    loaded.report("base backup", f"{timing.format_rates(loaded.rows, size)}, {stored / MB:.0f} MB stored")
+    stored = row["images"][0]["bytes"]
+    loaded.report("full base backup, including read-back", f"{timing}, {stored / MB:.0f} MB stored")
     dumped = _run_tool(loaded, NICENESS, "rethinkdb-dump", "-e", "bench.rows", "-f", str(dump))
-    loaded.report("rethinkdb-dump", f"{dumped.format_rates(loaded.rows, size)}, {dump.stat().st_size / MB:.0f} MB")
-    loaded.report("", f"{timing.format_speedup(dumped)}; {stored / dump.stat().st_size:.2f} of the size")
+    loaded.report("rethinkdb-dump", f"{dumped}, {dump.stat().st_size / MB:.0f} MB")
     loaded.report("get", format_latencies(latencies_during(loaded, GET, lambda: time.sleep(GETS_ALONE_S))))
     during = latencies_during(loaded, GET, lambda: loaded.command("backup", "--full"))
     loaded.report("get during a backup", format_latencies(during))
@@ -51,20 +50,19 @@ def _measure_undrop(loaded: LoadedServer) -> None:
 
 def _measure_restores(loaded: LoadedServer, dump: Path) -> None:
     loaded.wait_until_archived()
-    rows, size = loaded.rows, loaded.size_mb * MB
+    rows = loaded.rows
     location = ("--vault", loaded.vault_uri, "--data-dir", str(loaded.work_dir / "new"))
     offline, result = loaded.command("restore", "--to", "latest", *location, remote=False)
     assert result["rows"] >= rows
-    loaded.report("restore, offline", offline.format_rates(rows, size))
+    loaded.report("restore into a new data directory", str(offline))
     online, _ = loaded.command("restore", "--to", "latest", "-i", "bench.rows", "--as", "bench.rows=bench.copy")
     assert loaded.run(DB.table("copy").count()) == rows
-    loaded.report("restore, online", online.format_rates(rows, size))
+    loaded.report("restore into the running server", str(online))
     loaded.run(DB.table_drop("copy"))
     loaded.run(DB.table_drop("rows"))
     restored = _run_tool(loaded, INTERACTIVE_NICENESS, "rethinkdb-restore", str(dump), "-i", "bench.rows")
     assert loaded.run(ROWS.count()) == rows
-    loaded.report("rethinkdb-restore", restored.format_rates(rows, size))
-    loaded.report("", f"offline: {offline.format_speedup(restored)}; online: {online.format_speedup(restored)}")
+    loaded.report("rethinkdb-restore", str(restored))
 
 
 def _run_tool(loaded: LoadedServer, niceness: int, name: str, *arguments: str) -> Timing:

@@ -10,10 +10,10 @@ import click
 from benchmarks.scale.cluster import cluster
 from benchmarks.scale.disk import disk
 from benchmarks.scale.feeds import feeds
-from benchmarks.scale.memory import memory
+from benchmarks.scale.large_query import large_query
 
 
-@click.group(commands=[memory, disk, feeds, cluster], invoke_without_command=True, help=__doc__)
+@click.group(commands=[large_query, disk, feeds, cluster], invoke_without_command=True, help=__doc__)
 @click.pass_context
 def main(context: click.Context) -> None:
     if context.invoked_subcommand is None:

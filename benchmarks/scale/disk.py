@@ -165,7 +165,7 @@ def disk(
             cached_rows = (cache_mb << 20) // row_bytes
             run(*servers[name], _queries("get", rows, cached_rows), WARMING_CLIENTS, 0, count=cached_rows)
         text = "compressible" if is_compressible else "incompressible"
-        click.echo(f"{rows:,} {text} rows of {row_bytes:,} bytes, a cache of {cache_mb} MB\n")
+        click.echo(f"With {rows:,} {text} rows of {row_bytes:,} bytes, and a cache of {cache_mb} MB:\n")
         print_header(("query", "added ms", "clients"), ("per s", "CPU µs", "p99 ms", "other query, ms"), servers)
         for workload in workloads:
             for latency_ms in latencies:

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 import click
 
 from benchmarks.closed_loop import cpu_seconds
+from benchmarks.tables import print_columns, print_row
 from integration.rethinkdb_process import BINARY, RethinkDB
 from rewinddb.app.server_process import ServerProcess
 
@@ -77,14 +78,12 @@ def print_header(labels: Sequence[str], figures: Sequence[str], names: Collectio
     columns = [*labels, *(f"{figure}: {name}" for figure in figures for name in names)]
     if RETHINKDB in names:
         columns.insert(len(labels) + len(names), "ratio")
-    click.echo("| " + " | ".join(columns) + " |")
-    click.echo("| --- " * len(columns) + "|")
+    print_columns(*columns)
 
 
 def print_comparison(labels: Sequence[str], results: Mapping[str, Sequence[float]]) -> None:
     """Prints a row with each figure of each server, and the ratio of their first figures."""
-    values = [value for figure in zip(*results.values(), strict=True) for value in figure]
-    cells = [f"{value:,.0f}" if value >= 100 else f"{value:.3g}" for value in values]
+    cells: list[str | float] = [value for figure in zip(*results.values(), strict=True) for value in figure]
     if RETHINKDB in results:
         cells.insert(len(results), f"{results[REWINDDB][0] / results[RETHINKDB][0]:.2f}")
-    click.echo("| " + " | ".join([*labels, *cells]) + " |")
+    print_row(*labels, *cells)
