@@ -20,6 +20,7 @@ EXTENDED = (
     "test_drivers_js.py*",
     "test_guides.py*",
     "test_install.py*",
+    "test_load_generator.py*",
     "test_many_feeds.py*",
     "test_open_files.py*",
     "test_peers.py::test_many_starts*",  # CI founds a cluster from the Kubernetes manifest, once
@@ -56,6 +57,7 @@ REQUIREMENTS = (
         ("test_cutover_cluster.py*", "test_replication_shards.py*", "test_sharded_source.py*"),
     ),
     ("a C compiler, to slow down a server's disk", _has("cc"), ("test_slow_disk.py*",)),
+    ("a C compiler, to build the load generator", _has("cc"), ("test_load_generator.py*",)),
     ("jq", _has("jq"), ("test_guides.py::*dump-and-restore*]",)),
     ("chromedriver", _has("chromedriver"), ("test_console*", "test_site.py*")),
     ("the site: run `make site`", (ROOT / "build/site").exists, ("test_site.py*",)),
