@@ -107,7 +107,7 @@ from rewinddb.server.readers.sizing import MemoryPlan
 from rewinddb.server.readers.supervisor import ReaderSetupFactory, ReaderSupervisor
 from rewinddb.server.system_tables import ServerInfo, SystemTables
 from rewinddb.server.system_tables.users import derive_in_thread
-from rewinddb.storage.machine import MachineListeners
+from rewinddb.storage.machine import Machine, MachineListeners
 from rewinddb.storage.pending_writes import PendingWrites
 from rewinddb.storage.rocks import RocksEngine
 
@@ -164,12 +164,13 @@ class Assembly:
             later=loop.call_later,
             seconds=monotonic_seconds,
             is_shared=lambda log_index: self.replica.is_shared(log_index),
+            progress=lambda: self.machine.progress(),
         )
         self.publisher = StatePublisher(self, watched, self.feeds) if memory.readers else None
         self.memory: QueryMemory = memory.process if self.publisher is None else memory.shared(self.publisher.page)
         self.audit = self._open_audit_log()
         self.rocks = rocks_settings(directory, memory.own_cache_bytes, settings.storage.compression)
-        self.machine = open_storage(directory, self.rocks, self._machine_listeners(), watched.tables)
+        self.machine: Machine = open_storage(directory, self.rocks, self._machine_listeners(), watched.tables)
         self.disk = DiskReads(self.machine, loop.call_soon_threadsafe)
         self.dropped_space = DroppedSpaceCollector(
             self.machine, monotonic_seconds, partial(in_daemon_thread, self.reactor.callFromThread, "compaction")

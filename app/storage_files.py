@@ -1,7 +1,7 @@
 """Opens the storage engine at startup, after freeing space on a full disk, and closes it at shutdown.
 
 The file REPLACED_NAME next to the rows is only a cache. Without it, a changefeed that resumes from before the restart
-(`resume_after`) reads more of the log.
+(`resume_after`) reads its old rows from the history.
 """
 
 from __future__ import annotations

@@ -26,6 +26,8 @@ declare module 'rethinkdb-ts/lib/types' {
     includePositions?: boolean;
     /** Starts after the change with this `position`. Implies `includePositions`. */
     resumeAfter?: string;
+    /** Seconds between items that have only a `position`. Implies `includePositions`. */
+    heartbeat?: number;
   }
 
   interface Changes<T = any> {

@@ -14,6 +14,7 @@ import pytest
 from integration import DEADLINE_S, ROOT
 from integration.js_kit import programs  # noqa: F401 - a fixture
 from integration.test_hints import check_index_hints
+from integration.test_resumed_feeds import check_reconnect_loop
 from tests.manual.code_blocks import read_blocks
 
 
@@ -51,6 +52,30 @@ def test_examples_of_the_manual_compile_and_print_what_their_comments_say(start,
     for file, language in (("bank.mjs", "typescript"), ("bank_official.mjs", "javascript")):
         expected = re.findall(r"^console\.log\(.*; // (.*)", code_in(language), re.MULTILINE)
         assert output_of(["node", file], programs).splitlines() == expected != []
+
+
+def test_reconnect_loop_of_the_manual_stays_correct(programs, tmp_path):  # noqa: F811
+    [loop] = [block.code for block in read_blocks("docs/javascript.md") if "function* follow" in block.code]
+    (programs / "follow.mts").write_text(
+        "import { r, type Connection, type RStream } from 'rethinkdb-ts';"
+        + loop
+        + """const ports = process.argv.slice(2).map(Number);
+        let turn = 0;
+        const connect = () => r.connect({ host: '127.0.0.1', port: ports[turn++ % ports.length] });
+        for await (const rows of follow(connect, r.table('cards').filter({ open: true })))
+          console.log(JSON.stringify([...rows.keys()]));"""
+    )
+    flags = ["--noCheck", "--module", "nodenext", "--target", "es2022"]
+    output_of(["npx", "--no", "--", "tsc", *flags, "follow.mts"], programs)
+
+    def subscribe(ports):
+        with subprocess.Popen(["node", "follow.mjs", *map(str, ports)], cwd=programs, stdout=subprocess.PIPE) as node:
+            try:
+                yield from map(json.loads, node.stdout)
+            finally:
+                node.kill()
+
+    check_reconnect_loop(tmp_path, subscribe)
 
 
 def test_hints_for_dropped_indexes_work_when_pasted(server, conn, programs):  # noqa: F811

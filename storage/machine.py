@@ -70,7 +70,10 @@ _DecodedBatch = tuple[int, list[Effect]]
 
 
 class AppliedChange(NamedTuple):
-    """A change to one row of a watched table. None means that the row is absent."""
+    """A row effect on a watched table. None means that the row is absent.
+
+    An effect that leaves the row as it was is reported too, because changefeed positions count effects.
+    """
 
     table_id: int
     key: bytes
@@ -164,7 +167,7 @@ class Machine:
         self._checkpoint_block: AbstractContextManager[object] | None = None  # open while an entry is written in parts
         self._large: _LargeEntry | None = None
         self._has_unpacked = False  # the last step unpacked rows, which uses up a time slice
-        self._events: list[Callable[[], None]] = []  # reports to listeners, once the parts are written
+        self._events: deque[tuple[int, Callable[[], None]]] = deque()  # (log index, its report to listeners)
         self._staged_index = engine.applied_index
         self.replaced.restart(engine.applied_index + 1)
 
@@ -190,6 +193,10 @@ class Machine:
     def has_partial_entry(self) -> bool:
         """Whether `apply` was interrupted with parts still to be written."""
         return bool(self._parts) or self._large is not None
+
+    def progress(self) -> tuple[int, int]:
+        """Returns `applied_index`, and the last entry that was begun. Changing `watched` affects only later ones."""
+        return self.engine.applied_index, self._staged_index if self._large is None else self._large.log_index
 
     # --- applying
 
@@ -254,7 +261,7 @@ class Machine:
         changes: list[AppliedChange] = []
         self._stage_effects(log_index, time_ms, effects, changes)
         if changes:
-            self._events.append(partial(self._report_changes, log_index, time_ms, changes))
+            self._events.append((log_index, partial(self._report_changes, log_index, time_ms, changes)))
 
     def _begin_large(self, entry: _LargeEntry) -> None:
         """Completes the earlier entries, and keeps readers at that state while this one is written."""
@@ -278,7 +285,8 @@ class Machine:
             if self._clock() >= until:
                 raise Unfinished("more effects are to be applied")
         if entry.changes:
-            self._events.append(partial(self._report_changes, entry.log_index, entry.time_ms, entry.changes))
+            report = partial(self._report_changes, entry.log_index, entry.time_ms, entry.changes)
+            self._events.append((entry.log_index, report))
         self._large, self._staged_index = None, entry.log_index
         self._seal(entry.log_index)
         self._write_parts()
@@ -317,6 +325,8 @@ class Machine:
                 old = stored(key)
             else:
                 old = get(key)
+            if table_id in self.watched:
+                changes.append(AppliedChange(table_id, primary_key, old, new))
             if old == new:
                 if old is not None:
                     self.replaced.note(log_index, table_id, primary_key, old)
@@ -334,8 +344,6 @@ class Machine:
                 self._staged_bytes += len(new)
             if table.sindexes:
                 self._update_indexes(table, primary_key, old, new)
-            if table_id in self.watched:
-                changes.append(AppliedChange(table_id, primary_key, old, new))
             if len(rows) >= PART_ROWS or self._staged_bytes >= PART_BYTES:
                 self._seal(log_index - 1)
                 rows, ranges = self._staged.rows, self._staged.ranges
@@ -419,7 +427,10 @@ class Machine:
         self._touched = set()
 
     def _write_parts(self) -> None:
-        """Writes the sealed parts, then notifies listeners. On a stall, raises Overloaded and keeps the rest."""
+        """Writes the sealed parts. On a stall, raises Overloaded and keeps the rest.
+
+        In either case, listeners are then notified of exactly the entries that readers see.
+        """
         parts = self._parts
         until: float | None = None
         if self._has_unpacked:
@@ -447,10 +458,8 @@ class Machine:
         finally:
             if not parts and self._large is None:
                 self._unblock_checkpoints()
-        if self._events:
-            events, self._events = self._events, []
-            for notify in events:
-                notify()
+            while self._events and self._events[0][0] <= self.engine.applied_index:
+                self._events.popleft()[1]()
 
     def _block_checkpoints(self) -> None:
         if self._checkpoint_block is None:
@@ -493,7 +502,7 @@ class Machine:
             self._add_sindex(effect[1], effect[2], None)
         catalog_documents.save_changed(self._staged, self.catalog, effect)
         if self.on_catalog is not None:
-            self._events.append(lambda: self._report_catalog(effect))
+            self._events.append((log_index, partial(self._report_catalog, effect)))
 
     def _report_catalog(self, effect: Effect) -> None:
         if self.on_catalog is not None:

@@ -3,7 +3,8 @@
     hub        dispatches changes, wakes readers    channel  the shared change list and each feed's position
     row_feeds  range feeds and point feeds          limit    order_by.limit feeds
     cursor     response batches                     streams  the stream that `changes` returns
-    resume     resuming from a position              routing  which feeds a change concerns
+    resumable  feeds with `positions`               routing  which feeds a change concerns
+    resume     replay of missed changes, from `table_log` and `old_rows`
 
 Apart from sending it, the cost of a change grows neither with the number of identical feeds nor with the number of
 feeds of other keys.

@@ -57,7 +57,7 @@ class Backlog:
             earlier = kept.get(name)
             if earlier is not None:
                 net = _NetChange(0, change.key, earlier.old_text, change.new_text)
-                change = SharedChange(change.log_index, net, change.ordinal)
+                change = SharedChange(earlier.log_index, net, earlier.ordinal)
             if self._is_visible(change):
                 kept[name] = change
                 self.kept_bytes += change.size

@@ -104,6 +104,10 @@ class FeedChannel:
         self._next_check_size = self.tail.size + MAX_QUEUED_BYTES // CHECKS_PER_QUEUE
 
 
+class Timer(Protocol):
+    def cancel(self) -> None: ...
+
+
 class Hub(Protocol):
     """The part of `hub.FeedHub` that a feed uses."""
 
@@ -132,6 +136,8 @@ class Subscription:
         "dropped_count",
         "failure",
         "guard",
+        "heartbeat",
+        "is_heartbeat_due",
         "limit",
         "on_half_full",
         "poll_source",
@@ -159,6 +165,8 @@ class Subscription:
         self.poll_source: Callable[[], bool] | None = None  # polls that table; returns whether it changed
         self.wake: WakeCallback | None = None
         self.on_half_full: Callable[[], None] | None = None  # called once when the queue is half full
+        self.heartbeat: Timer | None = None
+        self.is_heartbeat_due = False
         self.closed = False
 
     # -- the queue
@@ -315,5 +323,7 @@ class Subscription:
         if not self.closed:
             self.closed = True
             self.on_half_full = None
+            if self.heartbeat is not None:
+                self.heartbeat.cancel()
             self.unlisten()
             self._hub.leave(self)

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable
+from contextlib import closing
 from typing import Any, Final
 
 from rewinddb.model.clocks import MonotonicClock, MonotonicSeconds
@@ -35,6 +36,8 @@ ROUND_S: Final = 0.002  # time slice for waking readers
 CONDENSE_S: Final = 0.004  # time slice for condensing the queues of readers that lag
 PAUSE_PER_READER_S: Final = 40e-6
 MAX_PAUSE_S: Final = 0.004
+APPLY_POLL_S: Final = 0.002
+NO_ROW: Final = b""  # a selector that only makes the state machine watch the table
 
 Selector = bytes | Route | None
 """The rows whose changes a feed receives: the row with this key, the rows of a route, or all rows."""
@@ -92,6 +95,7 @@ class FeedHub:
         later: Runs a function after a delay in seconds. Without it, there are no pauses between rounds.
         seconds: A monotonic clock. Without it, rounds are not time-sliced.
         is_shared: Returns whether each change of a log entry is a separate write.
+        progress: Returns the last log entry that the state machine has applied, and the last that it has begun.
     """
 
     def __init__(
@@ -102,12 +106,14 @@ class FeedHub:
         later: Callable[[float, Callable[[], None]], Any] | None = None,
         seconds: MonotonicClock = lambda: MonotonicSeconds(0.0),
         is_shared: Callable[[int], bool] = lambda log_index: False,
+        progress: Callable[[], tuple[int, int]] = lambda: (0, 0),
     ) -> None:
         self._watch = watch
         self._unwatch = unwatch
         self._soon = soon
         self._later = later
         self._seconds = seconds
+        self._progress = progress
         self._tables: dict[int, _TableChannels] = {}
         self.is_shared = is_shared
         self._polled = FeedChannel()
@@ -128,8 +134,30 @@ class FeedHub:
 
     # -- for queries
 
+    @property
+    def applied_index(self) -> int:
+        """The log entry up to which reads see all writes, and feeds have all changes."""
+        return self._progress()[0]
+
+    def subscribe_from_applied(
+        self, table_id: int, limit: int, selector: Selector, pause: Callable[[float], None]
+    ) -> Subscription:
+        """Subscribes to exactly the changes that a read does not see when this returns. Raises ReqlOpFailedError.
+
+        Entries that are partly applied have not recorded the changes of an unwatched table, so it waits for them.
+        """
+        applied, begun = self._progress()
+        if applied >= begun:
+            return self.subscribe(table_id, limit, selector)
+        with closing(self.subscribe(table_id, limit, NO_ROW)) as watch:
+            while self.applied_index < begun and watch.failure is None:
+                pause(APPLY_POLL_S)
+            if watch.failure is not None:
+                raise watch.failure
+            return self.subscribe(table_id, limit, selector)
+
     def subscribe(self, table_id: int, limit: int, selector: Selector = None) -> Subscription:
-        """Subscribes to the changes of a table's selected rows from now on."""
+        """Subscribes to the changes of a table's selected rows, in the entries that are not begun yet."""
         table = self._tables.get(table_id)
         if table is None:
             self._tables[table_id] = table = _TableChannels()
@@ -171,6 +199,19 @@ class FeedHub:
             self._scheduled.append(channel)
             self._schedule_round()
 
+    def schedule_heartbeat(self, feed: Subscription, delay_s: float) -> None:
+        """Makes the feed's next heartbeat due after a delay."""
+
+        def make_due() -> None:
+            feed.is_heartbeat_due, feed.heartbeat = True, None
+            self.wake_one(feed)
+
+        assert self._later is not None
+        if feed.heartbeat is not None:
+            feed.heartbeat.cancel()
+        feed.is_heartbeat_due = False
+        feed.heartbeat = None if feed.closed else self._later(delay_s, make_due)
+
     def condense(self, feed: Subscription) -> None:
         """Passes a feed's queue through its backlog, in time slices between the application of entries."""
         if not self._condensing:
@@ -204,9 +245,12 @@ class FeedHub:
         """Receives from the state machine the changes of one log entry to watched tables."""
         by_table: dict[int, list[SharedChange]] = {}
         is_shared = self.is_shared(log_index)
+        ordinals: dict[int, int] = {}
         for change in changes:
-            table_changes = by_table.setdefault(change.table_id, [])
-            table_changes.append(SharedChange(log_index, change, len(table_changes), is_shared))
+            table_id = change.table_id
+            ordinals[table_id] = ordinal = ordinals.get(table_id, -1) + 1
+            if change.old != change.new:
+                by_table.setdefault(table_id, []).append(SharedChange(log_index, change, ordinal, is_shared))
         self._newest_index = log_index
         is_awaited = bool(self._woken)  # readers not yet served in this round get this change too
         for table_id, table_changes in by_table.items():

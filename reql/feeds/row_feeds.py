@@ -14,7 +14,6 @@ from rewinddb.model import order
 from rewinddb.reql.env import Env
 from rewinddb.reql.feeds.backlog import Backlog
 from rewinddb.reql.feeds.channel import ChangeLink, Subscription
-from rewinddb.reql.feeds.resume import position_text
 from rewinddb.reql.feeds.shared_change import SharedChange, pair_text
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, apply_to_row
 from rewinddb.reql.ids import Term
@@ -90,16 +89,23 @@ class RowChangeFeed(FeedStream):
 
     def source_texts(self, env: Env) -> list[bytes] | None:
         if self.options.squash_s is not None:
-            return self._serialize(squashed(self.feed.take_changes()))
+            return self._serialize(self._take_changes())
         texts: list[bytes] = []
         for link in self.feed.take_links(CHUNK_BYTES):
             texts += self._texts_of(link)
         return texts
 
     def _new_changes(self, env: Env) -> Rows:
+        return self.elements(self._take_changes())
+
+    def _take_changes(self) -> list[Any]:
         if self.options.squash_s is not None:
-            return self.elements(squashed(self.feed.take_changes()))
-        return self.elements([change for link in self.feed.take_links(CHUNK_BYTES) for change in link.changes])
+            return squashed(self.feed.take_changes())
+        return [change for link in self.feed.take_links(CHUNK_BYTES) for change in link.changes]
+
+    def elements(self, changes: list[Any]) -> Rows:
+        """Converts changes to feed elements."""
+        raise NotImplementedError
 
     def _texts_of(self, link: ChangeLink) -> list[bytes]:
         projection = self._projection
@@ -122,17 +128,11 @@ class RowChangeFeed(FeedStream):
 
     def _literal(self, change: Any) -> bytes:
         """Like `pair`, but builds JSON text directly."""
-        parts = [change.text()[:-1]]
-        options = self.options
-        if options.lineage is not None:
-            parts.append(
-                b',"position":"%b"' % position_text(options.lineage, change.log_index, change.ordinal).encode()
-            )
-        if options.include_types:
-            kind = b"add" if change.old_text is None else b"remove" if change.new_text is None else b"change"
-            parts.append(b',"type":"%b"' % kind)
-        parts.append(b"}")
-        return b"".join(parts)
+        text: bytes = change.text()
+        if not self.options.include_types:
+            return text
+        kind = b"add" if change.old_text is None else b"remove" if change.new_text is None else b"change"
+        return b'%b,"type":"%b"}' % (text[:-1], kind)
 
     def body(self, max_rows: int, max_bytes: int) -> bytes | None:
         """Returns a response body with all queued changes, b"" if none is visible, or None if evaluation is needed."""
@@ -241,7 +241,7 @@ class RangeFeed(RowChangeFeed):
 
     def elements(self, changes: list[Any]) -> Rows:
         if self._is_literal:
-            return [self.pair(change.old(), change.new(), change) for change in changes]
+            return [self.pair(change.old(), change.new()) for change in changes]
         out: Rows = []
         copies = self._copies
         for change in changes:
@@ -256,16 +256,16 @@ class RangeFeed(RowChangeFeed):
             new = self._transform(change.new()) if after and change.new_text is not None else None
             both = min(before, after)
             if both and not order.equal(old, new):
-                out += [self.pair(old, new, change)] * both
+                out += [self.pair(old, new)] * both
             if old is not None and before > both:
-                out += [self.pair(old, None, change)] * (before - both)
+                out += [self.pair(old, None)] * (before - both)
             if new is not None and after > both:
-                out += [self.pair(None, new, change)] * (after - both)
+                out += [self.pair(None, new)] * (after - both)
         return out
 
 
 class _Squashed:
-    """Several changes of one row as one."""
+    """Several changes of one row as one, at the position of the first."""
 
     __slots__ = ("first", "last")
 
@@ -279,11 +279,11 @@ class _Squashed:
 
     @property
     def log_index(self) -> int:
-        return self.last.log_index
+        return self.first.log_index
 
     @property
     def ordinal(self) -> int:
-        return self.last.ordinal
+        return self.first.ordinal
 
     @property
     def old_text(self) -> bytes | None:
@@ -328,7 +328,7 @@ class PointFeed(RowChangeFeed):
         return iter([[{"new_val": None if self._row is None else d.loads(self._row)}]])
 
     def elements(self, changes: list[Any]) -> Rows:
-        return [self.pair(change.old(), change.new(), change) for change in changes if change.key == self._key]
+        return [self.pair(change.old(), change.new()) for change in changes]
 
 
 # ---- sharing output ----------------------------------------------------------------------------------------------

@@ -25,7 +25,7 @@ class SharedChange:
     """A change shared by all feeds of a table, so that it is decoded and serialized at most once.
 
     Attributes:
-        ordinal: Its position among its table's changes in the log entry.
+        ordinal: Its position among its table's effects in the log entry.
         write: A number shared by the changes of one write.
     """
 

@@ -5,7 +5,7 @@ A feed stream never blocks; an empty chunk means that there are no changes yet. 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -13,7 +13,7 @@ from rewinddb.model import order
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.reql.env import Env
 from rewinddb.reql.feeds.channel import Subscription
-from rewinddb.reql.feeds.resume import FeedPosition, past_changes, position_text
+from rewinddb.reql.feeds.positions import Part
 from rewinddb.reql.responses import ATOM_FEED, INCLUDES_STATES, SEQUENCE_FEED
 from rewinddb.reql.row_sources import Operation, Rows, Stream
 
@@ -40,8 +40,8 @@ class FeedOptions:
 
     Attributes:
         squash_s: The minimum time between batches, or None for no squashing.
-        lineage: The lineage for position tokens, or None for no positions.
         resume_after: The position to resume from.
+        heartbeat_s: The time between two elements that have only a position.
     """
 
     squash_s: float | None
@@ -50,13 +50,14 @@ class FeedOptions:
     include_states: bool
     include_offsets: bool
     include_types: bool
-    lineage: str | None = None
-    resume_after: FeedPosition | None = None
+    include_positions: bool = False
+    resume_after: tuple[Part, ...] | None = None
+    heartbeat_s: float | None = None
 
     @property
     def format_key(self) -> tuple[bool, bool]:
         """The options that affect an element's format."""
-        return self.include_types, self.lineage is not None
+        return self.include_types, self.include_positions
 
 
 class FeedStream(Stream):
@@ -70,7 +71,6 @@ class FeedStream(Stream):
         self.options = options
         self._begun = False
         self._initial: Any = None
-        self._opened_at: int = env.data.applied_index if options.resume_after is not None else 0
         self.last_sent_s = 0.0
         env.feeds.append(env.own(self))
 
@@ -105,43 +105,23 @@ class FeedStream(Stream):
 
     def _begin(self, env: Env) -> Rows:
         """Emits the first state and starts reading initial values, if requested."""
-        out: Rows = []
-        options = self.options
-        if options.resume_after is not None:
-            self._initial = self._past(env, options.resume_after)
-            return out
-        if options.include_initial:
-            if options.include_states:
-                out.append(self._typed({"state": "initializing"}, "state"))
-            self._initial = self.initial_chunks(env)
-            if self._initial is None:
-                out += self._end_initial()
-            return out
-        if options.include_states:
-            out.append(self._typed({"state": "ready"}, "state"))
-        return out
+        if not self.options.include_initial:
+            return self._ready_state()
+        out = [self._typed({"state": "initializing"}, "state")] if self.options.include_states else []
+        self._initial = self.initial_chunks(env)
+        return out + self._ready_state() if self._initial is None else out
 
     def _continue_initial(self, env: Env) -> Rows:
-        rows = next(self._initial, None)
+        """Returns the next initial values or replayed changes."""
+        rows: Rows | None = next(self._initial, None)
+        if self.feed.guard is not None:
+            self.feed.guard()
         if rows is None:
             self._initial = None
-            return self._end_initial()
-        if self.options.resume_after is not None:
-            return rows  # type: ignore[no-any-return]
-        return [self._typed(row, "initial") for row in rows]
+            return self._ready_state()
+        return [self._typed(row, "initial") for row in rows] if self.options.include_initial else rows
 
-    def _past(self, env: Env, after: FeedPosition) -> Iterator[Rows]:
-        """Yields the elements for the changes between a position and the opening of the feed."""
-        for changes in past_changes(env, self.feed.table_id, after, self._opened_at):
-            elements = self.elements(changes)
-            if elements:
-                yield elements
-
-    def elements(self, changes: list[Any]) -> Rows:
-        """Converts changes to feed elements."""
-        raise NotImplementedError
-
-    def _end_initial(self) -> Rows:
+    def _ready_state(self) -> Rows:
         return [self._typed({"state": "ready"}, "state")] if self.options.include_states else []
 
     def initial_chunks(self, env: Env) -> Any:
@@ -154,11 +134,9 @@ class FeedStream(Stream):
     def _typed(self, element: dict[str, Any], type_name: str) -> dict[str, Any]:
         return {**element, "type": type_name} if self.options.include_types else element
 
-    def pair(self, old: Any, new: Any, change: Any = None) -> dict[str, Any]:
+    def pair(self, old: Any, new: Any) -> dict[str, Any]:
         """One change as an element."""
         element = {"old_val": old, "new_val": new}
-        if self.options.lineage is not None and change is not None:
-            element["position"] = position_text(self.options.lineage, change.log_index, change.ordinal)
         if self.options.include_types:
             element["type"] = "add" if old is None else "remove" if new is None else "change"
         return element

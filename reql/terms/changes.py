@@ -16,9 +16,10 @@ from rewinddb.model.keys import bound_key, key_range, prefix_range, primary_key_
 from rewinddb.model.users import HISTORY
 from rewinddb.reql.env import Env
 from rewinddb.reql.feeds.channel import Subscription
-from rewinddb.reql.feeds.hub import Selector
+from rewinddb.reql.feeds.hub import FeedHub, Selector
 from rewinddb.reql.feeds.limit import MAX_STEPS, LimitFeed, SliceOrder
-from rewinddb.reql.feeds.resume import check_retained, parse_position
+from rewinddb.reql.feeds.positions import Part, parse_position, refusal
+from rewinddb.reql.feeds.resumable import ResumablePointFeed, ResumableRangeFeed
 from rewinddb.reql.feeds.routing import Route, make_route
 from rewinddb.reql.feeds.row_feeds import PointFeed, RangeFeed
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, PolledFeed, apply_to_row
@@ -44,9 +45,11 @@ from rewinddb.reql.terms.sequences import Filter
 from rewinddb.reql.terms.slices import SliceStream
 from rewinddb.reql.terms.union import FeedUnion, UnionStream
 from rewinddb.reql.traits import MAY_WAIT_FOREVER, RETURNS_ROWS
-from rewinddb.reql.values import SingleSelection, as_bool, as_datum, as_integer, as_string
+from rewinddb.reql.values import SingleSelection, as_bool, as_datum, as_integer, as_number, as_string
 
 DEFAULT_QUEUE_SIZE = 100_000
+MIN_HEARTBEAT_S = 0.1
+MAX_HEARTBEAT_S = 86_400
 STORED_READS = (TableScan, IndexScan, PrimaryKeyLookup, IndexLookup, IntersectingRows)
 EAGER = "Cannot call `changes` on an eager stream."
 NO_TRANSFORMATIONS = (
@@ -65,6 +68,7 @@ CHANGES_OPTARGS: dict[str, Any] = {
     "include_types": as_bool,
     "include_positions": as_bool,
     "resume_after": as_string,
+    "heartbeat": as_number,
 }
 
 
@@ -87,6 +91,7 @@ def changes(env: Env, value: Any, *, path: Path, **optargs: Any) -> Any:
         return _with_path(_row_feed(env, value, options), (*path, 0))
     stream = as_stream(env, value)
     if isinstance(stream, UnionStream):
+        _refuse_earlier_position(options.resume_after, "a union")
         return FeedUnion([_stream_feed(env, part, options, path) for part in _union_inputs(stream)], path)
     return _with_path(_stream_feed(env, stream, options, path), path)
 
@@ -126,6 +131,11 @@ def _options(env: Env, optargs: dict[str, Any]) -> FeedOptions:
         if optargs.get("include_initial"):
             fail("Cannot use both `resume_after` and `include_initial`.", "resume_after")
         resume_after = parse_position(optargs["resume_after"], env.world.lineage)
+        if squash_s is not None:
+            _refuse_earlier_position(resume_after, "`squash`")
+    heartbeat_s = optargs.get("heartbeat")
+    if heartbeat_s is not None and not MIN_HEARTBEAT_S <= heartbeat_s <= MAX_HEARTBEAT_S:
+        fail(f"`heartbeat` must be between {MIN_HEARTBEAT_S} and {MAX_HEARTBEAT_S} seconds.", "heartbeat")
     return FeedOptions(
         squash_s=squash_s,
         queue_size=queue_size,
@@ -133,9 +143,15 @@ def _options(env: Env, optargs: dict[str, Any]) -> FeedOptions:
         include_states=optargs.get("include_states", False),
         include_offsets=optargs.get("include_offsets", False),
         include_types=optargs.get("include_types", False),
-        lineage=env.world.lineage if optargs.get("include_positions") or resume_after is not None else None,
+        include_positions=bool(optargs.get("include_positions") or resume_after or heartbeat_s),
         resume_after=resume_after,
+        heartbeat_s=heartbeat_s,
     )
+
+
+def _refuse_earlier_position(position: tuple[Part, ...] | None, feature: str) -> None:
+    if position is not None and position[0].source is None:
+        raise refusal(f"the position is from an earlier version of RewindDB, and could skip changes with {feature}")
 
 
 def _row_feed(env: Env, selection: SingleSelection, options: FeedOptions) -> FeedStream:
@@ -153,9 +169,9 @@ def _row_feed(env: Env, selection: SingleSelection, options: FeedOptions) -> Fee
     key = primary_key_bytes(selection.key)
     if env.world.disk.is_slow:  # nothing may yield between subscribing and reading
         prefetch_rows(env, source.table, [key])
-    check_resumption(env, source, options)
     feed = _subscribe(env, source, options, key)
-    return PointFeed(env, feed, options, key, env.data.get(source.table.table_id, key))
+    create = partial(ResumablePointFeed, table=source.table) if options.include_positions else PointFeed
+    return create(env, feed, options, key=key, row=env.data.get(source.table.table_id, key))
 
 
 def _stream_feed(env: Env, stream: Stream, options: FeedOptions, path: Path) -> FeedStream:
@@ -227,14 +243,15 @@ def _range_feed(env: Env, stream: Any, options: FeedOptions) -> FeedStream:
         fail(f"Cannot include offsets for {'empty' if _is_empty(stream) else 'range'} subs.")
     source: StoredTable = stream.source
     _prepare(env, source)
-    check_resumption(env, source, options)
     feed = _subscribe(env, source, options, route_of(stream, operations))
     # No yield between subscribing and taking the view, so the view holds exactly what the feed will not report.
     view = env.own(env.data.view()) if options.include_initial else None
     initial = stream if view is not None else None
     # An index may be redefined before the next query. Routes include its ID, so those feeds use another channel.
     projection = None if isinstance(stream, IntersectingRows) else env.projection
-    return RangeFeed(
+    index_id = 0 if isinstance(stream, (TableScan, PrimaryKeyLookup)) else stream.index.index_id
+    resumable = partial(ResumableRangeFeed, table=source.table, index_id=index_id)
+    return (resumable if options.include_positions else RangeFeed)(
         env,
         feed,
         options,
@@ -298,17 +315,12 @@ def _copies(stream: Any) -> Callable[[bytes, bytes | None], int] | None:
     return copies
 
 
-def check_resumption(env: Env, source: StoredTable, options: FeedOptions) -> None:
-    """Raises ReqlError if the user may not read the past, or the resume position is outside the retained log."""
-    if options.resume_after is not None:
-        if env.permissions is not None:
-            env.permissions.require(HISTORY, source.table.database, source.table.uuid)
-        check_retained(env, options.resume_after)
-
-
 def _reject_positions(options: FeedOptions) -> None:
-    if options.lineage is not None:
-        fail("`include_positions` and `resume_after` are only supported on single rows and ranges of stored tables.")
+    if options.include_positions:
+        fail(
+            "`include_positions`, `resume_after` and `heartbeat` are only supported on single rows and ranges of "
+            "stored tables."
+        )
 
 
 def _limit_feed(env: Env, stream: Any, operations: list[Any], count: int, options: FeedOptions) -> FeedStream:
@@ -337,11 +349,17 @@ def _prepare(env: Env, source: StoredTable) -> None:
 
 def _subscribe(env: Env, source: StoredTable, options: FeedOptions, selector: Selector) -> Subscription:
     """Subscribes to rows of a stored table. The feed fails if its user loses read permission."""
-    env.data.count(source.table.table_id)  # raises if the table was dropped, which the feed would never learn
-    feed: Subscription = env.own(env.world.feeds.subscribe(source.table.table_id, options.queue_size, selector))
-    permissions = env.permissions
+    table, permissions = source.table, env.permissions
+    if permissions is not None and options.resume_after is not None:
+        permissions.require(HISTORY, table.database, table.uuid)
+    env.data.count(table.table_id)  # raises if the table was dropped, which the feed would never learn
+    hub: FeedHub = env.world.feeds
+    feed = env.own(
+        hub.subscribe_from_applied(table.table_id, options.queue_size, selector, partial(env.world.pause, env))
+    )
     if permissions is not None:
-        feed.guard = lambda: permissions.require("read", source.table.database, source.uuid)
+        feed.guard = lambda: permissions.require("read", table.database, source.uuid)
+        feed.guard()  # subscribing may have waited
     return feed
 
 

@@ -27,7 +27,7 @@ class ReaderFeeds:
         watched: The state machine's set of tables whose changes are reported.
         soon: Schedules a call in the next loop iteration.
         follow: `ReaderData.follow`.
-        is_shared: See `FeedHub`.
+        is_shared, progress: See `FeedHub`.
     """
 
     def __init__(
@@ -41,8 +41,9 @@ class ReaderFeeds:
         seconds: MonotonicClock,
         follow: Callable[[int], bool],
         is_shared: Callable[[int], bool] = lambda log_index: False,
+        progress: Callable[[], tuple[int, int]] = lambda: (0, 0),
     ) -> None:
-        self.hub = FeedHub(self._watch, self._unwatch, soon, later, seconds, is_shared)
+        self.hub = FeedHub(self._watch, self._unwatch, soon, later, seconds, is_shared, progress)
         self._watched = watched
         self._channel = channel
         self._fibers = fibers

@@ -223,8 +223,9 @@ def test_listeners_get_watched_changes_after_write(log: AppliedLog) -> None:
     machine.watched.add(1)
     index = log.add(put(1, b"a", id="A"), put(1, b"a", id="A"), put(2, b"x", id=1), delete(1, b"b"))
     log.add((Kind.DROP_TABLE, 2), (Kind.DROP_TABLE, 2))
+    unchanged = [AppliedChange(1, b"a", row(id="A"), row(id="A")), AppliedChange(1, b"b", None, None)]
     assert received == [
-        (index, 1000 + index, [AppliedChange(1, b"a", row(id="a"), row(id="A"))]),
+        (index, 1000 + index, [AppliedChange(1, b"a", row(id="a"), row(id="A")), *unchanged]),
         (Kind.DROP_TABLE, 2),
     ]
 

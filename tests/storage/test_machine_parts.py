@@ -110,7 +110,7 @@ class Model:
                         tables[table_id][key] = new
                     if old is not None:
                         self.replaced[table_id].setdefault((index, key), []).append(old)
-                    if table_id == 1 and old != new:
+                    if table_id == 1:
                         changes.append(AppliedChange(1, key, old, new))
             self.states.append(tables)
             if changes:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import random
+from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
 import orjson
@@ -10,12 +13,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from rethinkdb import r
+from twisted.internet.task import Clock
 
 from rewinddb.consensus.messages import Entry
-from rewinddb.model.effect import DELETE_ROW, Kind
+from rewinddb.model.effect import DELETE_ROW, Kind, encode
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
-from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError
+from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError, Unfinished
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.reql.feeds import old_rows, resume
 from rewinddb.reql.feeds.hub import FeedHub
 from tests.example_counts import examples
 from tests.reql.conftest import SmallWorld
@@ -25,13 +30,15 @@ class Log:
     """The applied entries, readable from `first` on."""
 
     def __init__(self, world: SmallWorld) -> None:
-        self.kept: list[Entry] = []
+        self.kept = [Entry(index + 1, 1) for index in range(world.machine.applied_index)]
+        self.states = {}  # by log index
         self.first = 1
         apply = world.machine.apply
 
         def record(entries: Sequence[tuple[int, bytes]]) -> None:
             self.kept += [Entry(index, 1, data=payload) for index, payload in entries]
             apply(entries)
+            self.states[world.machine.applied_index] = world.machine.store.view()
 
         world.machine.apply = record  # type: ignore[method-assign]
 
@@ -49,10 +56,31 @@ class FeedWorld(SmallWorld):
         super().__init__()
         self.history = Log(self)
         self.data.past = self.history
-        hub = FeedHub(self.machine.watched.add, self.machine.watched.discard, lambda wake: wake())
+        self.clock, self.has_history = Clock(), True
+        watched = self.machine.watched
+        hub = FeedHub(
+            watched.add, watched.discard, lambda wake: wake(), self.clock.callLater, progress=self.machine.progress
+        )
         self.feeds = hub
         self.machine.on_changes = hub.on_changes
         self.make_table("t", [])
+
+    def past_data(self, env, at):
+        if not self.has_history:
+            raise ReqlOpFailedError("The history begins later.")
+        return self.history.states[int(at.removeprefix("index:"))]
+
+    def trim_log(self):
+        self.history.first = self.machine.applied_index + 1
+
+    def forget_replaced_rows(self):
+        self.machine.replaced.restart(self.machine.applied_index + 1)
+
+    def position(self, query):
+        return self.open(query.changes(heartbeat=1))[1][0]["position"]
+
+    def missed(self, query, position):
+        return [(one["old_val"], one["new_val"]) for one in self.open(query.changes(resume_after=position))[1]]
 
     def open(self, query: Any) -> Any:
         answer = self.start(query)
@@ -192,13 +220,8 @@ def test_limit_feed_rejects_positions(world: FeedWorld) -> None:
         world.open(r.table("t").order_by(index="id").limit(2).changes(include_positions=True))
 
 
-def test_erased_row_is_replayed_only_as_deletion_of_its_key(world: FeedWorld) -> None:
-    cursor, _ = world.open(r.table("t").changes(include_positions=True))
-    write(world, ("put", 0, 0))
-    [first] = world.read_changes(cursor)
-    world.run(r.table("t").insert([{"id": 1, "v": 1}, {"id": 2, "v": 1}]))
-    write(world, ("put", 1, 2))
-    [table_id], key = world.machine.catalog.tables, primary_key_bytes(1)
+def erase(world, key):
+    [table_id], key = world.machine.catalog.tables, primary_key_bytes(key)
     erasure = Erasure(
         id="e",
         name="test.t",
@@ -208,9 +231,202 @@ def test_erased_row_is_replayed_only_as_deletion_of_its_key(world: FeedWorld) ->
         keys=KeyDigests.of("secret", [key]),
     )
     world.apply((DELETE_ROW, table_id, key), ERASURE_LIST.put(world.machine.catalog, "e", erasure))
+
+
+def test_erased_row_is_replayed_only_as_deletion_of_its_key(world: FeedWorld) -> None:
+    cursor, _ = world.open(r.table("t").changes(include_positions=True))
+    write(world, ("put", 0, 0))
+    [first] = world.read_changes(cursor)
+    world.run(r.table("t").insert([{"id": 1, "v": 1}, {"id": 2, "v": 1}]))
+    write(world, ("put", 1, 2))
+    erase(world, 1)
     write(world, ("put", 1, 3))
     live = world.read_changes(cursor)
 
     _, missed = world.open(r.table("t").changes(resume_after=first["position"]))
     assert missed == [live[1], {**live[3], "old_val": {"id": 1}}, live[4]]
     assert [change["new_val"] for change in missed] == [{"id": 2, "v": 1}, None, {"id": 1, "v": 3}]
+
+
+T, U = r.table("t"), r.table("u")
+REFUSED = "^Cannot resume the changefeed"
+QUERIES = {
+    "table": T,
+    "filter": T.filter(r.row["v"] > 0),
+    "index": T.get_all(1, 2, index="v"),
+    "duplicates": T.get_all(1, 1, 2, 1),
+    "union": T.union(U),
+    "union of one table": T.between(0, 2).union(T.between(2, 9).filter({"v": 1})),
+}
+
+
+@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("squash", [False, True])
+@pytest.mark.parametrize("name", QUERIES)
+def test_subscriber_that_stops_anywhere_ends_with_the_rows_of_the_query(world, monkeypatch, name, squash, seed):
+    """The rows are older than the log. Without `squash`, each change also arrives exactly once."""
+    rng, query = random.Random(seed), QUERIES[name]
+    monkeypatch.setattr(old_rows, "MAX_BYTES", rng.choice([0, 1 << 20]))
+    monkeypatch.setattr(old_rows, "SEARCH_ENTRIES", 4)
+    monkeypatch.setattr(resume, "BATCH_BYTES", rng.choice([1, 1 << 20]))
+    world.make_table("u", [{"id": 10, "v": 1}])
+    world.run(T.insert([{"id": key, "v": key % 3} for key in range(6)]))
+    world.run(T.index_create("v"))
+    world.trim_log()
+    cursor, items = world.open(query.changes(include_initial=True, heartbeat=1, squash=squash))
+    copy, position = Counter(), None
+
+    def process(items):
+        nonlocal position
+        for item in items:
+            old, new = item.get("old_val"), item.get("new_val")
+            if squash and (old or new):
+                for row in [row for row in copy if row[0] == (old or new)["id"]]:
+                    del copy[row]
+            elif old:
+                assert copy[old["id"], old["v"]] > 0
+                copy[old["id"], old["v"]] -= 1
+            if new:
+                copy[new["id"], new["v"]] += 1
+            position = item.get("position", position)
+
+    for _ in range(12):
+        if position is None or rng.random() < 0.5:
+            process(items)
+            items = []
+        for _ in range(rng.randrange(4)):
+            write(world, ("entry", [(rng.randrange(6), rng.choice([None, 0, 1, 2])) for _ in range(rng.randint(1, 4))]))
+            world.run(U.insert({"id": rng.randint(10, 12), "v": rng.randrange(3)}, conflict="replace"))
+        world.clock.advance(rng.random() * 2)
+        items += world.read_changes(cursor)
+        process(items[: rng.randint(0, len(items))])
+        cursor.close()
+        if rng.random() < 0.6:
+            world.forget_replaced_rows()
+        cursor, items = world.open(query.changes(resume_after=position, heartbeat=1, squash=squash))
+    process(items)
+    rows = [(row["id"], row["v"]) for row in world.run(query)]
+    assert +copy == Counter(set(rows) if squash else rows)
+
+
+@pytest.fixture
+def position_without_history(world):
+    """After it, row 1 is deleted, 2 updated and 3 inserted. Nothing has the earlier rows."""
+    world.run(T.insert([{"id": 1, "v": 1}, {"id": 2, "v": 1}]))
+    world.run(T.index_create("v"))
+    world.trim_log()
+    position = world.position(T)
+    for step in ("delete", 1, 0), ("put", 2, 0), ("put", 3, 1):
+        write(world, step)
+    world.forget_replaced_rows()
+    world.has_history = False
+    return position
+
+
+def test_unknown_old_row_is_reported_by_its_key(world, position_without_history):
+    expected = [({"id": 1}, None), ({"id": 2}, {"id": 2, "v": 0}), (None, {"id": 3, "v": 1})]
+    assert world.missed(T, position_without_history) == expected
+    assert world.missed(T.pluck("id", "v"), position_without_history) == expected
+    assert world.missed(T.get(2), position_without_history) == expected[1:2]
+    assert world.missed(T.between(3, 9).filter({"v": 1}), position_without_history) == expected[2:]
+
+
+@pytest.mark.parametrize(
+    "query", [T.filter({"v": 1}), T.has_fields("v"), T.get_all(1, index="v"), T.pluck("v")], ids=str
+)
+def test_feed_that_needs_an_unknown_old_row_fails(world, position_without_history, query):
+    with pytest.raises(ReqlOpFailedError, match=REFUSED):
+        world.missed(query, position_without_history)
+
+
+@pytest.mark.parametrize("query", [T.filter({"v": 1}), T.get_all(1, index="v").pluck("id", "v")], ids=str)
+def test_erasure_reaches_a_feed_that_selects_by_value(world, query):
+    world.run(T.index_create("v"))
+    write(world, ("put", 1, 1))
+    position = world.position(query)
+    write(world, ("put", 1, 2))
+    erase(world, 1)
+    assert world.missed(query, position) == [({"id": 1}, None)]
+
+
+def test_position_of_a_replaced_table_or_index_is_refused(world):
+    world.make_table("u", [])
+    world.run(T.index_create("v"))
+    write(world, ("put", 1, 1))
+    of_table, of_index = world.position(T), world.position(T.get_all(1, index="v"))
+    of_earlier_version = f"00:{world.machine.applied_index:x}-0"
+    write(world, ("put", 2, 1))
+    assert world.missed(T, of_earlier_version) == [(None, {"id": 2, "v": 1})]
+
+    world.run(T.index_drop("v"))
+    world.run(T.index_create("v", r.row["id"]))
+    with pytest.raises(ReqlOpFailedError, match=REFUSED):
+        world.missed(T.get_all(1, index="v"), of_index)
+
+    world.run(T.config().update({"name": "renamed"}))
+    world.run(U.config().update({"name": "t"}))
+    assert len(world.missed(r.table("renamed"), of_table)) == 1
+    for position in of_table, of_earlier_version:
+        with pytest.raises(ReqlOpFailedError, match=REFUSED):
+            world.missed(T, position)
+
+
+def test_position_within_a_trimmed_entry_is_refused(world):
+    cursor, _ = world.open(T.changes(include_positions=True))
+    write(world, ("many", 1, 1))
+    world.trim_log()
+    with pytest.raises(ReqlOpFailedError, match=REFUSED):
+        world.missed(T, world.read_changes(cursor)[0]["position"])
+
+
+def test_replay_fails_if_the_log_is_trimmed_under_it(world, monkeypatch):
+    position = world.position(T)
+    for key in range(100):
+        write(world, ("put", key, 1))
+    read = world.history.entries
+    monkeypatch.setattr(world.history, "entries", lambda *bounds: (read(*bounds), world.trim_log())[0])
+    with pytest.raises(ReqlOpFailedError, match=REFUSED):
+        world.missed(T, position)
+
+
+def test_heartbeat_keeps_the_position_of_a_quiet_table_valid(world):
+    plain, _ = world.open(T.changes(include_positions=True))
+    cursor, _ = world.open(T.changes(heartbeat=5, include_types=True))
+    world.make_table("u", [{"id": 1}])
+    assert world.read_changes(cursor) == []
+    world.clock.advance(5)
+    [heartbeat] = world.read_changes(cursor)
+    assert heartbeat["type"] == "heartbeat"
+    assert world.read_changes(plain) == []
+    cursor.close()
+    assert not world.clock.getDelayedCalls()
+    world.trim_log()
+    write(world, ("put", 1, 1))
+    assert world.missed(T, heartbeat["position"]) == [(None, {"id": 1, "v": 1})]
+
+
+def test_ready_state_has_the_position_after_the_initial_values(world):
+    write(world, ("put", 1, 1))
+    _, items = world.open(T.changes(include_initial=True, include_states=True, include_positions=True))
+    assert [sorted(item) for item in items] == [["state"], ["new_val"], ["position", "state"]]
+    write(world, ("delete", 1, 0))
+    assert world.missed(T, items[-1]["position"]) == [({"id": 1, "v": 1}, None)]
+
+
+def test_feed_that_opens_within_a_large_entry_misses_none_of_it(world):
+    machine = world.machine
+    [table_id], machine.time_slice_s = machine.catalog.tables, 0
+    effects = [(Kind.PUT_ROW, table_id, primary_key_bytes(key), b'{"id":%d}' % key) for key in range(1100)]
+    entry = machine.applied_index + 1, encode(effects, 0)
+
+    def apply_one_slice(*_):
+        with suppress(Unfinished):
+            machine.apply([entry])
+
+    world.pause, machine.build_step = apply_one_slice, lambda *_: False
+    apply_one_slice()
+    assert machine.has_partial_entry
+    cursor, items = world.open(T.changes(include_initial=True))
+    while machine.has_partial_entry:
+        apply_one_slice()
+    assert [item["new_val"]["id"] for item in items + world.read_changes(cursor)] == list(range(1100))

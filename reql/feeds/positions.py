@@ -1,0 +1,106 @@
+"""Changefeed positions: the tokens of `include_positions` and `resume_after` (rethinkdb#3471).
+
+A position is `<lineage>:<part>,<part>...`, with one part for each feed of the query, so that the feeds of a union need
+no common order. A part is `<log index>-<ordinal>[.<copies>]t<table ID>[i<index ID>]`, with all numbers in hex. Up to
+version 0.3, a position was `<lineage>:<log index>-<ordinal>`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple
+
+from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlQueryLogicError
+
+ALL: Final = 0xFFFF_FFFF
+REFUSED: Final = "Cannot resume the changefeed"  # clients recognize a refused position by it
+
+_LINEAGE: Final = re.compile(r"[0-9a-f-]+")
+_PART: Final = re.compile(r"(N)-(N)(?:\.(N))?(?:t(N)(?:i(N))?)?".replace("N", "[0-9a-f]{1,16}"))
+
+
+class Progress(NamedTuple):
+    """The change up to which a feed has delivered everything.
+
+    Attributes:
+        ordinal: The number of earlier effects on its table in the log entry, or ALL for the end of the entry.
+        copies: How many of its elements were delivered. It has several if the feed contains the row several times.
+    """
+
+    log_index: int
+    ordinal: int = ALL
+    copies: int = ALL
+
+    @property
+    def next_entry(self) -> int:
+        """The first log entry that may have undelivered changes."""
+        return self.log_index + (self.ordinal == ALL)
+
+
+INITIALIZING: Final = Progress(0)  # the feed has not delivered all initial values
+
+
+class FeedSource(NamedTuple):
+    """What a feed selects its rows from. IDs are never reused, unlike names. 0 is the primary index."""
+
+    table_id: int
+    index_id: int = 0
+
+
+class Part(NamedTuple):
+    """The progress of one feed. `source` is None in a position of an earlier version."""
+
+    progress: Progress
+    source: FeedSource | None
+
+
+def refusal(reason: str, error_type: type[ReqlError] = ReqlOpFailedError) -> ReqlError:
+    """The error for a position from which no complete feed is possible."""
+    return error_type(f"{REFUSED}: {reason}.  Read the table again, for example with `include_initial`.")
+
+
+def position_text(lineage: str, parts: Iterable[tuple[Progress, FeedSource]]) -> str:
+    return f"{lineage}:{','.join(_part_text(*part) for part in parts)}"
+
+
+def _part_text(progress: Progress, source: FeedSource) -> str:
+    copies = "" if progress.copies == ALL else f".{progress.copies:x}"
+    index = f"i{source.index_id:x}" if source.index_id else ""
+    return f"{progress.log_index:x}-{progress.ordinal:x}{copies}t{source.table_id:x}{index}"
+
+
+def parse_position(text: str, lineage: str) -> tuple[Part, ...]:
+    """Raises ReqlQueryLogicError if the text is malformed or from another lineage."""
+    found, _, rest = text.partition(":")
+    parts = []
+    for part in rest.split(","):
+        match = _PART.fullmatch(part)
+        if match is None or not _LINEAGE.fullmatch(found):
+            reason = f"`{text[:200]}` is not a changefeed position, as a feed with `include_positions` returns it"
+            raise refusal(reason, ReqlQueryLogicError)
+        progress = Progress(*(int(number, 16) for number in match.groups()[:3] if number))
+        parts.append(Part(progress, FeedSource(int(match[4], 16), int(match[5] or "0", 16)) if match[4] else None))
+    if found != lineage:
+        raise refusal(
+            f"the position belongs to the history {found}, but this server's is {lineage}: it was restored, or is "
+            "another cluster",
+            ReqlQueryLogicError,
+        )
+    return tuple(parts)
+
+
+def part_for(position: Sequence[Part], sources: Sequence[FeedSource], number: int) -> Part | None:
+    """Returns the part from which the feed of `sources[number]` resumes, or None if the position has none for it.
+
+    If the position is from a query with other feeds, this is the earliest part for the same table and index.
+    """
+    if [part.source for part in position] == list(sources):
+        return position[number]
+    table_id, index_id = sources[number]
+    usable = [
+        Part(progress if progress.copies == ALL else progress._replace(copies=0), source)
+        for progress, source in position
+        if source is None or (source.table_id == table_id and (not index_id or source.index_id in (0, index_id)))
+    ]
+    return min(usable, key=lambda part: part.progress, default=None)

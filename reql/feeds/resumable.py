@@ -1,0 +1,181 @@
+"""Feeds with positions: range and point feeds that record their progress, resume, and send heartbeats.
+
+Invariant: a subscriber that has processed all elements up to one with a position, and resumes from it, misses nothing.
+Unless the feed squashes, it also gets nothing twice.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from rewinddb.model import datum as d
+from rewinddb.model import order
+from rewinddb.model.catalog import Table
+from rewinddb.reql.env import Env
+from rewinddb.reql.feeds.channel import Subscription
+from rewinddb.reql.feeds.positions import ALL, INITIALIZING, FeedSource, Progress, part_for, position_text, refusal
+from rewinddb.reql.feeds.resume import ErasedChange, KeyOnlyChange, check_position, past_changes
+from rewinddb.reql.feeds.row_feeds import CHUNK_BYTES, PointFeed, RangeFeed, RowChangeFeed
+from rewinddb.reql.feeds.shared_change import SharedChange
+from rewinddb.reql.feeds.streams import FeedOptions, apply_to_row
+from rewinddb.reql.row_sources import Rows
+
+REPLAY_CHANGES: Final = 128  # between two yields
+
+
+class ResumableFeed(RowChangeFeed):
+    """Adds positions to a feed of `table`, whose rows the index `index_id` selects."""
+
+    def __init__(
+        self, env: Env, feed: Subscription, options: FeedOptions, *, table: Table, index_id: int = 0, **others: Any
+    ) -> None:
+        super().__init__(env, feed, options, **others)
+        self._table = table
+        self._source = FeedSource(table.table_id, index_id)
+        self._opened_at = Progress(env.world.feeds.applied_index)
+        self._reached: Progress | None = (
+            None  # by the chunks so far; None until a resumed feed has checked its position
+        )
+        if options.resume_after is None:
+            self._reached = INITIALIZING if options.include_initial else self._opened_at
+        if options.heartbeat_s is not None:
+            feed.is_heartbeat_due = True
+
+    @property
+    def _group(self) -> list[ResumableFeed]:
+        """The query's feeds with positions."""
+        return [feed for feed in self._env.feeds if isinstance(feed, ResumableFeed)]
+
+    # -- positions
+
+    def _progress(self) -> Progress:
+        """What the chunks so far have covered."""
+        if self._reached is None:
+            assert self.options.resume_after is not None
+            part = part_for(self.options.resume_after, [feed._source for feed in self._group], self._group.index(self))
+            self._reached = check_position(self._env, self._table, part, self._opened_at.log_index)
+        elif self.is_streaming_changes and not self.feed.has_changes:
+            self._reached = Progress(self._env.world.feeds.applied_index)
+        return self._reached
+
+    def _position(self, own: Progress) -> str:
+        parts = [(own if feed is self else feed._progress(), feed._source) for feed in self._group]
+        return position_text(self._env.world.lineage, parts)
+
+    def elements(self, changes: list[Any]) -> Rows:
+        out: Rows = []
+        for change in changes:
+            copies = self._partial_elements(change) if isinstance(change, KeyOnlyChange) else super().elements([change])
+            for number, element in enumerate(copies, 1):
+                progress = Progress(change.log_index, change.ordinal, number if number < len(copies) else ALL)
+                out.append({**element, "position": self._position(progress)})
+        return out
+
+    def _literal(self, change: Any) -> bytes:
+        position = self._position(Progress(change.log_index, change.ordinal))
+        return b'%b,"position":"%b"}' % (super()._literal(change)[:-1], position.encode())
+
+    def _ready_state(self) -> Rows:
+        self._reached = self._opened_at
+        return [{**state, "position": self._position(self._opened_at)} for state in super()._ready_state()]
+
+    # -- live changes
+
+    @property
+    def has_texts(self) -> bool:  # type: ignore[override]
+        """Texts are shared with other subscribers, so a position in them must depend only on its change."""
+        is_plain = len(self._group) == 1 and self.options.squash_s is None and not self.feed.is_heartbeat_due
+        return is_plain and super().has_texts
+
+    @property
+    def is_ready(self) -> bool:
+        return self.feed.is_heartbeat_due or super().is_ready
+
+    def body(self, max_rows: int, max_bytes: int) -> bytes | None:
+        return None if self.feed.is_heartbeat_due else super().body(max_rows, max_bytes)
+
+    def _new_changes(self, env: Env) -> Rows:
+        changes = self._take_changes()
+        if changes:
+            self._reached = Progress(changes[-1].log_index, changes[-1].ordinal)
+        reached, out = self._progress(), self.elements(changes)
+        if out and self.options.squash_s is not None:  # the others have the position of their row's first change
+            out[-1]["position"] = self._position(reached)
+        return out + self._heartbeat(env, reached) if self.feed.is_heartbeat_due else out
+
+    def _heartbeat(self, env: Env, reached: Progress) -> Rows:
+        """The feeds of a union send one heartbeat together, and the first one when the last of them is ready."""
+        is_ready = all(feed.is_streaming_changes for feed in self._group)
+        for feed in self._group if is_ready else [self]:
+            if feed.options.heartbeat_s is not None:
+                env.world.feeds.schedule_heartbeat(feed.feed, feed.options.heartbeat_s)
+        if not is_ready or self.feed.failure is not None:
+            return []
+        return [self._typed({"position": self._position(reached)}, "heartbeat")]
+
+    # -- replay
+
+    def _begin(self, env: Env) -> Rows:
+        for feed in self._group:
+            if feed._reached is None:  # no feed delivers anything before all have accepted the position
+                feed._progress()
+        if self.options.resume_after is None:
+            return super()._begin(env)
+        assert self._reached is not None
+        self._initial = self._replay(env, self._reached)
+        return []
+
+    def _replay(self, env: Env, after: Progress) -> Iterator[Rows]:
+        """Yields the elements for the changes between a position and the opening of the feed."""
+        out: Rows = []
+        size = 0
+        changes = past_changes(env, self._table, after, self._opened_at.log_index, self._may_contain)
+        for number, change in enumerate(changes, 1):
+            self._reached = Progress(change.log_index, change.ordinal)
+            is_begun = self._reached[:2] == after[:2] and not isinstance(change, ErasedChange)
+            out += self.elements([change])[after.copies if is_begun else 0 :]
+            size += change.size
+            if not number % REPLAY_CHANGES or size >= CHUNK_BYTES:
+                yield out
+                out, size = [], 0
+        yield out
+
+    def _may_contain(self, key: bytes) -> bool:
+        """Whether the row with this primary key can be in the feed."""
+        raise NotImplementedError
+
+    def _partial_elements(self, change: SharedChange) -> Rows:
+        """The elements for a `KeyOnlyChange`. Raises ReqlOpFailedError if the feed needs more of the old row."""
+        raise NotImplementedError
+
+
+class ResumablePointFeed(ResumableFeed, PointFeed):
+    def _may_contain(self, key: bytes) -> bool:
+        return key == self._key
+
+    def _partial_elements(self, change: SharedChange) -> Rows:
+        return [self.pair(change.old(), change.new())]
+
+
+class ResumableRangeFeed(ResumableFeed, RangeFeed):
+    def _copies_by_key(self, key: bytes) -> int:
+        return 1 if self._copies is None or self._source.index_id else self._copies(key, None)
+
+    def _may_contain(self, key: bytes) -> bool:
+        return self._copies_by_key(key) > 0
+
+    def _partial_elements(self, change: SharedChange) -> Rows:
+        """An erased row is deleted whether or not the feed contained it: testing that would reveal its values."""
+        maps = [operation for operation in self._transformations if operation.kind != "filter"]
+        is_erased = isinstance(change, ErasedChange)
+        key = change.old()[self._table.primary_key]
+        if is_erased or not (self._source.index_id or len(maps) < len(self._transformations)):
+            for old in apply_to_row(self._env, maps, change.old()):
+                if order.equal(old, change.old()) or order.equal(old, key):  # the subscriber can identify the row
+                    new = None if change.new_text is None else self._transform(change.new())
+                    return [self.pair(old, new)] * self._copies_by_key(change.key)
+        row = "a row that has been erased" if is_erased else f"the row {d.dumps(key).decode()} before the position"
+        raise refusal(
+            f"its filter, index or map needs {row}, which the history of table `{self._table.name}` does not have"
+        )

@@ -1,0 +1,63 @@
+"""Reads one table's writes from the retained log, for resumed changefeeds."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind, decode_for_tables
+from rewinddb.model.origin import OriginReader
+from rewinddb.reql.env import Env
+from rewinddb.reql.feeds.positions import refusal
+
+CHUNK_ENTRIES: Final = 64
+CHUNK_BYTES: Final = 64 << 10  # read and decoded between two yields
+
+
+class RowWrite(NamedTuple):
+    """A row effect. `new` is None for a delete. `is_insert` is true only if the log shows that there was no row."""
+
+    key: bytes
+    new: bytes | None
+    is_insert: bool
+
+
+def check_retained(env: Env, log_index: int) -> None:
+    """Raises ReqlOpFailedError if the log begins after an entry."""
+    first = env.data.log_first_index()
+    if log_index < first:
+        raise refusal(f"it needs log entry {log_index}, but this server keeps the log only from entry {first} on")
+
+
+def row_writes(env: Env, table_id: int, low: int, high: int) -> Iterator[tuple[int, list[RowWrite]]]:
+    """Yields (log index, writes) for the entries from `low` to `high` that write to the table."""
+    for log_index, effects in _entries(env, table_id, low, high):
+        writes = [
+            RowWrite(effect[2], effect[3] if effect[0] == PUT_ROW else None, query.new == len(query.effects))
+            for query in OriginReader().read(log_index, effects)
+            for effect in query.effects
+            if effect[0] in (PUT_ROW, DELETE_ROW) and effect[1] == table_id
+        ]
+        if writes:
+            yield log_index, writes
+
+
+def got_its_name(env: Env, table_id: int, low: int, high: int) -> bool:
+    """Whether an entry from `low` to `high` creates, renames or moves the table."""
+    return any(
+        effect[0] == Kind.CREATE_TABLE or (effect[0] == Kind.ALTER_TABLE and effect[2].keys() & {"name", "database"})
+        for _, effects in _entries(env, table_id, low, high)
+        for effect in effects
+        if effect[1] == table_id
+    )
+
+
+def _entries(env: Env, table_id: int, low: int, high: int) -> Iterator[tuple[int, list[Effect]]]:
+    while low <= high:
+        check_retained(env, low)  # the log may be trimmed while a slow client reads
+        entries = env.data.read_log(low, min(high, low + CHUNK_ENTRIES - 1), CHUNK_BYTES)
+        for log_index, payload in entries:
+            if payload:
+                yield log_index, decode_for_tables(payload, (table_id,)).effects
+        low = entries[-1][0] + 1
+        env.maybe_yield()
