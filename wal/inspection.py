@@ -5,6 +5,7 @@ Read-only, and safe to use while a server writes the log. A write in progress is
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -12,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final, NotRequired, TypedDict
 
 from rewinddb.model.effect import Effect, Kind, decode
-from rewinddb.model.errors import Corrupt, RewindError
+from rewinddb.model.errors import Corrupt, RewindError, ToolFailed
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.wal.files import Files, OsFiles
 from rewinddb.wal.log_state import LogState
@@ -99,7 +100,16 @@ def _decode(files: Files, segment: Segment) -> DecodedSegment:
 
 
 def describe(directory: Path, from_index: int | None = None, limit: int | None = None) -> Iterator[EffectRow]:
-    """Yields up to `limit` effects of the valid entries, starting at `from_index`. Raises Corrupt."""
+    """Yields up to `limit` effects of the valid entries, starting at `from_index`. Raises Corrupt or ToolFailed."""
+    try:
+        yield from _describe(directory, from_index, limit)
+    except (Corrupt, FileNotFoundError) as error:
+        if verify(directory)["problems"]:
+            raise
+        raise _changing_error(directory) from error
+
+
+def _describe(directory: Path, from_index: int | None, limit: int | None) -> Iterator[EffectRow]:
     opened = scan(directory)
     reader = EntryReader(opened.log_state.map, {segment.number: segment.path for segment in opened.segments})
     names = _Names()
@@ -186,9 +196,31 @@ def _printable(key: bytes) -> Any:
     return datum if datum is None or isinstance(datum, str | int | float | bool | list | dict) else str(datum)
 
 
-def verify(directory: Path) -> VerifyReport:
-    """Checks every record of the log."""
-    files = OsFiles()
+def verify(directory: Path, files: Files | None = None) -> VerifyReport:
+    """Checks every record of the log. Raises ToolFailed if a running server prevents that.
+
+    A listing or a read that overlaps a write can look like damage, so a problem counts only if it is found again.
+    """
+    previous: list[Finding] = []
+    for _ in range(_ATTEMPTS):
+        report = _verify(directory, files or OsFiles())
+        if report is None:
+            continue
+        if not report["problems"] or any(problem in previous for problem in report["problems"]):
+            return report
+        previous = report["problems"]
+    raise _changing_error(directory)
+
+
+def _changing_error(directory: Path) -> ToolFailed:
+    return ToolFailed(
+        f"A running server changes the log in {directory} faster than it can be read.",
+        "Try again, or stop the server first.",
+    )
+
+
+def _verify(directory: Path, files: Files) -> VerifyReport | None:
+    """Reads each segment once, leaving out those that a server releases meanwhile. Returns None if it releases all."""
     report = VerifyReport(
         folder=str(directory),
         segments=[],
@@ -199,28 +231,52 @@ def verify(directory: Path) -> VerifyReport:
         torn_tail=None,
         problems=[],
     )
+    problems, synced = report["problems"], None
     try:
-        opened = scan(directory)
-        segments = opened.segments
-        report |= {"first_index": opened.log_state.first_index, "last_index": opened.log_state.last_index}
+        synced = read_synced_end(files, directory)
+        segments = list_segments(files, directory, synced)
     except (Corrupt, OSError) as error:
-        report["problems"].append({"what": str(error)})
+        problems.append({"what": str(error)})
         try:
             segments = list_segments(files, directory)
         except (Corrupt, OSError):
             return report
+    opened = OpenedLog(directory, None, [], [], LogState(), synced)
     for segment in segments:
-        _verify_segment(files, segment, report)
+        try:
+            decoded = _decode_unless_released(files, segment)
+        except OSError as error:
+            problems.append({"file": segment.path.name, "what": str(error)})
+            continue
+        if decoded is None:  # segments are released in order, so the log now begins after it
+            if segment is segments[-1]:
+                return None
+            opened = OpenedLog(directory, None, [], [], LogState(), synced)
+            report |= {"segments": [], "records": 0, "bytes": 0, "torn_tail": None}
+            continue
+        try:
+            if not problems:
+                add_segment(opened, segment, decoded, segment is segments[-1])
+        except Corrupt as error:
+            problems.append({"what": str(error)})
+        _report_segment(segment, decoded, report)
+    if not problems:
+        report |= {"first_index": opened.log_state.first_index, "last_index": opened.log_state.last_index}
     return report
 
 
-def _verify_segment(files: Files, segment: Segment, report: VerifyReport) -> None:
-    """Adds one segment to the report, independently of the other segments."""
+def _decode_unless_released(files: Files, segment: Segment) -> DecodedSegment | None:
+    """A file that lost its name while it was read may have been overwritten with another segment."""
     try:
         decoded = _decode(files, segment)
-    except OSError as error:
-        report["problems"].append({"file": segment.path.name, "what": str(error)})
-        return
+    except FileNotFoundError:
+        if os.path.lexists(segment.path):
+            raise
+        return None
+    return decoded if segment.path.exists() else None
+
+
+def _report_segment(segment: Segment, decoded: DecodedSegment, report: VerifyReport) -> None:
     entries = [record.log_index for record in decoded.records if record.kind >= RecordKind.ENTRY]
     report["segments"].append(
         SegmentSummary(

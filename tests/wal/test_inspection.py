@@ -282,3 +282,19 @@ def test_an_open_log_can_be_shown_while_it_is_written(tmp_path):
             assert verify(directory)["problems"] == []
     writer.close()
     assert max(line["index"] for line in describe(directory)) == 39
+
+
+@pytest.mark.parametrize("is_open", [False, True])
+def test_verify_leaves_out_a_segment_that_is_recycled_meanwhile(directory, is_open):
+    first, *rest = sorted(directory.glob("*.wal"))
+
+    class Recycling(OsFiles):
+        def open(self, path, **options):
+            handle = super().open(path, **options) if is_open else None
+            if path == first:
+                first.rename(directory / "recycled").write_bytes(rest[-1].read_bytes())
+            return handle or super().open(path, **options)
+
+    report = verify(directory, Recycling())
+    assert (report["problems"], report["last_index"]) == ([], 7)
+    assert [segment["file"] for segment in report["segments"]] == [path.name for path in rest]
