@@ -58,6 +58,7 @@ class DumpExportOptions:
     level: int | None
     threads: int
     temp_dir: Path | None
+    overwrite: bool = False
 
 
 class _CatalogEnv:
@@ -81,6 +82,13 @@ def export(
     planned: RestorePlan, options: DumpExportOptions, progress: Progress, bar: ProgressBar
 ) -> tuple[DumpSummary, list[GapReport]]:
     """Writes the archive and returns its summary and any replication gaps. On RewindError, no archive is left."""
+    with open_destination(options.file, options.overwrite) as raw:
+        return _export(raw, planned, options, progress, bar)
+
+
+def _export(
+    raw: IO[bytes], planned: RestorePlan, options: DumpExportOptions, progress: Progress, bar: ProgressBar
+) -> tuple[DumpSummary, list[GapReport]]:
     began_s = time.monotonic()
     sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
     source = planned.source
@@ -95,7 +103,7 @@ def export(
     try:
         rebuilt = rebuild(source, scratch / "rows", progress, TableSubset(surveyed, tables))
         bar.start_phase("writing", rebuilt.rows)
-        with open_destination(options.file) as raw, CheckpointReader(scratch / "rows") as image:
+        with CheckpointReader(scratch / "rows") as image:
             catalog, log_index = surveyed.state.catalog, surveyed.state.log_index
             found = [RebuiltTable(surveyed.table_name(table), table, image.count(table.table_id)) for table in tables]
             summary = _write(raw, image, found, catalog, log_index, options, bar)

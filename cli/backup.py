@@ -147,6 +147,7 @@ def export_archive(to: str, image: str | None, file: str | None, selected: tuple
     from rewinddb.backup.vaults.plan import NoBaseImage
     from rewinddb.dump.codec import codec_for_file, get_codec
     from rewinddb.dump.dump import default_top_directory
+    from rewinddb.publishing import check_file
 
     output, vault_args = Output(flags, to_stderr=file == "-"), VaultArguments.pop_from(flags)
     with output.errors():
@@ -154,11 +155,13 @@ def export_archive(to: str, image: str | None, file: str | None, selected: tuple
         codec = flags["compress"] or codec_for_file(file or "")
         default_name = f"{default_top_directory()}.tar{get_codec(codec).suffix}"
         path = None if file == "-" else Path(file or default_name).absolute()
-        if path is not None and path.exists() and not flags["overwrite_file"]:
-            raise BadSetting(f"Output file already exists: {path}")
+        if path is not None:
+            check_file(path, overwrite=flags["overwrite_file"])
         vault = vault_args.open(to, image).vault
         target = parse_target_in_vault(vault, to)
-        options = DumpExportOptions(path, names, codec, flags["level"], flags["threads"], flags["temp_dir"])
+        options = DumpExportOptions(
+            path, names, codec, flags["level"], flags["threads"], flags["temp_dir"], flags["overwrite_file"]
+        )
 
         def plan(without: Collection[str]) -> RestorePlan:
             try:

@@ -75,8 +75,6 @@ def dump(
     path = None if file == "-" else Path(file or f"{top}.tar{get_codec(codec).suffix}").absolute()
     output = Output(flags, to_stderr=path is None)
     with output.errors(name_options=False):
-        if path is not None and path.exists() and not (overwrite_file and path.is_file()):
-            raise BadSetting(f"Output file already exists: {path}")
         if temp_dir is not None:
             Path(temp_dir).mkdir(parents=True, exist_ok=True)
         if codec == "gz" and level is not None and level > 9:
@@ -84,6 +82,7 @@ def dump(
         options = DumpOptions(
             target=pop_connection_params(flags),
             file=path,
+            overwrite=overwrite_file,
             top=top,
             selection=Selection.parse(selected),
             clients=clients,
@@ -94,7 +93,7 @@ def dump(
             temp_dir=temp_dir,
             show_progress=not output.quiet,
         )
-        summary = run(options, output.notice)
+        summary = run(options, output.notice, output.warn)
     done = f"Done ({summary.seconds:.2f} seconds): {path or '<stdout>'}"
     _finish(output, [f"    {summary.line()}", done], file=str(path) if path else None, **asdict(summary))
 
@@ -176,8 +175,6 @@ def export(
     output = Output(flags)
     with output.errors(name_options=False):
         destination = (directory or default_export_directory()).absolute()
-        if destination.exists():
-            raise BadSetting(f"--directory value already exists: {destination}")
         selection = Selection.parse(selected)
         if fields and (len(selection.names) != 1 or selection.names[0].table is None):
             raise BadSetting("The --fields option can only be used when exporting a single table")

@@ -99,7 +99,7 @@ client_options = combine(
 _POSITIVE: Final = click.IntRange(1)
 load_options = combine(
     click.option("--clients", type=_POSITIVE, default=8, help="Number of parallel connections. [8]"),
-    click.option("--hard-durability", is_flag=True, help="Write with hard durability, which is slower."),
+    click.option("--hard-durability", is_flag=True, help="No effect: writes are always hard."),
     click.option("--force", is_flag=True, help="Load into existing tables too, replacing rows."),
     click.option("--keep-partial", is_flag=True, help="On failure, keep the partly loaded tables."),
     click.option("--no-secondary-indexes", is_flag=True, help="Do not create secondary indexes."),
@@ -157,7 +157,6 @@ def pop_load_options(flags: dict[str, Any]) -> dict[str, Any]:
     create = {key: flags.pop(key) for key in ("shards", "replicas")}
     loading: dict[str, Any] = {
         "clients": flags.pop("clients"),
-        "durability": "hard" if flags.pop("hard_durability") else "soft",
         "force": flags.pop("force"),
         "keep_partial": flags.pop("keep_partial"),
         "with_indexes": not flags.pop("no_secondary_indexes"),
@@ -166,6 +165,7 @@ def pop_load_options(flags: dict[str, Any]) -> dict[str, Any]:
     for flag, name in (("batch_size", "batch_rows"), ("max_document_size", "row_bytes_max")):
         if (value := flags.pop(flag)) is not None:
             loading[name] = value
+    flags.pop("hard_durability")
     flags.pop("writers_per_table")
     flags.pop("max_nesting_depth")
     return loading

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import secrets
 import shlex
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
@@ -21,7 +20,7 @@ from rewinddb.cli.options import client_options, pop_connection_params, same_ser
 from rewinddb.cli.output import EXIT_CODES, Output, format_table, format_timestamp, parse_key, truncate
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import plural
-from rewinddb.os_calls import atomic_file
+from rewinddb.publishing import publish_file
 
 MAX_LISTED_QUERIES: Final = 10
 MAX_LISTED_CONFLICTS: Final = 20
@@ -210,17 +209,14 @@ def _conflict_hints(row: Row) -> Iterator[str]:
 @contextmanager
 def _replacing(file: Path) -> Iterator[TextIO]:
     """Opens a file that replaces `file` if the block succeeds. Raises BadSetting at once if it cannot be created."""
-    if file.exists() and not file.is_file():
-        raise BadSetting(f"{file} is not a regular file.")
-    temporary = file.with_name(f".{file.name}.{secrets.token_hex(4)}")
     with ExitStack() as stack:
         try:
-            raw = stack.enter_context(atomic_file(file, temporary=temporary))
-        except OSError as error:
-            raise BadSetting(f"{file} cannot be written: {error.strerror}.") from error
+            raw = stack.enter_context(publish_file(file, overwrite=True))
+        except ToolFailed as error:
+            raise BadSetting(error.message, error.hint) from error
         text = TextIOWrapper(raw, encoding="utf-8")
         yield text
-        text.detach()  # flushes, and leaves closing to `atomic_file`
+        text.detach()  # flushes, and leaves closing to `publish_file`
 
 
 def _export_conflicts(client: AdminClient, request: Row, row: Row, handle: TextIO) -> int:

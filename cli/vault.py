@@ -6,7 +6,6 @@ Secrets are never arguments: options name files and environment variables on the
 from __future__ import annotations
 
 import base64
-import os
 import time
 from pathlib import Path
 from typing import Any, Final
@@ -28,6 +27,7 @@ from rewinddb.cli.vault_listing import format_state, format_status
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_size, plural
 from rewinddb.os_calls import sync_file
+from rewinddb.publishing import publish_file
 
 PROBE_TIMEOUT_S: Final = 15.0
 STARTING: Final = "starting"
@@ -224,12 +224,25 @@ def key(file: Path, is_rotation: bool, **flags: Any) -> None:
             raise BadSetting(f"{file} does not exist; create it without --add.")
         old_ids = read_key_file(file).ids if is_rotation else []
         secret = new_key()
-        with os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "wb") as handle:
-            handle.write(base64.b64encode(secret) + b"\n")
-            handle.flush()
-            sync_file(handle.fileno())
+        line = base64.b64encode(secret) + b"\n"
+        if is_rotation:
+            _append_key(file, line)
+        else:
+            with publish_file(file, overwrite=False, mode=0o600) as handle:
+                handle.write(line)
         ids = [*old_ids, key_id(secret).hex()]
         output.done([f"{file}: key {ids[-1]}, {plural(len(ids), 'key')} in all"], {"file": str(file), "keys": ids})
+
+
+def _append_key(file: Path, line: bytes) -> None:
+    """Appends in place, so that the file keeps the owner and permissions with which the server reads it."""
+    try:
+        with file.open("ab") as handle:
+            handle.write(line if file.read_bytes().endswith(b"\n") else b"\n" + line)
+            handle.flush()
+            sync_file(handle.fileno())
+    except OSError as error:
+        raise ToolFailed(f"Cannot write {file}: {error.strerror}.") from error
 
 
 add_update_command(vault, "pause", "vaults", {"pause": True}, "is paused", "Pause log archiving to a vault.")

@@ -25,7 +25,7 @@ import msgspec
 import orjson
 from rethinkdb import RethinkDB
 from rethinkdb.ast import ReQLEncoder
-from rethinkdb.errors import ReqlAuthError, ReqlDriverError, ReqlError, ReqlTimeoutError
+from rethinkdb.errors import ReqlAuthError, ReqlDriverError, ReqlError, ReqlPermissionError, ReqlTimeoutError
 from rethinkdb.ql2_pb2 import VersionDummy
 
 from rewinddb.model.errors import ToolFailed
@@ -123,6 +123,10 @@ class ServerUnreachable(ToolFailed):
     """The server is unreachable. A retry may succeed."""
 
 
+class PermissionDenied(ToolFailed):
+    """The user lacks a permission that a query needs."""
+
+
 class DriverSession:
     """A connection for one thread that reconnects when it is lost.
 
@@ -161,8 +165,7 @@ class DriverSession:
     def run(self, action: str, query: Any, **options: Any) -> Any:
         """Runs an idempotent query and returns its result, with a stream as a list.
 
-        After a lost connection the query is retried,
-        context unless it is empty.
+        After a lost connection the query is retried. Raises ToolFailed, whose message names `action`.
         """
         for attempt in range(MAX_ATTEMPTS):
             try:
@@ -173,7 +176,8 @@ class DriverSession:
                 if attempt == MAX_ATTEMPTS - 1:
                     raise ToolFailed(f"Connection error during '{action or 'the query'}': {error.message}") from error
             except ReqlError as error:
-                raise ToolFailed(f"{action}: {error.message}" if action else error.message) from error
+                failed = PermissionDenied if isinstance(error, ReqlPermissionError) else ToolFailed
+                raise failed(f"{action}: {error.message}" if action else error.message) from error
         raise AssertionError("unreachable")
 
     def close(self) -> None:
@@ -251,7 +255,7 @@ def read_rows(
 
 
 def run_with_rows(connection: Any, make_query: Callable[[str], Any], rows: Sequence[bytes], **options: Any) -> Any:
-    """Runs `make_query(mark)` with `placeholder` replaced by an array of the rows. Raises the driver's errors.
+    """Runs `make_query(placeholder)` with `placeholder` replaced by an array of the rows. Raises the driver's errors.
 
     Each row is sent as a literal, `[1, row]`, which RethinkDB accepts unchanged, nested arrays included. The driver
     would wrap each of those in a term.

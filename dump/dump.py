@@ -10,7 +10,7 @@ import hashlib
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -40,7 +40,7 @@ from rewinddb.dump.tar_writer import TarWriter
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import plural
 from rewinddb.model.selection import Selection
-from rewinddb.os_calls import atomic_file, sync_path
+from rewinddb.publishing import publish_file
 
 
 @dataclass(frozen=True)
@@ -57,6 +57,7 @@ class DumpOptions:
     file: Path | None
     top: str
     selection: Selection
+    overwrite: bool = False
     clients: int = 3
     outdated: bool = False
     codec: str = "gz"
@@ -93,19 +94,21 @@ def default_top_directory() -> str:
     return datetime.now().strftime(f"rethinkdb_dump_%Y-%m-%dT{clock}")
 
 
-def dump(options: DumpOptions, notify: Callable[[str], None]) -> DumpSummary:
-    """Writes the archive; `notify` receives notices. On RewindError, no archive is left."""
+def dump(options: DumpOptions, notify: Callable[[str], None], warn: Callable[[str], None]) -> DumpSummary:
+    """Writes the archive; `notify` receives notices, `warn` what it lacks. On RewindError, no archive is left."""
     started_s = time.monotonic()
     with (
+        open_destination(options.file, options.overwrite) as raw,
         open_source(options.target, options.selection, notify, options.outdated) as source,
-        open_destination(options.file) as raw,
     ):
-        summary = _write(options, source, raw)
+        summary = _write(options, source, raw, notify, warn)
     summary.seconds = time.monotonic() - started_s
     return summary
 
 
-def _write(options: DumpOptions, source: DumpSource, raw: IO[bytes]) -> DumpSummary:
+def _write(
+    options: DumpOptions, source: DumpSource, raw: IO[bytes], notify: Callable[[str], None], warn: Callable[[str], None]
+) -> DumpSummary:
     output = TarWriter(
         raw,
         get_codec(options.codec, options.level),
@@ -129,7 +132,7 @@ def _write(options: DumpOptions, source: DumpSource, raw: IO[bytes]) -> DumpSumm
                     output, _member_path(options, table, ".json"), streams.rows(index), bar
                 )
         _check_counts(source, sums)
-        accounts = read_accounts(source) if options.selection.is_everything else (None, None)
+        accounts = read_accounts(source, notify, warn) if options.selection.is_everything else (None, None)
         manifest = DumpManifest(sums, *accounts, finished=now_iso())
         output.add(f"{options.top}/{MANIFEST}", encode_member(manifest))
         output.close()
@@ -200,27 +203,12 @@ def now_iso() -> str:
     return datetime.now(UTC).isoformat(timespec="milliseconds")
 
 
-def rename_durably(complete: Path, name: Path) -> None:
-    """Renames a file or directory durably. Raises OSError."""
-    complete.replace(name)
-    _sync_name(name)
-
-
-def _sync_name(name: Path) -> None:
-    with suppress(PermissionError):  # a write-only directory cannot be opened
-        sync_path(name.parent)
-
-
 @contextmanager
-def open_destination(file: Path | None) -> Iterator[IO[bytes]]:
-    """Opens the archive's output. A file has the suffix .part until it is complete, and only its owner may read it."""
+def open_destination(file: Path | None, overwrite: bool) -> Iterator[IO[bytes]]:
+    """Opens the archive's output. Only its owner may read a file."""
     if file is None:
         yield sys.stdout.buffer
         sys.stdout.buffer.flush()
         return
-    try:
-        with atomic_file(file, mode=0o600, temporary=file.with_name(f"{file.name}.part")) as raw:
-            yield raw
-        _sync_name(file)
-    except OSError as error:
-        raise ToolFailed(f"Cannot write {file}: {error.strerror or error}.") from error
+    with publish_file(file, overwrite=overwrite, mode=0o600) as raw:
+        yield raw

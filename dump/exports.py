@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import csv
 import io
-import shutil
-import tempfile
+import re
 import time
 from codecs import BOM_UTF8
 from collections.abc import Callable, Iterator
@@ -23,14 +22,14 @@ import orjson
 
 from rewinddb.dump.archive_format import encode_info
 from rewinddb.dump.driver_client import ConnectionParams
-from rewinddb.dump.dump import DumpSummary, remove_line_breaks, rename_durably
+from rewinddb.dump.dump import DumpSummary, remove_line_breaks
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.projection import Projection
 from rewinddb.dump.source import SourceTable, TablePrefetcher, check_tables_not_replaced, open_source
-from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import Selection
-from rewinddb.os_calls import sync_path
+from rewinddb.publishing import publish_directory
 
+_SPREADSHEET_DELIMITER = re.compile(r"[,;\t]")  # a spreadsheet may split unquoted text at each of them
 _FORMULA_PREFIXES = tuple("=+-@\uff1d\uff0b\uff0d\uff20")
 
 
@@ -39,7 +38,7 @@ class ExportOptions:
     """Options of an export.
 
     Attributes:
-        directory: must not exist.
+        directory: must be absent or empty.
         file_format: json, csv or ndjson.
         fields: export only these; for csv, in this order.
         for_spreadsheet: escape csv values that a spreadsheet would evaluate as formulas.
@@ -64,13 +63,11 @@ def default_export_directory() -> Path:
 def export(options: ExportOptions, notify: Callable[[str], None]) -> DumpSummary:
     """Writes the directory; `notify` receives notices. On RewindError, no directory is left."""
     started_s = time.monotonic()
-    with open_source(options.target, options.selection, notify, options.outdated) as source:
+    with (
+        publish_directory(options.directory, ".exporting") as partial,
+        open_source(options.target, options.selection, notify, options.outdated) as source,
+    ):
         is_one_point = source.view is not None  # read now: closing the source clears the view
-        try:
-            options.directory.parent.mkdir(parents=True, exist_ok=True)
-            partial = Path(tempfile.mkdtemp(prefix=f"{options.directory.name}_partial_", dir=options.directory.parent))
-        except OSError as error:
-            raise _write_error(options.directory, error) from error
         streams = TablePrefetcher(source, options.clients)
         try:
             total = sum(table.rows_estimate for table in source.tables)
@@ -80,15 +77,8 @@ def export(options: ExportOptions, notify: Callable[[str], None]) -> DumpSummary
                     for index, table in enumerate(source.tables)
                 )
             check_tables_not_replaced(source)
-            partial.chmod(0o755)
-            for path in (*partial.rglob("*"), partial):
-                sync_path(path)
-            rename_durably(partial, options.directory)
-        except OSError as error:
-            raise _write_error(options.directory, error) from error
         finally:
             streams.stop()
-            shutil.rmtree(partial, ignore_errors=True)
     return DumpSummary(
         rows=rows,
         tables=len(source.tables),
@@ -97,10 +87,6 @@ def export(options: ExportOptions, notify: Callable[[str], None]) -> DumpSummary
         is_one_point=is_one_point,
         seconds=time.monotonic() - started_s,
     )
-
-
-def _write_error(directory: Path, error: OSError) -> ToolFailed:
-    return ToolFailed(f"Cannot write {directory}: {error.strerror or error}.")
 
 
 def _write_table(
@@ -148,9 +134,7 @@ def encode_rows(
     if file_format == "csv":
         if for_spreadsheet:
             yield BOM_UTF8  # otherwise Excel reads the file as Windows-1252
-        yield from _encode_csv(
-            batches, fields or Projection(()), delimiter, _escape_formula if for_spreadsheet else str
-        )
+        yield from _encode_csv(batches, fields or Projection(()), delimiter, for_spreadsheet)
         return
     separator, begin, end = (b"\n", b"", b"\n") if file_format == "ndjson" else (b",\n", b"[\n", b"\n]\n")
     is_first = True
@@ -166,20 +150,28 @@ def encode_rows(
 
 
 def _encode_csv(
-    batches: Iterator[list[bytes]], fields: Projection, delimiter: str, text: Callable[[str], str]
+    batches: Iterator[list[bytes]], fields: Projection, delimiter: str, for_spreadsheet: bool
 ) -> Iterator[bytes]:
-    """Yields CSV. Strings pass through `text`, other values become JSON, and missing fields are empty."""
+    """Yields CSV. Values other than strings become JSON, and missing fields are empty."""
     buffer = io.StringIO(newline="")
-    writer = csv.writer(buffer, delimiter=delimiter)
+    minimal, quoting = (
+        csv.writer(buffer, delimiter=delimiter),
+        csv.writer(buffer, delimiter=delimiter, quoting=csv.QUOTE_ALL),
+    )
+    text: Callable[[str], str] = _escape_formula if for_spreadsheet else str
+
+    def write(cells: list[str]) -> None:
+        may_split = for_spreadsheet and _SPREADSHEET_DELIMITER.search("".join(cells).replace(delimiter, ""))
+        (quoting if may_split else minimal).writerow(cells)
+
     first = next((batch for batch in batches if batch), [])
-    writer.writerow(map(text, fields.header_names(first)))
+    write(list(map(text, fields.header_names(first))))
     for batch in chain([first], batches):
         for row in batch:
-            writer.writerow([None if value is None else _cell(value[0], text) for value in fields.values(row)])
+            write(["" if value is None else _cell(value[0], text) for value in fields.values(row)])
         yield buffer.getvalue().encode("utf-8")
         buffer.seek(0)
         buffer.truncate()
-    yield buffer.getvalue().encode("utf-8")
 
 
 def _cell(value: Any, text: Callable[[str], str]) -> str:

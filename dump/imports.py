@@ -16,7 +16,7 @@ from typing import IO, Any, cast
 
 import msgspec
 
-from rewinddb.dump.archive_format import TableInfo
+from rewinddb.dump.archive_format import CONTENTS, MANIFEST, MAX_MANIFEST_BYTES, TableInfo, parse_manifest
 from rewinddb.dump.cleanup import CreatedObjects, drop_on_failure
 from rewinddb.dump.codec import CountingReader, open_decompressed
 from rewinddb.dump.csv_quoting import Quoting
@@ -40,7 +40,7 @@ from rewinddb.dump.table_files import TableFile, describe_file, scan_export_dire
 from rewinddb.dump.text_decoder import TextDecoder
 from rewinddb.dump.wrapped_rows import rows_at, unwrap_rows
 from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
-from rewinddb.model.selection import TableName
+from rewinddb.model.selection import Selection, TableName
 
 _MONGODB_KEYS = ("$oid", "$date", "$numberLong")  # keys that mongoexport writes
 
@@ -79,6 +79,8 @@ def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Ca
     try:
         _, version = server_version(session)
         files = _find_files(options, warn)
+        if options.directory is not None:
+            _check_unpacked_dump(options.directory, options.selection, files, warn, notify)
         note = cache(lambda text: notify(f"NOTE: {text}"))  # deduplicated: the start of a file is read twice
         plans = [_plan_file(options, file, note) for file in files]
         if options.with_indexes:
@@ -141,6 +143,31 @@ def _find_files(options: ImportOptions, warn: Callable[[str], None]) -> list[Tab
             "It must contain DATABASE/TABLE.json (or .csv) and DATABASE/TABLE.info, as `rewinddb export` writes them.",
         )
     return files
+
+
+def _check_unpacked_dump(
+    directory: Path,
+    selection: Selection,
+    files: list[TableFile],
+    warn: Callable[[str], None],
+    notify: Callable[[str], None],
+) -> None:
+    """If the directory is an unpacked dump, reports the parts of it that are not imported. Its rows may be edited."""
+    try:
+        with (directory / MANIFEST).open("rb") as raw:
+            manifest = parse_manifest(raw.read(MAX_MANIFEST_BYTES))
+    except FileNotFoundError:
+        if (directory / CONTENTS).exists():
+            warn(f"{directory} has no {MANIFEST}, the last file of a dump: it may be unpacked only in part.")
+        return
+    except OSError as error:
+        raise ToolFailed(f"Cannot read {directory / MANIFEST}: {error.strerror}.") from error
+    for name in sorted(manifest.tables.keys() - {str(file.table) for file in files}):
+        database, _, table = name.partition(".")
+        if selection.holds(database, table):
+            warn(f"Not imported: {name}, which the dump had, but {directory} does not.")
+    if selection.is_everything and any(user.get("id") != "admin" for user in manifest.users or ()):
+        notify("NOTE: an import loads only tables. `rewinddb restore` also loads the dump's users and permissions.")
 
 
 def _plan_file(options: ImportOptions, file: TableFile, note: Callable[[str], None]) -> TableLoadPlan:

@@ -1,7 +1,9 @@
 """Inserts rows over several connections in parallel, for `restore` and `import`.
 
-One thread submits batches to a bounded queue. A row counts as written only when the server has acknowledged it. A retry
-after a lost connection neither duplicates a row nor hides a key conflict.
+One thread submits batches to a bounded queue. A retry neither duplicates a row nor hides a key conflict.
+
+Invariant: a row counts as written only when the server has acknowledged it with hard durability. Soft writes and a
+final `sync` would not do: a failover can lose them without closing the connection, and `sync` then succeeds.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import orjson
-from rethinkdb.errors import ReqlCompileError, ReqlError
+from rethinkdb.errors import ReqlCompileError, ReqlError, ReqlOpIndeterminateError
 
 from rewinddb.dump.driver_client import (
     CONNECTION_ERRORS,
@@ -26,12 +28,14 @@ from rewinddb.dump.driver_client import (
 )
 from rewinddb.dump.json_splitter import MAX_ROW_BYTES
 from rewinddb.dump.progress import ProgressBar
+from rewinddb.dump.write_order import BatchOrder, WriteOrder
 from rewinddb.model.errors import RewindError, ToolFailed
 from rewinddb.model.selection import Selection, TableName
 
 BATCH_ROWS, BATCH_BYTES = 1000, 1 << 20
 INTERRUPT_WAIT_S = 5
 LABEL_OPTION = "query_label"
+_UNKNOWN_OUTCOME = (*CONNECTION_ERRORS, ReqlOpIndeterminateError)
 
 
 class DuplicateKey(ToolFailed):
@@ -51,7 +55,6 @@ class LoadOptions:
     target: ConnectionParams
     selection: Selection = field(default_factory=Selection)
     clients: int = 8
-    durability: str = "soft"
     force: bool = False
     keep_partial: bool = False
     with_indexes: bool = True
@@ -90,7 +93,8 @@ class RowLoader:
         self._label = {} if job is None else {LABEL_OPTION: f"{job} {secrets.token_hex(3)}"}
         self._options = options
         self._bar = bar
-        self._queue: queue.Queue[tuple[LoadedTable, list[bytes]] | None] = queue.Queue(2 * clients)
+        self._order = WriteOrder()
+        self._queue: queue.Queue[tuple[LoadedTable, list[bytes], BatchOrder] | None] = queue.Queue(2 * clients)
         self._error: Exception | None = None
         self._threads = [threading.Thread(target=self._work, name="write rows", daemon=True) for _ in range(clients)]
         for thread in self._threads:
@@ -103,12 +107,12 @@ class RowLoader:
         size = 0
         for row in rows:
             if batch and (len(batch) >= self._options.batch_rows or size + len(row) > BATCH_BYTES):
-                self._enqueue((table, batch))
+                self._submit(table, batch)
                 batch, size = [], 0
             batch.append(row)
             size += len(row)
         if batch:
-            self._enqueue((table, batch))
+            self._submit(table, batch)
 
     def finish(self) -> None:
         """Waits until every row is written. Re-raises a writer's error."""
@@ -133,7 +137,11 @@ class RowLoader:
         if self._error is not None:
             raise self._error
 
-    def _enqueue(self, item: tuple[LoadedTable, list[bytes]] | None) -> None:
+    def _submit(self, table: LoadedTable, rows: list[bytes]) -> None:
+        order = self._order.add(table.name, table.primary_key, rows) if self._options.force else BatchOrder()
+        self._enqueue((table, rows, order))
+
+    def _enqueue(self, item: tuple[LoadedTable, list[bytes], BatchOrder] | None) -> None:
         while True:
             self._raise_error()
             try:
@@ -152,7 +160,12 @@ class RowLoader:
                     continue
                 if item is None:
                     return
-                self._write(session, *item)
+                table, rows, order = item
+                while not all(written.wait(0.2) for written in order.after):
+                    if self._error is not None:
+                        return
+                self._write(session, table, rows)
+                order.written.set()
         except Exception as error:  # the producer must learn of anything that stops a writer
             self._error = self._error or error
         finally:
@@ -164,7 +177,7 @@ class RowLoader:
             try:
                 result = self._insert(session, table, rows, conflict)
                 break
-            except CONNECTION_ERRORS as error:
+            except _UNKNOWN_OUTCOME as error:
                 session.close()
                 if attempt == MAX_ATTEMPTS - 1:
                     raise ToolFailed(f"Connection error while writing to {table.name}: {error.message}") from error
@@ -185,7 +198,7 @@ class RowLoader:
             raise ToolFailed(f"The server accepted {done} of {len(rows)} rows for table '{table.name}'.")
 
     def _insert(self, session: DriverSession, table: LoadedTable, rows: list[bytes], conflict: Any) -> Any:
-        options: dict[str, Any] = {"durability": self._options.durability, "conflict": conflict}
+        options: dict[str, Any] = {"durability": "hard", "conflict": conflict}
         if table.has_hook:
             options["ignore_write_hook"] = True
         into = r.db(table.name.database).table(table.name.table)

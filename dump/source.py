@@ -8,6 +8,7 @@ tables are read at different times, and one that disappears meanwhile is an erro
 from __future__ import annotations
 
 import queue
+import re
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
@@ -15,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import orjson
-from rethinkdb.errors import ReqlError, ReqlOpFailedError
+from rethinkdb.errors import ReqlError, ReqlOpFailedError, ReqlPermissionError
 
 from rewinddb.dump.driver_client import (
     CONNECTION_ERRORS,
@@ -23,6 +24,7 @@ from rewinddb.dump.driver_client import (
     RAW_FORMATS,
     ConnectionParams,
     DriverSession,
+    PermissionDenied,
     r,
     read_rows,
     server_version,
@@ -33,6 +35,7 @@ from rewinddb.model.selection import SYSTEM_DATABASE, Selection, TableName
 from rewinddb.model.table_definition import dumped_fields
 
 _QUEUED_BATCHES = 16
+_ACCOUNTS_HINT = "Run the dump as admin, or select databases with -e to leave out users."
 
 
 @dataclass
@@ -115,8 +118,13 @@ def _create_view(target: ConnectionParams, options: dict[str, str]) -> tuple[str
         view = result["generated_keys"][0]
         row = views.get(view).run(connection, **options) or {}
         return view, int(row.get("log_index", 0))
+    except ReqlPermissionError as error:
+        raise PermissionDenied(
+            f"Cannot take a snapshot, which is a row in rethinkdb.views: {error.message}",
+            f'As admin, run: r.db("rethinkdb").table("views").grant("{target.user}", {{"read": True, "write": True}})',
+        ) from error
     except ReqlError as error:
-        if isinstance(error, ReqlOpFailedError) and "does not exist" in error.message:
+        if _is_missing_table(error):
             return None, 0
         has_no_leader = NO_LEADER in error.message or "No server leads" in error.message  # as earlier releases say
         hint = "--read-outdated reads this server's own data, without a leader."
@@ -124,6 +132,10 @@ def _create_view(target: ConnectionParams, options: dict[str, str]) -> tuple[str
         raise ToolFailed(f"Cannot take a snapshot: {error.message}", hint) from error
     finally:
         connection.close(noreply_wait=False)
+
+
+def _is_missing_table(error: BaseException | None) -> bool:
+    return isinstance(error, ReqlOpFailedError) and re.match(r"Table `.*` does not exist", error.message) is not None
 
 
 def _read_table_metadata(source: DumpSource, selection: Selection, version: tuple[int, ...]) -> None:
@@ -256,8 +268,10 @@ def table_rows(session: DriverSession, source: DumpSource, table: SourceTable) -
                 raise ToolFailed(f"The connection was lost while {table.name} was read: {error.message}") from error
 
 
-def read_accounts(source: DumpSource) -> tuple[list[dict[str, Any]] | None, list[dict[str, Any]] | None]:
-    """Returns the users, with credentials if available, and permissions. Returns (None, None) if access is denied.
+def read_accounts(
+    source: DumpSource, notify: Callable[[str], None], warn: Callable[[str], None]
+) -> tuple[list[dict[str, Any]] | None, list[dict[str, Any]] | None]:
+    """Returns the users, with their credentials, and permissions. Warns of what is denied. Raises ToolFailed.
 
     RewindDB's system table `user_credentials` holds {"id": name, "iterations", "salt", "stored_key", "server_key"}.
     RethinkDB only says whether a user has a password.
@@ -266,12 +280,22 @@ def read_accounts(source: DumpSource) -> tuple[list[dict[str, Any]] | None, list
     try:
         users = source.session.run("list users", system.table("users"))
         permissions = source.session.run("list permissions", system.table("permissions"))
-    except ToolFailed:
+    except PermissionDenied as error:
+        warn(f"The archive lacks users and permissions: {error} {_ACCOUNTS_HINT}")
         return None, None
+    # A restore never changes `admin`, so it does not need that password.
+    names = ", ".join(sorted(f"`{user['id']}`" for user in users if user["password"] and user["id"] != "admin"))
+    rows = []
     try:
         rows = source.session.run("list credentials", system.table("user_credentials"), **RAW_FORMATS)
-    except ToolFailed:
-        rows = []
+    except PermissionDenied:
+        if names:
+            warn(f"The archive lacks the passwords of {names}, which only admin can read. {_ACCOUNTS_HINT}")
+    except ToolFailed as error:
+        if not _is_missing_table(error.__cause__):
+            raise
+        if names:
+            notify(f"NOTE: this server does not export passwords, so the archive lacks those of {names}.")
     credentials = {row["id"]: {key: value for key, value in row.items() if key != "id"} for row in rows}
     for user in users:
         if user["id"] in credentials:

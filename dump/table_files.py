@@ -9,7 +9,7 @@ import shlex
 from dataclasses import dataclass
 from pathlib import Path
 
-from rewinddb.dump.archive_format import MAX_INFO_BYTES, TableInfo, is_macos_metadata, parse_info
+from rewinddb.dump.archive_format import CONTENTS, MANIFEST, MAX_INFO_BYTES, TableInfo, is_macos_metadata, parse_info
 from rewinddb.dump.codec import open_decompressed
 from rewinddb.model.errors import ToolFailed, UnfitArchive
 from rewinddb.model.selection import NAME, SYSTEM_DATABASE, Selection, TableName
@@ -62,6 +62,8 @@ def scan_export_directory(directory: Path, selection: Selection) -> tuple[list[T
     others = []
     for path in sorted(directory.rglob("*")):
         if not path.is_file() or path.suffix == ".info" or is_macos_metadata(path.relative_to(directory).parts):
+            continue
+        if path.parent == directory and path.name in (CONTENTS, MANIFEST):
             continue
         table, file_format = _stem_and_format(path)
         if path.parent.parent != directory or file_format is None:

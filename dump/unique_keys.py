@@ -66,7 +66,7 @@ class TargetTable:
             rows += batch
             if (size := size + sum(map(len, batch))) > MAX_ATOMIC_BYTES:
                 return False
-        options = {"conflict": "replace"} | ({"ignore_write_hook": True} if ignores_hook else {})
+        options = {"conflict": "replace", "durability": "hard"} | ({"ignore_write_hook": True} if ignores_hook else {})
         try:
             run_with_rows(self._session.connection, lambda new: self._table.insert(new, **options), rows, atomic=True)
         except ReqlResourceLimitError:
@@ -80,7 +80,7 @@ class TargetTable:
         options = {"ignore_write_hook": True} if ignores_hook else {}
         result = self._session.run(
             f"delete from {self.name}",
-            self._table.get_all(*map(r.expr, map(key_from_bytes, keys))).delete(durability="soft", **options),
+            self._table.get_all(*map(r.expr, map(key_from_bytes, keys))).delete(durability="hard", **options),
             **RAW_FORMATS,
         )
         if result["errors"]:

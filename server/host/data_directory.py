@@ -30,6 +30,7 @@ from uuid import uuid4
 
 from rewinddb.model.errors import Corrupt, DiskFull, FolderGone, FolderInUse
 from rewinddb.os_calls import sync_path, write_atomically
+from rewinddb.publishing import LOST_AND_FOUND
 
 FORMAT = 1
 FIRST_MEMBER = 1
@@ -154,7 +155,7 @@ class DataDirectory:
             sync_path(self.path)
             for superseded in list(outgoing.iterdir()):
                 for entry in list(self.path.iterdir()):
-                    if entry.name not in ("lock", _OUTGOING) and not entry.name.startswith(_SUPERSEDED):
+                    if entry.name not in ("lock", _OUTGOING, LOST_AND_FOUND) and not entry.name.startswith(_SUPERSEDED):
                         entry.rename(superseded / entry.name)
                 sync_path(superseded)
                 superseded.rename(self.path / superseded.name)
@@ -380,7 +381,7 @@ def check_data_directory(path: Path) -> None:
 
 
 def _refuse_foreign_files(path: Path) -> None:
-    known = {"lock", "log", "rows", "identity.json.new", "identity.json"}
+    known = {"lock", "log", "rows", "identity.json.new", "identity.json", LOST_AND_FOUND}
     if (path / _OUTGOING).is_dir() and (path / "lock").exists():
         return
     foreign = sorted(

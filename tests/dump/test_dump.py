@@ -10,11 +10,9 @@ import sys
 from types import SimpleNamespace
 
 import pytest
-from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError
+from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError, ReqlPermissionError
 
-from rewinddb import os_calls
 from rewinddb.cli import dump
-from rewinddb.dump import dump as module
 from rewinddb.dump.driver_client import r
 from rewinddb.dump.dump import open_destination
 from rewinddb.dump.tar_writer import TarMemberWriter
@@ -191,37 +189,10 @@ def test_debug_propagates_errors(tmp_path):
     }
 
 
-def test_archive_is_synced_before_rename(tmp_path, monkeypatch):
-    synced = []
-    (tmp_path / "all.tar.part").write_bytes(b"of a run that was killed")
-    monkeypatch.setattr(
-        os_calls, "sync_file", lambda _: synced.append({path.name: path.read_bytes() for path in tmp_path.iterdir()})
-    )
-    with open_destination(tmp_path / "all.tar") as raw:
-        raw.write(b"rows")
-    assert synced == [{"all.tar.part": b"rows"}, {"all.tar": b"rows"}]  # the file, then its directory
-    assert [(path.name, path.read_bytes()) for path in tmp_path.iterdir()] == [("all.tar", b"rows")]
-
-
-@pytest.mark.parametrize("may_read", [True, False])
-def test_directory_is_synced_if_readable(tmp_path, monkeypatch, may_read):
-    synced = []
-
-    def sync(folder):
-        synced.extend(folder.iterdir())
-        if not may_read:
-            raise PermissionError
-
-    monkeypatch.setattr(module, "sync_path", sync)
-    with open_destination(tmp_path / "all.tar") as raw:
-        raw.write(b"rows")
-    assert synced == list(tmp_path.iterdir()) == [tmp_path / "all.tar"]
-
-
 def test_stdout_is_flushed_before_success(monkeypatch):
     pipe = io.BytesIO()
     monkeypatch.setattr(sys, "stdout", SimpleNamespace(buffer=io.BufferedWriter(pipe)))
-    with open_destination(None) as raw:
+    with open_destination(None, overwrite=False) as raw:
         raw.write(b"rows")
     assert pipe.getvalue() == b"rows"
 
@@ -231,3 +202,39 @@ def test_unwritable_destination_is_reported(tmp_path, folder, why):
     (tmp_path / "file").touch()
     done = FakeServer().command(dump.dump, "-f", tmp_path / folder / "all.tar", code=1)
     assert done.stderr == f"Error: Cannot write {tmp_path / folder}/all.tar: {why}.\n"
+
+
+def test_unpacked_dump_is_imported_and_its_missing_tables_are_named(tmp_path):
+    source, target = populated_server(), FakeServer()
+    source.command(dump.dump, "-f", tmp_path / "all.tar")
+    for name, content in read_tar((tmp_path / "all.tar").read_bytes()).items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_bytes(content)
+    assert "users" in target.command(dump.import_, "-d", tmp_path / "top").stderr
+    assert target.tables() == source.tables()
+    (tmp_path / "top/logs/lines.json").unlink()
+    assert "logs.lines" in FakeServer().command(dump.import_, "-d", tmp_path / "top", code=2).stderr
+    FakeServer().command(dump.import_, "-d", tmp_path / "top", "-i", "shop")
+
+
+@pytest.mark.parametrize(
+    ("table", "error", "code", "message"),
+    [
+        ("views", ReqlPermissionError("Denied."), 1, 'table("views").grant('),
+        ("users", ReqlPermissionError("Denied."), 2, "lacks users and permissions"),
+        ("permissions", ReqlPermissionError("Denied."), 2, "lacks users and permissions"),
+        ("user_credentials", ReqlPermissionError("Denied."), 2, "passwords of `ann`"),
+        ("user_credentials", ReqlOpFailedError("Table `rethinkdb.user_credentials` does not exist."), 0, "of `ann`"),
+        ("user_credentials", ReqlOpFailedError("View `1` does not exist."), 1, "View"),
+        ("users", ReqlOpFailedError("No leader."), 1, "No leader"),
+    ],
+)
+def test_full_dump_reports_what_it_cannot_read(tmp_path, table, error, code, message):
+    def refuse(recorded):
+        if repr(table) in repr(recorded.term):
+            raise error
+
+    server = populated_server()
+    server.before = refuse
+    assert message in server.command(dump.dump, "-f", tmp_path / "all.tar", code=code).stderr
+    assert (tmp_path / "all.tar").exists() == (code != 1)

@@ -5,11 +5,14 @@ import json
 import os
 import re
 
+import orjson
 import pytest
 from rethinkdb.errors import ReqlOpFailedError
 
 from rewinddb.cli import dump
 from rewinddb.dump import exports
+from rewinddb.dump.exports import encode_rows
+from rewinddb.dump.projection import Projection
 from tests.dump.fake_server import ORDERS, ROWS, FakeServer, fail_query, populated_server
 
 
@@ -105,3 +108,10 @@ def test_unwritable_destination_is_reported(tmp_path):
     (tmp_path / "file").touch()
     done = FakeServer().command(dump.export, "-d", tmp_path / "file" / "in" / "files", code=1)
     assert done.stderr == f"Error: Cannot write {tmp_path}/file/in/files: Not a directory.\n"
+
+
+@pytest.mark.parametrize(("delimiter", "other"), [(",", ";"), (",", "\t"), (";", ",")])
+def test_text_for_a_spreadsheet_is_quoted_if_it_has_any_delimiter(delimiter, other):
+    rows = [[orjson.dumps({"a": f"x{other}=1"}), b'{"a":"y"}']]
+    text = b"".join(encode_rows(iter(rows), "csv", Projection(("a",)), delimiter, for_spreadsheet=True))
+    assert text.decode("utf-8-sig") == f'a\r\n"x{other}=1"\r\ny\r\n'

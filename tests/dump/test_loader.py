@@ -4,12 +4,13 @@ import threading
 
 import orjson
 import pytest
-from rethinkdb.errors import ReqlCompileError, ReqlDriverError, ReqlOpFailedError
+from rethinkdb.errors import ReqlCompileError, ReqlDriverError, ReqlOpFailedError, ReqlOpIndeterminateError
 
 from rewinddb.dump import loader
 from rewinddb.dump.driver_client import MAX_ATTEMPTS, r
 from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
+from rewinddb.dump.write_order import WriteOrder
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import TableName
 from tests.dump.fake_server import FakeServer, fail_query
@@ -64,10 +65,50 @@ def test_batches_are_filled_to_row_and_byte_limits(server, monkeypatch):
     assert (table.rows_read, table.rows_written, table.rows_replaced, table.has_generated_keys) == (11, 11, 0, False)
 
 
-@pytest.mark.parametrize("durability", ["soft", "hard"])
-def test_requested_durability_is_used(server, durability):
-    load(server, [{"id": 1}], durability=durability)
-    assert server.queries[0].term[2]["durability"] == durability
+@pytest.mark.parametrize("error", [ReqlDriverError("Closed."), ReqlOpIndeterminateError("The leader changed.")])
+def test_no_row_is_lost_with_the_soft_writes_of_a_failed_server(server, error):
+    def crash(recorded):
+        if len(server.queries) == 3:
+            for query, keys in zip(server.queries, sent(server), strict=True):
+                if query.term[2].get("durability") != "hard":
+                    server.run(r.table("t").get_all(*keys).delete())
+            raise error
+
+    server.before = crash
+    assert load(server, [{"id": at} for at in range(5)], batch_rows=1, force=True).rows_written == 5
+    assert server.run(r.table("t").count()) == 5
+
+
+def test_last_row_with_a_key_wins_although_an_earlier_batch_is_slow(server):
+    answer, overtaken = server.answer, threading.Event()
+
+    def delay_the_first(recorded):
+        if "'first'" in repr(recorded.term):
+            overtaken.wait()
+        result = answer(recorded)
+        overtaken.set()
+        return result
+
+    server.answer = delay_the_first
+    load(server, [{"id": 1, "v": "first"}], [{"id": 1, "v": "last"}], [{"id": 2}], clients=3, force=True)
+    assert sent(server) == [[2], [1], [1]] and server.run(r.table("t").get(1)["v"]) == "last"
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "waits"),
+    [
+        (1, 1.0, True),
+        (2**53, 2**53 + 1, True),
+        (["a", [1]], ["a", [1.0]], True),
+        ({"epoch_time": 5, "timezone": "+00:00"}, {"epoch_time": 5, "timezone": "+01:00"}, True),
+        (1, "1", False),
+        ({"data": "YQ=="}, {"data": "Yg=="}, False),
+    ],
+)
+def test_batches_wait_only_for_equal_keys(first, second, waits):
+    order = WriteOrder()
+    earlier, later = (order.add(TableName("a", "b"), "k", [orjson.dumps({"k": key})]) for key in (first, second))
+    assert later.after == [earlier.written] * waits
 
 
 def test_force_replaces_rows_and_bypasses_hook(server):

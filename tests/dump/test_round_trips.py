@@ -13,7 +13,6 @@ from click.testing import CliRunner
 from rethinkdb import r
 from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError
 
-from rewinddb import os_calls
 from rewinddb.cli import dump
 from rewinddb.dump import cleanup, index_rebuild, loader, progress, restore_archive
 from rewinddb.dump import source as source_module
@@ -443,7 +442,7 @@ def test_full_disk_keeps_the_previous_archive(server, tmp_path, monkeypatch):
     def full(handle):
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(os_calls, "sync_file", full)
+    monkeypatch.setattr("rewinddb.publishing.sync_file", full)
     output = command(server, dump.dump, "-f", tmp_path / "shop.tar", "--overwrite-file", code=1)
     assert "No space left on device" in output
     assert [(path.name, path.read_bytes()) for path in tmp_path.iterdir()] == [("shop.tar", b"of yesterday")]

@@ -102,7 +102,7 @@ def test_parallel_reads_are_limited(monkeypatch, clients, count):
         (ReqlOpFailedError("No server leads."), False, True),
         (ReqlOpFailedError("No server leads."), True, False),
         (ReqlOpFailedError("Not now."), False, False),
-        (ReqlPermissionError("The user does not exist."), False, False),
+        (ReqlOpFailedError("The user does not exist."), False, False),
     ],
 )
 def test_failure_to_create_view_is_an_error(error, outdated, has_hint):
@@ -146,10 +146,11 @@ def test_accounts_are_read_as_permitted():
     permissions = small.run(r.db("rethinkdb").table("permissions"))
     assert credentials[0].pop("id") == "ann"
     with open_source(small.target, Selection(), pytest.fail) as source:
-        assert read_accounts(source)[0][0] == ann | {"credentials": credentials[0]}
+        assert read_accounts(source, pytest.fail, pytest.fail)[0][0] == ann | {"credentials": credentials[0]}
         for number, accounts in enumerate([(None, None), (None, None), ([ann, bob], permissions)]):
             small.before = fail_query(number, ReqlPermissionError("Not for you."))
-            assert read_accounts(source) == accounts
+            warnings = []
+            assert read_accounts(source, pytest.fail, warnings.append) == accounts and len(warnings) == 1
 
 
 def test_view_is_released_on_close():

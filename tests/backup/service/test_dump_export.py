@@ -56,7 +56,7 @@ def exported(world, tmp_path, *names, codec="gz", to="latest"):
     temp = tmp_path / "temp"
     temp.mkdir(exist_ok=True)
     options = DumpExportOptions(
-        tmp_path / "archive", tuple(TableName(*name.split(".")) for name in names), codec, None, 1, temp
+        tmp_path / "archive", tuple(TableName(*name.split(".")) for name in names), codec, None, 1, temp, overwrite=True
     )
     before = sys.getrecursionlimit()
     try:

@@ -1,0 +1,222 @@
+"""Publishes the file or directory that a command creates: it appears complete and durable, or not at all.
+
+The destination is checked before the work begins, and symbolic links are followed. The result is written under a
+staging name on the destination's file system. A lock on that refuses a concurrent run, and lets a later run remove what
+a killed one left.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import re
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from rewinddb.model.errors import BadSetting, FolderInUse, ToolFailed
+from rewinddb.os_calls import sync_file, sync_path
+
+LOST_AND_FOUND: Final = "lost+found"  # in the root of every new ext4 file system
+_MOUNTS: Final = Path("/proc/self/mountinfo")
+_NO_LOCKS: Final = (errno.ENOLCK, errno.ENOTSUP, errno.ENOSYS)  # on some network file systems
+
+
+def check_file(path: Path, *, overwrite: bool) -> Path:
+    """Returns the file that `path` leads to. Raises BadSetting or ToolFailed if it cannot be published."""
+    with _reporting_os_errors(path):
+        target = _resolve(path)
+        if path.exists() and not (overwrite and path.is_file()):
+            hint = "" if path.is_file() else "It is not a regular file."
+            raise BadSetting(f"Output file already exists: {path}", hint)
+        if _is_mount_point(target):
+            raise BadSetting(f"{path} is a mount point, which cannot be replaced.", "Mount its directory instead.")
+        _check_writable(target.parent)
+        return target
+
+
+@contextmanager
+def publish_file(path: Path, *, overwrite: bool, mode: int = 0o666) -> Iterator[BinaryIO]:
+    """Opens `PATH.part`, which becomes `path` if the block succeeds. Raises as `check_file`, or FolderInUse."""
+    target = check_file(path, overwrite=overwrite)
+    staging = target.with_name(f"{target.name}.part")
+
+    def create() -> int:
+        return os.open(staging, os.O_RDWR | os.O_CREAT | os.O_EXCL, mode)
+
+    with _reporting_os_errors(path), _staged(staging, path, create, Path.unlink) as handle:
+        with os.fdopen(handle, "w+b", closefd=False) as file:
+            yield file
+        sync_file(handle)
+        _check_still_staged(handle, staging)
+        check_file(target, overwrite=overwrite)
+        staging.replace(target)
+        _sync_entries(target.parent)
+
+
+def check_directory(path: Path, suffix: str) -> Path:
+    """Returns the directory that `path` leads to. Raises BadSetting unless it is absent or empty, or ToolFailed."""
+    with _reporting_os_errors(path):
+        target = _resolve(path)
+        if target.exists() and (
+            not target.is_dir() or any(entry.name not in (LOST_AND_FOUND, suffix) for entry in target.iterdir())
+        ):
+            raise BadSetting(f"{path} already exists and is not an empty directory.", "Use a new or empty directory.")
+        _check_writable(next(filter(Path.exists, (target, *target.parents))))
+        return target
+
+
+@contextmanager
+def publish_directory(path: Path, suffix: str, *, is_private: bool = False, last: str = "") -> Iterator[Path]:
+    """Yields an empty directory whose contents become those of `path` if the block succeeds.
+
+    A new directory is staged as `path` with `suffix`, and renamed. An existing one may be a mount point, so it is
+    filled from its subdirectory `suffix`, which exists until that is complete. Raises as `check_directory`, or
+    FolderInUse.
+
+    Args:
+        is_private: only its owner may read it.
+        last: the entry that marks the directory as complete, and so must not appear before the others.
+    """
+    target = check_directory(path, suffix)
+    staging = target / suffix if target.exists() else target.with_name(target.name + suffix)
+    new_parents = [parent for parent in target.parents if not parent.exists()]
+
+    def create() -> int:
+        staging.mkdir(0o700 if is_private else 0o777, parents=True)
+        return os.open(staging, os.O_RDONLY | os.O_DIRECTORY)
+
+    with _reporting_os_errors(path), _staged(staging, path, create, shutil.rmtree) as handle:
+        yield staging
+        for entry in (*staging.rglob("*"), staging):
+            sync_path(entry)
+        _check_still_staged(handle, staging)
+        check_directory(target, suffix)
+        if staging.parent == target:
+            _move_up(staging, is_private, last)
+        else:
+            staging.rename(target)
+        for entry in (staging, *new_parents):
+            _sync_entries(entry.parent)
+
+
+def _move_up(staging: Path, is_private: bool, last: str) -> None:
+    """Replaces a directory by its entries. After an error, they are moved back."""
+    target, entries = staging.parent, sorted(staging.iterdir(), key=lambda entry: entry.name == last)
+    try:
+        for entry in entries:
+            if is_private:  # the directory keeps its own permissions
+                entry.chmod(entry.stat().st_mode & 0o700)
+            if entry.name == last:
+                sync_path(target)
+            entry.rename(target / entry.name)
+        sync_path(target)
+    except BaseException:
+        for entry in reversed(entries):
+            if not entry.exists():
+                (target / entry.name).rename(entry)
+        raise
+    staging.rmdir()
+
+
+@contextmanager
+def _staged(staging: Path, path: Path, create: Callable[[], int], remove: Callable[[Path], None]) -> Iterator[int]:
+    """Creates and locks `staging`, and removes it unless the block renames it."""
+    try:
+        handle = create()
+    except FileExistsError:
+        try:
+            _remove_leftover(staging, path, remove)
+            handle = create()
+        except (FileExistsError, FileNotFoundError) as error:
+            raise _in_use_error(path) from error
+    try:
+        _lock(handle, staging, path)
+        try:
+            yield handle
+        except BaseException:
+            with suppress(OSError):  # keep the original error
+                if _has_name(handle, staging):
+                    remove(staging)
+            raise
+    finally:
+        os.close(handle)
+
+
+def _remove_leftover(staging: Path, path: Path, remove: Callable[[Path], None]) -> None:
+    if staging.is_symlink():
+        staging.unlink()
+        return
+    handle = os.open(staging, (os.O_RDONLY if staging.is_dir() else os.O_RDWR) | os.O_NOFOLLOW)
+    try:
+        _lock(handle, staging, path)
+        remove(staging)
+    finally:
+        os.close(handle)
+
+
+def _lock(handle: int, staging: Path, path: Path) -> None:
+    try:
+        fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        raise _in_use_error(path) from None
+    except OSError as error:
+        if error.errno not in _NO_LOCKS:  # without locks, `_check_still_staged` fails the earlier run
+            raise
+    if not _has_name(handle, staging):
+        raise _in_use_error(path)
+
+
+def _in_use_error(path: Path) -> FolderInUse:
+    return FolderInUse(f"Another command is writing {path}.", "Wait for it to finish, or choose another name.")
+
+
+def _has_name(handle: int, path: Path) -> bool:
+    try:
+        return os.path.samestat(os.fstat(handle), path.lstat())
+    except FileNotFoundError:
+        return False
+
+
+def _check_still_staged(handle: int, staging: Path) -> None:
+    if not _has_name(handle, staging):
+        raise ToolFailed(f"{staging} was removed or replaced while it was written.", "Run the command again.")
+
+
+def _resolve(path: Path) -> Path:
+    with suppress(FileNotFoundError):
+        path.stat()  # fails for a loop, and for a link that the kernel forbids this user to follow
+    for link in (path, *path.parents):
+        if link.is_symlink() and not (parent := link.resolve().parent).exists():
+            raise ToolFailed(f"{link} is a link into {parent}, which does not exist.", "Is its disk mounted?")
+    return path.resolve()
+
+
+def _is_mount_point(path: Path) -> bool:
+    """Unlike `Path.is_mount`, this also recognizes a bind mount within one file system."""
+    if not path.exists() or not _MOUNTS.exists():
+        return False
+    escaped = re.sub(rb"[ \t\n\\]", lambda match: b"\\%03o" % ord(match[0]), bytes(path))
+    return any(line.split(b" ")[4] == escaped for line in _MOUNTS.read_bytes().splitlines())
+
+
+def _check_writable(directory: Path) -> None:
+    if not os.access(directory, os.W_OK | os.X_OK):
+        code = errno.EROFS if os.statvfs(directory).f_flag & os.ST_RDONLY else errno.EACCES
+        raise OSError(code, os.strerror(code))
+
+
+def _sync_entries(directory: Path) -> None:
+    with suppress(PermissionError):  # a write-only directory cannot be opened
+        sync_path(directory)
+
+
+@contextmanager
+def _reporting_os_errors(path: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise ToolFailed(f"Cannot write {path}: {error.strerror or error}.") from error
