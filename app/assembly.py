@@ -77,6 +77,8 @@ from rewinddb.server.data.disk_space import DiskSpaceMonitor
 from rewinddb.server.data.dropped_space import DroppedSpaceCollector
 from rewinddb.server.data.expiry import RowExpiry, paused_issues
 from rewinddb.server.data.index_building import IndexBuildScheduler
+from rewinddb.server.data.live.query import LiveLimits
+from rewinddb.server.data.live.registry import LiveQueries
 from rewinddb.server.data.log_retention import CatchUpRetention, LogRetention
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.data.views import Views, views_table
@@ -171,6 +173,8 @@ class Assembly:
         self.audit = self._open_audit_log()
         self.rocks = rocks_settings(directory, memory.own_cache_bytes, settings.storage.compression)
         self.machine: Machine = open_storage(directory, self.rocks, self._machine_listeners(), watched.tables)
+        limits = LiveLimits(settings.limits.live_rows, settings.limits.live_bytes, settings.limits.live_memory_bytes)
+        self.feeds.live = self.live = LiveQueries(self.machine, watched, self.fibers, self.timers, limits)
         self.disk = DiskReads(self.machine, loop.call_soon_threadsafe)
         self.dropped_space = DroppedSpaceCollector(
             self.machine, monotonic_seconds, partial(in_daemon_thread, self.reactor.callFromThread, "compaction")
@@ -583,10 +587,15 @@ class Assembly:
         from rewinddb.branches.http_relay import connect_to_branch
         from rewinddb.migration.replication.metrics import ReplicationCollector
         from rewinddb.proxy.http import HttpListener
-        from rewinddb.server.monitoring.server_metrics import monitoring_pages
+        from rewinddb.server.monitoring.server_metrics import LiveCollector, monitoring_pages
 
         tls = load_certificate(http.tls.certificate_file, http.tls.key_file, http.tls.ca_file)
-        pages = monitoring_pages(self.context, BackupCollector(self.backups), ReplicationCollector(self.replication))
+        pages = monitoring_pages(
+            self.context,
+            BackupCollector(self.backups),
+            ReplicationCollector(self.replication),
+            LiveCollector(self.live),
+        )
         connect = partial(connect_to_branch, self.branches, self.reactor)
         pages = replace(pages, environment=http.environment, state=self._state, connect_to_branch=connect)
         path = "".join(f"/{part}" for part in http.path.split("/") if part)
@@ -605,6 +614,8 @@ class Assembly:
 
     def _applied(self, log_index: int) -> None:
         self.replica.settle(log_index)
+        if self.live.between_entries:
+            self.live.on_applied()
         if self.publisher is not None:
             self.publisher.settled()
 
@@ -634,6 +645,7 @@ class Assembly:
 
     def _catalog_changed(self, effect: Effect) -> None:
         self.drivers.catalog_changed(effect)
+        self.live.on_catalog(effect)
         if effect[0] == Kind.CREATE_INDEX:
             self.jobs_table.index_build_started(effect[2])
             self.backups.restored_indexes.on_index_created(self.index_builds.wake)

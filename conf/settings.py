@@ -139,6 +139,9 @@ class Limits:
     atomic_rows: int = integer(10_000, 1, 100_000)
     atomic_bytes: int = integer(16 * MIB, 1024, 64 * MIB)
     atomic_time_ms: int = integer(10_000, 100, 600_000)
+    live_rows: int = integer(100_000, 1, 100_000_000)
+    live_bytes: int = integer(1 * MIB, 1024, 16 * MIB)
+    live_memory_bytes: int = integer(256 * MIB, 1 * MIB, 1 << 46)
     expiry_rows_per_second: int = integer(5000, 1, 1_000_000)
 
 

@@ -149,6 +149,12 @@ limits:
   # How long an attempt of an atomic query may run, and so how long it can delay other writes. Time in which the
   # server gets no CPU or only waits counts one third.
   atomic_time_ms: 10_000
+  # The most rows that a live query may read for one result, and the most bytes in that result
+  # (docs/live-queries.md#limits).
+  live_rows: 100_000
+  live_bytes: 1_048_576
+  # The memory of all live queries together. Those of one user may take nine tenths of it.
+  live_memory_bytes: 268_435_456
   # The most rows per second that row expiry deletes, in all tables together (docs/row-expiry.md).
   expiry_rows_per_second: 5000
 

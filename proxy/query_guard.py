@@ -24,6 +24,7 @@ from rewinddb.proxy.fibers import Fiber, FiberPool
 from rewinddb.reql import evaluator, feeds
 from rewinddb.reql.feeds import cursor
 from rewinddb.reql.responses import QueryAborted
+from rewinddb.reql.terms import live
 
 log = logging.getLogger("rewinddb.proxy")
 
@@ -38,7 +39,7 @@ _STATEFUL_PREFIXES: Final = (f"{feeds.__name__}.", clients.__name__, session.__n
 _PURE_MODULES: Final = frozenset(
     {"None", "contextlib", "functools", "json", "json.encoder", "json.decoder", "re", "re2"}
 )
-_ENTRY_MODULES: Final = frozenset({evaluator.__name__, cursor.__name__})
+_ENTRY_MODULES: Final = frozenset({evaluator.__name__, cursor.__name__, live.__name__})
 """The modules that are entry points to term evaluation."""
 
 

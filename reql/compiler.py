@@ -42,8 +42,11 @@ from rewinddb.reql.traits import (
     AGGREGATES,
     FORBIDS_WRITES,
     MAY_WAIT_FOREVER,
+    NEEDS_LEADER,
+    NEEDS_MAIN_PROCESS,
     RETURNS_OBJECT,
     TAKES_GROUPED_DATA,
+    VOLATILE,
     WRITES_ROWS,
 )
 from rewinddb.reql.values import DATUM_TYPES, Func, as_datum
@@ -55,6 +58,12 @@ WIDE_ARGUMENTS: Final = 10_000  # with more, the compiler yields between its pas
 EVALUATED_TERMS_PER_YIELD: Final = 1000  # while a large query runs
 
 _NAMING_TERMS: Final = frozenset({Term.TABLE, Term.DB})
+_NOT_LIVE: Final = (
+    (WRITES_ROWS | ADMINISTERS | NEEDS_LEADER, "it would be executed again for each result"),
+    (VOLATILE, "its value changes without a write.  Compute the value in the client"),
+    (NEEDS_MAIN_PROCESS, "its value does not depend on rows alone"),
+    (MAY_WAIT_FOREVER, "it never ends"),
+)
 
 _T = TypeVar("_T")
 
@@ -85,6 +94,7 @@ class Compiler:
     def __init__(self, maybe_yield: Callable[[], object] = never_yield) -> None:
         self.is_profiled = False
         self.is_atomic = False
+        self.is_live = False  # within the read of a live query
         self.scope = Scope()
         self.slot_count = 0  # of variables
         self.function_count = 0
@@ -181,6 +191,8 @@ class Compiler:
         id = spec.id
         if self.is_atomic and (has_trait(id, ADMINISTERS) or id in (Term.CHANGES, Term.HTTP)):
             raise ReqlCompileError(f"`{spec.name}` cannot be part of an atomic query.", path)
+        if self.is_live:
+            self.check_live(spec.name, spec.traits, path)
         if has_trait(id, WRITES_ROWS | ADMINISTERS):
             if not self._writes_legal:
                 text = "Cannot nest writes or meta ops in stream operations.  Use FOR_EACH instead."
@@ -193,6 +205,12 @@ class Compiler:
                 above == Term.MAKE_ARRAY and len(parents) > 1 and parents[-2] == Term.UNION
             ):
                 raise ReqlCompileError(f"{id.name} may only be used as an argument to ORDER_BY or UNION.", path)
+
+    def check_live(self, name: str, traits: int, path: Path) -> None:
+        """Raises ReqlCompileError unless a live query can keep a term with these traits current."""
+        for refused, reason in _NOT_LIVE:
+            if traits & refused:
+                raise ReqlCompileError(f"`{name}` cannot be part of a live query: {reason}.", path)
 
     def split(self, raw: list[Any], path: Path) -> tuple[list[Any], dict[str, Any]]:
         """The raw arguments and optargs of a raw term."""

@@ -272,6 +272,7 @@ class Env:
         "has_copies",
         "index_used",
         "is_atomic",
+        "is_live",
         "javascript",
         "may_be_slow_per_row",
         "may_defer_response",
@@ -315,7 +316,7 @@ class Env:
         self.profile: Trace | None = None  # of a query that is profiled
         self._now: float | None = None
         self.feeds: list[Any] = []  # the changefeeds that this query opened
-        self.is_atomic = False  # `data` is an attempt of an atomic query
+        self.is_atomic = self.is_live = False  # `data` is an attempt of an atomic query, or a run of a live query
         self.checks_text_size = False  # see model/json_size
         self.stored: Any = None  # `partial.PartialRows` of the current chunk, if its rows are fully decoded
         self.has_copies = False  # an array was repeated, so static size bounds do not hold
@@ -325,6 +326,11 @@ class Env:
         self.query: Any = None  # for a write, its origin as recorded in the log (`model/origin.WritingQuery`)
         self.may_defer_response = False  # waiting for the last commit may be left to the sender of the response
         self.promise: Callable[[DoneCallback], object] | None = None  # what the sender then has to wait for
+
+    @property
+    def records_reads(self) -> bool:
+        """Whether each read has a cost later on: it can cause a conflict, or make the query run again."""
+        return self.is_atomic or self.is_live
 
     def divide(self, parts: Any) -> None:
         """Sets how the query's scans are parallelized (`parallel_scan.ScanStrategy`)."""

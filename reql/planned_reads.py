@@ -159,7 +159,7 @@ class RangeRead(PlannedRead):
             self.is_abandoned = True
         else:
             self._budget = budget * BUDGET_GROWTH
-            self._rows_to_scan = 0 if env.is_atomic else budget // ENTRIES_PER_SCANNED_ROW  # a scan widens conflicts
+            self._rows_to_scan = 0 if env.records_reads else budget // ENTRIES_PER_SCANNED_ROW
 
     def _collect(self, env: Env, budget: int) -> set[bytes] | None:
         """Reads one state of the index: otherwise a row could move from an unread key to one that was read."""
@@ -198,7 +198,7 @@ class RangeRead(PlannedRead):
 
 def estimation_data(env: Env) -> Any:
     """The data for reads that only guide a choice. They are neither profiled nor a cause of conflicts."""
-    return env.world.data if env.is_atomic else _untimed(env)
+    return env.world.data if env.records_reads else _untimed(env)
 
 
 def _untimed(env: Env) -> Any:

@@ -15,6 +15,7 @@ WRITES_ROWS: Final = next(_bits)
 ADMINISTERS: Final = next(_bits)  # changes databases, tables, indexes or permissions, or waits for them
 FORBIDS_WRITES: Final = next(_bits)  # in all arguments but the first; implied by WRITES_ROWS
 RUNS_ONCE: Final = next(_bits)  # has side effects, or a result that may differ if repeated
+VOLATILE: Final = next(_bits)  # its value changes without a write
 TAKES_GROUPED_DATA: Final = next(_bits)  # operates on grouped data as a whole, not on each group
 
 # Which server may run it.

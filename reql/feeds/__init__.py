@@ -4,6 +4,7 @@
     row_feeds  range feeds and point feeds          limit    order_by.limit feeds
     cursor     response batches                     streams  the stream that `changes` returns
     resumable  feeds with `positions`               routing  which feeds a change concerns
+    live       the feed of a live query
     resume     replay of missed changes, from `table_log` and `old_rows`
 
 Apart from sending it, the cost of a change grows neither with the number of identical feeds nor with the number of

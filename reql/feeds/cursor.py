@@ -16,6 +16,7 @@ from rewinddb.model.json_size import CHECK_JSON_SIZE
 from rewinddb.reql.batches import batch_limits, split_batch
 from rewinddb.reql.env import Env
 from rewinddb.reql.feeds.limit import LimitFeed
+from rewinddb.reql.feeds.live import LiveFeed
 from rewinddb.reql.feeds.row_feeds import RowChangeFeed
 from rewinddb.reql.feeds.streams import FeedStream
 from rewinddb.reql.responses import NEEDS_FIBER, PARTIAL, SEQUENCE, Response, WaitTimeout, WakeCallback
@@ -35,7 +36,9 @@ class FeedCursor:
         self._was_full = False  # the last batch was full, so more may be ready or the stream may have ended
         self._empty_after_s = self._limits.max_seconds if returns_empty_batches else None
         self._squash_s = max((feed.options.squash_s or 0.0 for feed in env.feeds), default=0.0)
-        self._direct = stream if isinstance(stream, (RowChangeFeed, LimitFeed)) and len(env.feeds) == 1 else None
+        self._direct = (
+            stream if isinstance(stream, (RowChangeFeed, LimitFeed, LiveFeed)) and len(env.feeds) == 1 else None
+        )
 
     def first_batch(self) -> Response:
         return self._collect(*self._limits.first[:2])

@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable
 from contextlib import closing
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from rewinddb.model.clocks import MonotonicClock, MonotonicSeconds
 from rewinddb.model.errors import ReqlOpFailedError
@@ -41,6 +41,13 @@ NO_ROW: Final = b""  # a selector that only makes the state machine watch the ta
 
 Selector = bytes | Route | None
 """The rows whose changes a feed receives: the row with this key, the rows of a route, or all rows."""
+
+
+class LiveRegistry(Protocol):
+    """The server's live queries (`server/data/live`), which receive the same events as its feeds."""
+
+    def on_changes(self, changes: Iterable[RowChange]) -> None: ...
+    def fail_all(self) -> None: ...
 
 
 class _TableChannels:
@@ -116,6 +123,7 @@ class FeedHub:
         self._progress = progress
         self._tables: dict[int, _TableChannels] = {}
         self.is_shared = is_shared
+        self.live: LiveRegistry | None = None  # a reader process has none
         self._polled = FeedChannel()
         self._woken: deque[Subscription] = deque()
         self._scheduled: list[FeedChannel] = []
@@ -243,6 +251,10 @@ class FeedHub:
 
     def on_changes(self, log_index: int, time_ms: int, changes: Iterable[RowChange]) -> None:
         """Receives from the state machine the changes of one log entry to watched tables."""
+        if self.live is not None:
+            self.live.on_changes(changes)
+            if not self._tables:
+                return
         by_table: dict[int, list[SharedChange]] = {}
         is_shared = self.is_shared(log_index)
         ordinals: dict[int, int] = {}
@@ -279,6 +291,8 @@ class FeedHub:
 
     def fail_all(self) -> None:
         """Fails all table feeds, because this server lost leadership or is stopping."""
+        if self.live is not None:
+            self.live.fail_all()
         for table_id in list(self._tables):
             self._fail(self._feeds_of(table_id))
 

@@ -10,10 +10,11 @@ from typing import Any
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
-from rewinddb.model.errors import Path, ReqlOpFailedError, ReqlQueryLogicError, ReqlResourceLimitError
+from rewinddb.model.errors import Path, ReqlCompileError, ReqlOpFailedError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import bound_key, key_range, prefix_range, primary_key_bytes
 from rewinddb.model.users import HISTORY
+from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env
 from rewinddb.reql.feeds.channel import Subscription
 from rewinddb.reql.feeds.hub import FeedHub, Selector
@@ -27,8 +28,9 @@ from rewinddb.reql.geo.lookups import IntersectingRows
 from rewinddb.reql.ids import Term
 from rewinddb.reql.index_functions import index_function
 from rewinddb.reql.key_sets import Equalities
+from rewinddb.reql.nodes import Node
 from rewinddb.reql.prefetch import prefetch_rows
-from rewinddb.reql.registry import CONSTANT_NOW, NEVER, SINGLE_SERVER, fail, term
+from rewinddb.reql.registry import CONSTANT_NOW, NEVER, SINGLE_SERVER, TermSpec, fail, special
 from rewinddb.reql.responses import ATOM_FEED, SEQUENCE_FEED
 from rewinddb.reql.row_sources import Stream, as_stream, slice_stream
 from rewinddb.reql.stored_tables import (
@@ -41,6 +43,7 @@ from rewinddb.reql.stored_tables import (
     TableScan,
 )
 from rewinddb.reql.terms.http import HttpPages
+from rewinddb.reql.terms.live import LIVE, LiveRead, is_live
 from rewinddb.reql.terms.sequences import Filter
 from rewinddb.reql.terms.slices import SliceStream
 from rewinddb.reql.terms.union import FeedUnion, UnionStream
@@ -72,20 +75,8 @@ CHANGES_OPTARGS: dict[str, Any] = {
 }
 
 
-@term(
-    Term.CHANGES,
-    "changes",
-    "1",
-    optargs=CHANGES_OPTARGS,
-    grouped="never",
-    determinism=NEVER,
-    needs_path=True,
-    traits=MAY_WAIT_FOREVER | RETURNS_ROWS,
-)
 def changes(env: Env, value: Any, *, path: Path, **optargs: Any) -> Any:
     """An endless stream of {old_val, new_val} for the rows that `value` selects."""
-    if "at" in env.options or "view" in env.options:
-        fail("The rows of a snapshot do not change: run this query without `at` and `view`.")
     options = _options(env, optargs)
     if isinstance(value, SingleSelection):
         return _with_path(_row_feed(env, value, options), (*path, 0))
@@ -94,6 +85,37 @@ def changes(env: Env, value: Any, *, path: Path, **optargs: Any) -> Any:
         _refuse_earlier_position(options.resume_after, "a union")
         return FeedUnion([_stream_feed(env, part, options, path) for part in _union_inputs(stream)], path)
     return _with_path(_stream_feed(env, stream, options, path), path)
+
+
+def _live_changes(read: LiveRead, env: Env, *, path: Path, **optargs: Any) -> FeedStream:
+    """An endless stream of {old_val, new_val} for the whole result of a read."""
+    options = _options(env, optargs)
+    if options.include_positions or options.include_offsets:
+        fail("A live query has neither positions nor offsets: each change has the whole result.")
+    return _with_path(env.world.feeds.live.open(env, read, options), path)
+
+
+_CHANGES = TermSpec(Term.CHANGES, "changes", 1, 1, (), CHANGES_OPTARGS, "never", NEVER, needs_path=True, body=changes)
+
+
+@special(
+    Term.CHANGES,
+    "changes",
+    "1",
+    optargs={**CHANGES_OPTARGS, LIVE: as_bool},
+    determinism=NEVER,
+    traits=MAY_WAIT_FOREVER | RETURNS_ROWS,
+)
+def compile_changes(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    """A live query evaluates its argument itself, and repeatedly."""
+    arguments, optargs = compiler.split(raw, path)
+    if optargs.get(LIVE, False).__class__ is not bool:
+        raise ReqlCompileError("The optional argument `live` must be `true` or `false`.", (*path, LIVE))
+    others = {name: value for name, value in optargs.items() if name != LIVE and (name, value) != ("squash", LIVE)}
+    if not is_live(optargs):
+        return compiler.compile_call(_CHANGES, [raw[0], arguments, others] if LIVE in optargs else raw, path)
+    spec = replace(_CHANGES, low=0, high=0, body=partial(_live_changes, LiveRead.compile(compiler, raw, path)))
+    return Node(compiler.compile_call(spec, [raw[0], [], others], path).run, Term.CHANGES, path, raw, NEVER)
 
 
 def _union_inputs(union: UnionStream) -> list[Stream]:
@@ -114,6 +136,8 @@ def _with_path(feed: FeedStream, path: Path) -> FeedStream:
 
 
 def _options(env: Env, optargs: dict[str, Any]) -> FeedOptions:
+    if "at" in env.options or "view" in env.options:
+        fail("The rows of a snapshot do not change: run this query without `at` and `view`.")
     squash = optargs.get("squash", False)
     if d.is_number(squash):
         if squash < 0:

@@ -15,7 +15,7 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node
 from rewinddb.reql.registry import ALWAYS, NEVER, TermSpec, fail, special, term
 from rewinddb.reql.row_sources import ArrayStream, as_selection, as_stream, is_selection
-from rewinddb.reql.traits import ALL, SIZE_OF_FIRST, SIZE_SCALAR
+from rewinddb.reql.traits import ALL, SIZE_OF_FIRST, SIZE_SCALAR, VOLATILE
 from rewinddb.reql.values import Selection, as_bool, as_integer, as_number, as_string, check_array_size
 
 # ---- random ----------------------------------------------------------------------------------------------------
@@ -28,7 +28,7 @@ from rewinddb.reql.values import Selection, as_bool, as_integer, as_number, as_s
     takes=(as_number,),
     optargs={"float": as_bool},
     determinism=NEVER,
-    traits=SIZE_SCALAR,
+    traits=VOLATILE | SIZE_SCALAR,
     lifts=ALL,
 )
 def random(env: Env, *bounds: int | float, **optargs: bool) -> int | float:
@@ -65,7 +65,9 @@ def _random_float(env: Env, low: float, high: float) -> int | float:
 # ---- sample ----------------------------------------------------------------------------------------------------
 
 
-@term(Term.SAMPLE, "sample", "2", takes=(None, as_integer), determinism=NEVER, traits=SIZE_OF_FIRST, lifts=ALL)
+@term(
+    Term.SAMPLE, "sample", "2", takes=(None, as_integer), determinism=NEVER, traits=VOLATILE | SIZE_OF_FIRST, lifts=ALL
+)
 def sample(env: Env, value: Any, count: int) -> Any:
     """Returns a uniform random sample of a sequence, in random order (reservoir sampling)."""
     if count < 0:
@@ -102,6 +104,8 @@ def uuid(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     """A new random UUID, or the one of a name; only the latter is deterministic."""
     arguments, _ = compiler.split(raw, path)
     named = len(arguments) == 1 and not (arguments[0].__class__ is list and arguments[0][:1] == [Term.ARGS])
+    if compiler.is_live and not named:
+        compiler.check_live("uuid", VOLATILE, path)
     determinism = ALWAYS if named else NEVER
     spec = TermSpec(Term.UUID, "uuid", 0, 1, (as_string,), determinism=determinism, body=_uuid)
     return compiler.compile_call(spec, raw, path)

@@ -175,6 +175,8 @@ def _same_table(first: Table, found: Table) -> Table:
 def find_table(env: Env, database: Db, name: str, identifier_format: str = "name") -> Table:
     """The table of that name; raises `Table ... does not exist.`"""
     if database.name == SYSTEM_DB and database.uuid == SYSTEM_DB_UUID:
+        if env.is_live:
+            fail("A system table cannot be part of a live query: it changes without a write.  Use `changes()` on it.")
         source = env.world.system.source(env, name, identifier_format)
         if source is not None:
             return Table(database, name, source)

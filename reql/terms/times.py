@@ -13,7 +13,7 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import convert_argument
 from rewinddb.reql.registry import CONSTANT_NOW, fail, term, unevaluated
 from rewinddb.reql.terms.select import BOUNDS
-from rewinddb.reql.traits import ALL, CHEAP, INLINABLE, KEY_EXPRESSION, SIZE_SCALAR
+from rewinddb.reql.traits import ALL, CHEAP, INLINABLE, KEY_EXPRESSION, SIZE_SCALAR, VOLATILE
 from rewinddb.reql.values import as_datum, as_integer, as_number, as_string, datum_of, wrong_type
 
 
@@ -32,7 +32,14 @@ def as_time(env: Env, value: Any) -> dict[str, Any]:
 # ---- construction and conversion -------------------------------------------------------------------------------
 
 
-@term(Term.NOW, "now", "0", determinism=CONSTANT_NOW, traits=CHEAP | INLINABLE | SIZE_SCALAR, result_kind="time")
+@term(
+    Term.NOW,
+    "now",
+    "0",
+    determinism=CONSTANT_NOW,
+    traits=VOLATILE | CHEAP | INLINABLE | SIZE_SCALAR,
+    result_kind="time",
+)
 def now(env: Env) -> dict[str, Any]:
     """The time at which the query began."""
     return times.make_time(env.now_s())

@@ -126,7 +126,7 @@ class ReadSet:
                 if table_id in self._ranges or table_id in self._counted:
                     if table_id not in bounds:
                         ranges = self._ranges.get(table_id, {})
-                        bounds[table_id] = {index_id: _merge(found) for index_id, found in ranges.items()}
+                        bounds[table_id] = {index_id: merge_ranges(found) for index_id, found in ranges.items()}
                     old, new = then(table_id, key), now(table_id, key)
                     if table_id in self._counted and (old is None) != (new is None):
                         return False
@@ -139,7 +139,7 @@ class ReadSet:
 def _is_in_ranges(
     key: bytes, versions: tuple[bytes | None, ...], bounds: dict[int, list[bytes]], entries_of: EntriesOf
 ) -> bool:
-    """Whether a version of a row lies in one of the ranges, which are given by index as `_merge` returns them."""
+    """Whether a version of a row lies in one of the ranges, which are given by index as `merge_ranges` returns them."""
     for index_id, ends in bounds.items():
         for row in filter(None, versions):
             entries = [key] if index_id == PRIMARY else entries_of(index_id, key, row)
@@ -148,7 +148,7 @@ def _is_in_ranges(
     return False
 
 
-def _merge(ranges: list[tuple[bytes, bytes]]) -> list[bytes]:
+def merge_ranges(ranges: list[tuple[bytes, bytes]]) -> list[bytes]:
     """The sorted ends of the union of half-open ranges. A key is inside if an odd number of ends is not above it."""
     ends: list[bytes] = []
     for low, high in sorted(ranges):

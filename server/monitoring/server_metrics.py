@@ -26,6 +26,7 @@ from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.health import UNREACHABLE
 from rewinddb.server.cluster.members import role_of
 from rewinddb.server.context import ServerContext
+from rewinddb.server.data.live.registry import LiveQueries
 from rewinddb.server.system_tables.table import system_table_uuid
 
 
@@ -89,6 +90,19 @@ class ServerCollector(Collector):
             for table in database.tables.values():
                 rows.add_metric([database.name, table.name], machine.store.count(table.table_id))
         yield rows
+
+
+class LiveCollector(Collector):
+    """Collects the metrics of live queries."""
+
+    def __init__(self, live: LiveQueries) -> None:
+        self._live = live
+
+    def collect(self) -> Iterator[Metric]:
+        live = self._live
+        yield _gauge("live_queries", "Open live queries. Subscribers that share one count once.", live.count)
+        yield _gauge("live_delay_seconds", "Age of the oldest write that a live query has yet to show.", live.delay_s)
+        yield _gauge("live_memory_bytes", "Estimated memory of all live queries.", live.memory.used_bytes)
 
 
 class HealthCollector(Collector):

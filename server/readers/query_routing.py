@@ -11,6 +11,7 @@ from rewinddb.proxy.query_analysis import BEYOND_READS, iter_terms, root_has_tra
 from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
 from rewinddb.reql.terms import has_trait
+from rewinddb.reql.terms.live import is_live
 
 SERVER_OPTIONS: Final = frozenset({"at", "view", "resume_after"})
 _SYSTEM: Final = [int(Term.DB), [SYSTEM_DB]]
@@ -23,7 +24,7 @@ def needs_server(raw: Any, optargs: dict[str, Any]) -> bool:
     for term in iter_terms([0, [raw], optargs]):
         if has_trait(term[0], BEYOND_READS) or term[:2] == _SYSTEM:
             return True
-        if len(term) > 2 and term[2].__class__ is dict and "resume_after" in term[2]:
+        if len(term) > 2 and term[2].__class__ is dict and ("resume_after" in term[2] or is_live(term[2])):
             return True
     return False
 

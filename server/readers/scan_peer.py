@@ -21,6 +21,7 @@ from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.scan_throttle import MIN_QUERIES_PER_S, SAMPLE_INTERVAL_S
 from rewinddb.reql.responses import Interrupted
+from rewinddb.server.data.live.run import LiveRun
 from rewinddb.server.readers.messages import ScanPartRequest, ScanPartResult
 from rewinddb.server.readers.parallel_scan import OnPartResult
 
@@ -65,10 +66,10 @@ class ScanPartWork:
 
 
 def describe_work_item(clients: Clients, item: Any) -> str | None:
-    """The name to log for a fiber's work item: a driver's query or a part of one. None for anything else."""
+    """The name to log for a fiber's work item: a driver's query, or a part or run of one. Otherwise None."""
     if item.__class__ is ScanPartWork:
         return clients.query_log.name(item.part.user, UNKNOWN_ADDRESS, item.part.body)
-    return clients.describe_item(item)
+    return item.description if isinstance(item, LiveRun) else clients.describe_item(item)
 
 
 class ScanPeer:

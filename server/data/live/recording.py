@@ -1,0 +1,134 @@
+"""The `Data` of a live query's run: one applied state, which records what is read of it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError
+from rewinddb.model.key_splits import Range
+from rewinddb.reql.responses import QueryAborted
+from rewinddb.server.data.attempt import END
+from rewinddb.server.data.live.dependencies import Dependency, Whole
+from rewinddb.server.data.overlay import PRIMARY
+from rewinddb.server.data.ports import LiveRows, SnapshotRows
+from rewinddb.server.data.read_only_data import ReadOnlyData
+from rewinddb.server.data.read_set import merge_ranges
+
+MAX_DEPENDENCIES: Final = 2000  # keys, or ranges of one index; with more, a query depends on all rows of the table
+
+
+class RecordingData(ReadOnlyData):
+    """Reads the live state until `pin`, which must precede any other work of the server. Short runs need no view.
+
+    The catalog is always the live one, so a run is void if a table that it has read was redefined meanwhile.
+
+    Attributes:
+        lacks_index: Whether it has found an index that was not ready.
+    """
+
+    def __init__(self, rows: LiveRows, max_rows: int) -> None:
+        super().__init__(rows)
+        self.catalog = rows.catalog
+        self.lacks_index = False
+        self._live = rows
+        self._rows: LiveRows | SnapshotRows = rows
+        self._view: SnapshotRows | None = None
+        self._max_rows = self._rows_left = max_rows
+        self._read: dict[int, set[Dependency]] = {}  # by table ID
+        self._ranges: dict[tuple[int, int], list[Range]] = {}  # by table ID and index ID
+        self.get, self.get_many, self.count, self.scan_rows = self._get, self._get_many, self._count, self._scan_rows
+        self.scan_index_chunk, self.scan_index_rows = self._scan_index_chunk, self._scan_index_rows
+
+    def pin(self) -> None:
+        if self._view is None:
+            self._rows = self._view = self._live.view()
+
+    def finish(self) -> dict[int, set[Dependency]]:
+        """Releases the state, and returns what was read of each table."""
+        del self.get, self.get_many, self.count, self.scan_rows, self.scan_index_chunk, self.scan_index_rows  # cycles
+        if self._view is not None:
+            self._view.close()
+        for (table_id, index_id), ranges in self._ranges.items():
+            ends = merge_ranges(ranges)
+            for at in range(0, len(ends), 2):
+                self._read[table_id].add((index_id, (ends[at], ends[at + 1])))
+        return {table_id: {Whole.ROWS} if Whole.ROWS in read else read for table_id, read in self._read.items()}
+
+    def index_ready(self, index_id: int) -> bool:
+        is_ready = self._rows.index_ready(index_id)
+        self.lacks_index |= not is_ready
+        return is_ready
+
+    def unsupported_error(self) -> ReqlOpFailedError:
+        return ReqlOpFailedError("A live query can only read rows.")
+
+    def _get(self, table_id: int, key: bytes) -> bytes | None:
+        self._record(table_id, (key,), 1)
+        return self._rows.get(table_id, key)
+
+    def _get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
+        self._record(table_id, keys, len(keys))
+        return self._rows.get_many(table_id, keys)
+
+    def _count(self, table_id: int) -> int:
+        self._record(table_id, (Whole.COUNT,), 0)
+        return self._rows.count(table_id)
+
+    def _scan_rows(
+        self, table_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
+    ) -> tuple[list[bytes], bytes]:
+        rows, last = self._rows.scan_rows(table_id, low, high, limit, reverse)
+        self._record_range(table_id, PRIMARY, _covered(low, high, last, reverse), len(rows))
+        return rows, last
+
+    def _scan_index_chunk(
+        self, index_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
+    ) -> tuple[list[bytes], list[bytes]]:
+        entries, keys = self._rows.scan_index_chunk(index_id, low, high, limit, reverse)
+        last = entries[-1] if 0 < len(entries) == limit else b""
+        self._record_range(self._table_of(index_id), index_id, _covered(low, high, last, reverse), len(keys))
+        return entries, keys
+
+    def _scan_index_rows(
+        self, index_id: int, table_id: int, low: bytes, high: bytes, limit: int, reverse: bool = False
+    ) -> tuple[list[bytes], int, bytes]:
+        rows, count, last = self._rows.scan_index_rows(index_id, table_id, low, high, limit, reverse)
+        self._record_range(table_id, index_id, _covered(low, high, last, reverse), count)
+        return rows, count, last
+
+    def _table_of(self, index_id: int) -> int:
+        for table_id, known_id in self._ranges:
+            if known_id == index_id:
+                return table_id
+        tables = self._rows.catalog.tables.values()
+        return next(one.table_id for one in tables for index in one.indexes.values() if index.index_id == index_id)
+
+    def _record_range(self, table_id: int, index_id: int, keys: Range, rows: int) -> None:
+        ranges = self._ranges.setdefault((table_id, index_id), [])
+        is_full = len(ranges) >= MAX_DEPENDENCIES
+        self._record(table_id, (Whole.ROWS,) if is_full else (), rows)
+        if keys[0] < keys[1] and not is_full:
+            ranges.append(keys)
+
+    def _record(self, table_id: int, dependencies: Sequence[Dependency], rows: int) -> None:
+        read = self._read.setdefault(table_id, set())
+        read.update(dependencies)
+        if len(read) > MAX_DEPENDENCIES:
+            self._read[table_id] = {Whole.ROWS}
+        self._rows_left -= rows
+        if self._rows_left < 0:
+            raise QueryAborted(
+                ReqlResourceLimitError(
+                    f"A live query may read {self._max_rows:,} rows at most (setting `limits.live_rows`).  "
+                    "Narrow it with an index."
+                )
+            )
+
+
+def _covered(low: bytes | None, high: bytes | None, last: bytes, reverse: bool) -> Range:
+    """The part of a range that a chunk has read. `last` is its last key, or empty if it has reached the end."""
+    low, high = low or b"\0", END if high is None else high
+    if not last:
+        return low, high
+    return (last, high) if reverse else (low, last + b"\0")
