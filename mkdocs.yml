@@ -33,6 +33,7 @@ nav:
       - Architecture: docs/architecture.md
       - Guarantees: docs/guarantees.md
       - Atomic queries: docs/atomic-queries.md
+      - Live queries: docs/live-queries.md
       - Filters and indexes: docs/filters.md
       - Unique indexes: docs/unique-indexes.md
       - Row expiry: docs/row-expiry.md

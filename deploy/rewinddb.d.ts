@@ -30,6 +30,23 @@ declare module 'rethinkdb-ts/lib/types' {
     heartbeat?: number;
   }
 
+  interface LiveOptions extends Pick<ChangesOptions, 'includeInitial' | 'includeStates' | 'includeTypes' | 'squash'> {
+    /** Reports the query's whole result whenever it changes. */
+    live: true;
+  }
+
+  interface RDatum<T = any> {
+    changes(options: LiveOptions): RFeed<Changes<T | null>>;
+  }
+
+  interface RSingleSelection<T = any> {
+    changes(options: LiveOptions): RFeed<Changes<T | null>>;
+  }
+
+  interface RStream<T = any> {
+    changes(options: LiveOptions): RFeed<Changes<T[]>>;
+  }
+
   interface Changes<T = any> {
     position?: string;
   }

@@ -51,6 +51,7 @@ class _MallocInfo(ctypes.Structure):
 def _resources():
     from rewinddb.proxy.session import Query
     from rewinddb.reql.feeds.hub import FeedHub
+    from rewinddb.server.data.live.query import LiveMemory, LiveQuery
     from rewinddb.server.data.transactions import Transactions
     from rewinddb.server.data.write_order import WriteOrder
     from rewinddb.storage.rocks import RocksView
@@ -58,6 +59,8 @@ def _resources():
 
     counters = {
         FeedHub: ("subscriptions", lambda hub: hub.open_count),
+        LiveQuery: ("live queries", lambda query: 1),
+        LiveMemory: ("bytes of live queries", lambda memory: memory.used_bytes),
         LiveStore: ("snapshots", lambda store: store.open_views),
         RocksView: ("engine views", lambda view: view.is_open),
         Query: ("running queries", lambda query: query.is_running),

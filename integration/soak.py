@@ -67,6 +67,7 @@ FAILING: Final = (
     lambda rng: r.expr("x" * 1000).match("("),
     lambda rng: WATCHED.changes(include_initial=True).map(lambda change: change["missing"]),
     lambda rng: WATCHED.changes().count(),
+    lambda rng: ROWS.sum("text").changes(live=True),
     lambda rng: r.js("throw 'no'"),
     lambda rng: r.http("http://127.0.0.1:1/", attempts=1, timeout=1),
 )
@@ -78,6 +79,8 @@ FEEDS: Final = (
     lambda rng: ROWS.get(rng.randrange(COUNT)).changes(squash=True),
     lambda rng: ROWS.filter(r.row["n"] > 10).changes(include_states=True),
     lambda rng: ROWS.order_by(index="id").limit(10).changes(include_initial=True),
+    lambda rng: ROWS.sum("n").changes(live=True, include_initial=True),
+    lambda rng: ROWS.get_all(rng.randrange(20), index="group").eq_join("group", r.table("groups")).changes(live=True),
 )
 
 

@@ -35,10 +35,10 @@ def test_program(program, port, programs):  # noqa: F811
 
 
 def test_examples_of_the_manual_compile_and_print_what_their_comments_say(start, programs, tmp_path):  # noqa: F811
-    server, blocks = start(), read_blocks("docs/javascript.md")
+    server = start()
 
-    def code_in(language):
-        code = "".join(block.code for block in blocks if block.language == language)
+    def code_in(language, page="javascript"):
+        code = "".join(block.code for block in read_blocks(f"docs/{page}.md") if block.language == language)
         code = code.replace("'localhost', port: 28015", f"'127.0.0.1', port: {server.port}")
         assert "28015" not in code
         return code.replace("/var/", f"{tmp_path}/")
@@ -46,11 +46,12 @@ def test_examples_of_the_manual_compile_and_print_what_their_comments_say(start,
     shutil.copy(ROOT / "deploy/rewinddb.d.ts", programs)
     (programs / "bank.mts").write_text(code_in("typescript"))
     (programs / "bank_official.mjs").write_text(code_in("javascript"))
+    (programs / "live.mts").write_text(code_in("typescript", "live-queries"))
     [compiler] = re.findall(r"^npx (tsc .*)", code_in("sh"), re.MULTILINE)
     compiler = compiler.replace("--skipLibCheck", "")  # which would also skip rewinddb.d.ts
-    output_of(["npx", "--no", "--", *shlex.split(compiler), "options.mts"], programs)
-    for file, language in (("bank.mjs", "typescript"), ("bank_official.mjs", "javascript")):
-        expected = re.findall(r"^console\.log\(.*; // (.*)", code_in(language), re.MULTILINE)
+    output_of(["npx", "--no", "--", *shlex.split(compiler), "options.mts", "live.mts"], programs)
+    for file in ("bank.mjs", "bank_official.mjs", "live.mjs"):
+        expected = re.findall(r"^console\.log\(.*; // (.*)", (programs / file).read_text(), re.MULTILINE)
         assert output_of(["node", file], programs).splitlines() == expected != []
 
 

@@ -16,6 +16,8 @@ await r.db('shop').grant('support', { history: null }).run(conn);
 await r.grant('support', { history: false }).run(conn);
 const isUnique: boolean | undefined = (await table.indexStatus().run(conn))[0].unique;
 await table.get(1).changes({ includePositions: isUnique }).run(conn);
+(await (await table.limit(5).changes({ live: true }).run(conn)).next()).new_val?.map(row => row.email);
+(await (await table.get(1).changes({ live: true }).run(conn)).next()).new_val?.email.length;
 
 // @ts-expect-error
 await table.count().run(conn, { atomic: 'yes' });
@@ -25,5 +27,7 @@ await table.count().run(conn, { readMode: 'serializable' });
 r.table('people', { readMode: 'atomic' });
 // @ts-expect-error
 table.changes({ resumeAfter: 1 });
+// @ts-expect-error: only a live query can follow a number
+table.count().changes();
 // @ts-expect-error
 table.indexCreate('email', { uniqe: true });
