@@ -17,6 +17,7 @@ import msgspec
 from benchmarks import app_user
 from benchmarks.scale.serving import Endpoint
 
+C_FLAGS: Final = ("-O2", "-D_GNU_SOURCE", "-Wall", "-Wno-format-truncation")
 STAMP: Final = "@" * 16
 """In a query, this is replaced by 16 new hexadecimal digits each time the query is sent."""
 
@@ -53,7 +54,7 @@ def _scratch() -> tempfile.TemporaryDirectory[str]:
 def _compile(name: str) -> str:
     program, source = f"{_scratch().name}/{name}", Path(__file__).with_name(f"{name}.c")
     try:
-        subprocess.run(["cc", "-O2", "-Wall", "-Wno-format-truncation", "-o", program, source, "-lm"], check=True)
+        subprocess.run(["cc", *C_FLAGS, "-o", program, source, "-lm"], check=True)
     except (OSError, subprocess.CalledProcessError) as error:
         raise click.ClickException(f"Cannot compile the load generator: {error}") from error
     return program
@@ -81,7 +82,8 @@ def generate(program: str, server: Endpoint, *files: str, **options: object) -> 
     """Runs `replay` or `feed`, whose sources list the options."""
     done = subprocess.run(_command(program, server, files, options), capture_output=True, check=False)
     if done.returncode:
-        raise click.ClickException(f"{program} failed on port {server.port}: {done.stderr.decode(errors='replace')}")
+        reason = done.stderr.decode(errors="replace") or f"exit status {done.returncode}"
+        raise click.ClickException(f"{program} failed on port {server.port}: {reason}")
     return msgspec.json.decode(done.stdout, type=Result)
 
 
