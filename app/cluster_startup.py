@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING
 
 from rewinddb.app.new_cluster.separation import read_log_state, remove_other_members, separate
 from rewinddb.conf.settings import Settings
+from rewinddb.consensus.messages import ConfState
 from rewinddb.server.cluster.discovery import PeerDiscovery, find_cluster
-from rewinddb.server.cluster.discovery_state import read_discovery_state
+from rewinddb.server.cluster.discovery_state import current_residence, read_discovery_state
 from rewinddb.server.cluster.quorum_recovery import FoundNewCluster, JoinNewCluster
 from rewinddb.server.cluster.startup_ports import StartupPorts
 from rewinddb.server.host.data_directory import DataDirectory
@@ -31,7 +32,7 @@ def resolve_cluster(
     elif settings.cluster.as_new_cluster and settings.cluster.peers:
         _recover_with_peers(ports, directory)
     elif settings.cluster.as_new_cluster and (directory.has_cluster or not settings.bootstrap.vault):
-        separate(directory, say)
+        separate(directory, say, is_recovery=_is_survivor(settings, directory))
     with ExitStack() as stack:
         bootstrapper = None
         if settings.bootstrap.vault and not directory.has_cluster:
@@ -53,13 +54,24 @@ async def _bootstrap_alone(ports: StartupPorts, bootstrapper: Bootstrapper) -> b
     return is_staged
 
 
+def _is_survivor(settings: Settings, directory: DataDirectory) -> bool:
+    """Whether `--as-new-cluster` was given to a member of a larger cluster, rather than to a copy of its directory."""
+    if directory.is_own_cluster or read_discovery_state(directory).residence != current_residence(settings, directory):
+        return False
+    return _has_other_voters(read_log_state(directory).conf, directory.identity.member_id)
+
+
+def _has_other_voters(conf: ConfState, member_id: int) -> bool:
+    return conf.voters not in ((), (member_id,)) or bool(conf.voters_outgoing)
+
+
 def _recover_with_peers(ports: StartupPorts, directory: DataDirectory) -> None:
     """Handles `--as-new-cluster` when every server may have it. Does nothing for a directory without data."""
     identity, say = directory.identity, ports.say
     if not directory.has_cluster or (identity.peers and not identity.is_begun):
         return
     state = read_log_state(directory)
-    if state.conf.voters in ((), (identity.member_id,)) and not state.conf.voters_outgoing:
+    if not _has_other_voters(state.conf, identity.member_id):
         separate(directory, say)  # no quorum to lose: this is a copy, or was already separated
         return
     had_flag = read_discovery_state(directory).had_flag

@@ -10,6 +10,7 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.backup_kit import SYSTEM, add_vault, done, job, shipped, until, vault
+from integration.cli import run_cli
 from integration.cluster_kit import LONG_ELECTION_MS, Cluster, wait_until
 from rewinddb.app.server_process import ServerProcess
 from rewinddb.backup.vaults.lease import LEASE_TIMEOUT_S
@@ -115,6 +116,34 @@ def test_last_member_continues_alone_on_request(tmp_path):
             cluster.leader()  # those that come back are the old cluster
             [row] = SYSTEM.table("members").run(conn)
             assert row["is_leader"] and ROWS.count().run(conn) == 101
+    finally:
+        cluster.close()
+
+
+def test_survivor_succeeds_its_cluster_in_the_vault_but_its_copy_does_not(start, tmp_path):
+    url = f"file://{tmp_path}/vault"
+    cluster = Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS).grow(2)
+    try:
+        with cluster.leader().connect() as conn:
+            r.table_create("t").run(conn)
+            add_vault(conn, url)
+            done(conn)
+        for member in cluster.members:
+            member.kill()
+        survivor = cluster.members[-1]
+        shutil.copytree(survivor.folder, tmp_path / "copy")
+        copy = start("--as-new-cluster", data_dir=tmp_path / "copy")
+        assert "-after-" not in vault(copy.connect())["url"] and "It is a copy" in copy.output
+        copy.stop()
+        with survivor.start("--as-new-cluster").connect() as conn:
+            ROWS.insert({"id": "new"}).run(conn)
+            done(conn)
+            shipped(conn)
+            location = vault(conn)["url"]
+        assert "-after-" in location and f"at {location}, which was" in run_cli("verify", "--vault", url).stderr
+        assert restored(start, tmp_path / "vault", tmp_path / "new") == ["new"]
+        survivor.kill()
+        assert vault(survivor.start("--as-new-cluster").connect())["url"] == location
     finally:
         cluster.close()
 

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, parse_backup
-from rewinddb.backup.vaults.lineage import cluster_location
+from rewinddb.backup.vaults.lineage import ID_DIGITS, cluster_location
 from rewinddb.consensus.confchange import state_after
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import (
@@ -73,6 +73,13 @@ def separate(directory: DataDirectory, say: Callable[[str], None], is_recovery: 
     )
     when = f" of {format_time(last_ms)}" if last_ms else ""
     say(f"It holds everything up to entry {last_index} of the log{when}")
+    if is_recovery:
+        say(f"It is the successor of the cluster {before.cluster_id}: the URLs of its vaults lead to the new backups")
+    else:
+        say(
+            f"It is a copy: the URLs of its vaults still lead to the cluster {before.cluster_id}. To verify or restore "
+            f"its own backups, use --vault URL/cluster={directory.identity.cluster_id[:ID_DIGITS]}"
+        )
     if others:
         names = " and ".join([", ".join(map(str, others[:-1])), str(others[-1])] if others[1:] else [str(others[0])])
         say(

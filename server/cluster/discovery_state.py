@@ -1,4 +1,4 @@
-"""What a data directory remembers about `cluster.peers` from one start to the next (peers.json)."""
+"""What a data directory remembers about its place in the cluster from one start to the next (peers.json)."""
 
 from __future__ import annotations
 
@@ -6,8 +6,22 @@ from typing import Any
 
 import msgspec
 
+from rewinddb.conf.settings import Settings
 from rewinddb.server.cluster.discovery_protocol import AcceptorState
+from rewinddb.server.cluster.join import advertised_address
 from rewinddb.server.host.data_directory import DataDirectory
+
+
+class Residence(msgspec.Struct, frozen=True):
+    """Where a member runs. A copy of its files has another `directory`, and a clone of its disk another `host`.
+
+    Attributes:
+        directory: `DataDirectory.number`.
+        host: the host that it advertises.
+    """
+
+    directory: int
+    host: str
 
 
 class DiscoveryState(msgspec.Struct, frozen=True):
@@ -18,6 +32,7 @@ class DiscoveryState(msgspec.Struct, frozen=True):
         listed: the entries at this and earlier startups, until their members are removed.
         had_flag: whether the last startup had `--as-new-cluster`; None if its version did not record that.
         predecessor: the ID of the lost cluster that this directory was recovered from.
+        residence: where this member was last in contact with a leader; None if its version did not record that.
     """
 
     address: str = ""
@@ -25,6 +40,11 @@ class DiscoveryState(msgspec.Struct, frozen=True):
     listed: tuple[str, ...] = ()
     had_flag: bool | None = None
     predecessor: str = ""
+    residence: Residence | None = None
+
+
+def current_residence(settings: Settings, directory: DataDirectory) -> Residence:
+    return Residence(directory.number, advertised_address(settings, 1).rpartition(":")[0])
 
 
 def read_discovery_state(directory: DataDirectory) -> DiscoveryState:

@@ -42,7 +42,7 @@ from rewinddb.server.cluster.discovery import read_peer_key
 from rewinddb.server.cluster.discovery_client import DiscoveryClient
 from rewinddb.server.cluster.discovery_handler import DiscoveryHandler
 from rewinddb.server.cluster.discovery_protocol import normalize_peers
-from rewinddb.server.cluster.discovery_state import read_discovery_state
+from rewinddb.server.cluster.discovery_state import current_residence, read_discovery_state, update_discovery_state
 from rewinddb.server.cluster.follower_evaluator import FollowerEvaluator
 from rewinddb.server.cluster.initial_log import founding_member_effects, write_initial_entries
 from rewinddb.server.cluster.invitations import invitations_table
@@ -191,6 +191,7 @@ class ClusterService:
             soon=partial(timers.callLater, 0),
         )
         self.port = 0
+        self._is_residence_due = settings.cluster.enabled
         self._peer_checks: tuple[ForeignPeerMonitor | ScaleDownMonitor, ...] = ()
         self._received_count = 0  # messages received from other servers, nearly all of them forwarded queries
 
@@ -330,6 +331,7 @@ class ClusterService:
             while not await self._read_index():
                 await self.sleep(POLL_INTERVAL_S)
         self._directory.begun()
+        self._record_residence()
 
     async def wait_until_leader(self) -> None:
         """Waits until this server is the leader and accepts writes."""
@@ -393,6 +395,16 @@ class ClusterService:
         for check in self._peer_checks:
             check.tick()
         self._slow_leader.tick()
+        self._record_residence()
+
+    def _record_residence(self) -> None:
+        """Records once that this directory is the member itself. A leader does not talk to a copy beside it."""
+        if self._is_residence_due and self._node.leader_id is not None:
+            self._is_residence_due = False
+            try:
+                update_discovery_state(self._directory, residence=current_residence(self._settings, self._directory))
+            except OSError as error:  # a server must start on a full disk
+                log.warning("could not update peers.json; --as-new-cluster may take this member for a copy: %s", error)
 
     def _on_removed_by_peer(self, reason: str) -> None:
         """Shuts down because an authenticated member reported that this one was removed."""
