@@ -35,6 +35,7 @@ JOBS: Final = {
     "ship": "rewinddb.backup.vaults.archive_job",
     "capture": "rewinddb.backup.vault_jobs",
     "look": "rewinddb.backup.vault_jobs",
+    "find_deleted": "rewinddb.backup.vault_jobs",
     "confirm_image": "rewinddb.backup.vault_jobs",
     "check_access": "rewinddb.backup.vault_jobs",
     "expire": "rewinddb.backup.vault_jobs",

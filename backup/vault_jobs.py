@@ -29,6 +29,7 @@ from rewinddb.backup.vault_requests import (
     DeletionReport,
     DrillReport,
     ExpireImages,
+    FindDeleted,
     HoldReport,
     ImagesRequest,
     ListVault,
@@ -51,6 +52,7 @@ from rewinddb.backup.vaults.locations import local_directory
 from rewinddb.backup.vaults.manifest import ImageSummary, image_name, summarize_image
 from rewinddb.backup.vaults.restorable import confirm_written
 from rewinddb.backup.vaults.sealing import digest
+from rewinddb.backup.vaults.tombstones import deleted_images
 from rewinddb.backup.vaults.vault import Label, Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import IMAGES, finished_name, list_contents, manifest_name
 from rewinddb.backup.vaults.writable import WritableVault
@@ -128,6 +130,10 @@ def check_access(request: CheckAccess, pipe: SimplePipe) -> None:
 
 def look(request: ListVault, pipe: SimplePipe) -> VaultListing:
     return list_vault(request.vault.open())
+
+
+def find_deleted(request: FindDeleted, pipe: SimplePipe) -> list[str]:
+    return deleted_images(request.vault.open(), request.images)
 
 
 def expire(request: ExpireImages, pipe: SimplePipe) -> DeletionReport:

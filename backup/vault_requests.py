@@ -272,6 +272,12 @@ class ListVault(VaultRequest[VaultListing], tag="look", frozen=True, kw_only=Tru
     pass
 
 
+class FindDeleted(VaultRequest[list[str]], tag="find_deleted", frozen=True, kw_only=True):
+    """Returns those of the base backups that were deleted on purpose."""
+
+    images: list[str]
+
+
 class ConfirmImage(WriteRequest[CapturedImage | None], tag="confirm_image", frozen=True, kw_only=True):
     """Finds the base backup of an interrupted job, and does what follows its manifest. None if it is incomplete."""
 

@@ -118,9 +118,11 @@ class RewindError(Exception):
     """An internal error. `hint` is the operator's next step, in one sentence.
 
     `is_of_source` means that the vault, archive or log being read is at fault, so another copy may work.
+    `object_name` is the object of a vault whose reading failed, if any.
     """
 
     is_of_source = False
+    object_name = ""
 
     def __init__(self, message: str, hint: str = "") -> None:
         self.message = shorten(message, MAX_MESSAGE)

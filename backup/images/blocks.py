@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
 from rewinddb.backup.vaults.sealing import content_hash, decompress, open_sealed
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.vault import Vault, reading
 from rewinddb.model.errors import Corrupt, UnfitArchive
 from rewinddb.model.packed_rows import decode_rows
 
@@ -32,24 +32,26 @@ class BlockContent(NamedTuple):
     def rows(self) -> tuple[list[bytes], list[bytes]]:
         """Returns (keys, rows). Raises UnfitArchive if the row count or first key differs from the manifest."""
         block = self.block
-        try:
-            keys, rows = decode_rows(self.plain)
-        except Corrupt as error:
-            raise UnfitArchive(f"{block.name} is not a block of rows: {error.message}.") from error
-        if len(rows) != block.rows:
-            raise UnfitArchive(f"{block.name} holds {len(rows)} rows; its manifest says {block.rows}.")
-        if block.first_key and keys[:1] != [block.low]:
-            raise UnfitArchive(f"{block.name} does not begin with the key that its manifest says.")
+        with reading(block.name):
+            try:
+                keys, rows = decode_rows(self.plain)
+            except Corrupt as error:
+                raise UnfitArchive(f"{block.name} is not a block of rows: {error.message}.") from error
+            if len(rows) != block.rows:
+                raise UnfitArchive(f"{block.name} holds {len(rows)} rows; its manifest says {block.rows}.")
+            if block.first_key and keys[:1] != [block.low]:
+                raise UnfitArchive(f"{block.name} does not begin with the key that its manifest says.")
         return keys, rows
 
 
 def read_content(vault: Vault, block: ImageBlock) -> BlockContent:
     """Reads a block. Raises UnfitArchive if a hash does not match."""
     stored = vault.get_stored(block.name, block.sha256)
-    body, is_compressed = open_sealed(block.name, stored, vault.keyring, is_known=True)
-    plain = decompress(block.name, body) if is_compressed else body
-    if block.content_hash and content_hash(plain) != block.content_hash:
-        raise UnfitArchive(f"{block.name} does not match its content hash after decompression.")
+    with reading(block.name):
+        body, is_compressed = open_sealed(block.name, stored, vault.keyring, is_known=True)
+        plain = decompress(block.name, body) if is_compressed else body
+        if block.content_hash and content_hash(plain) != block.content_hash:
+            raise UnfitArchive(f"{block.name} does not match its content hash after decompression.")
     return BlockContent(block, body if is_compressed else None, plain)
 
 

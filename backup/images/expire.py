@@ -20,7 +20,7 @@ from rewinddb.backup.images.integrity import CHECKS, Progress, find_damaged
 from rewinddb.backup.vaults.access import VaultMissing
 from rewinddb.backup.vaults.chains import dependants
 from rewinddb.backup.vaults.history_choice import select_history
-from rewinddb.backup.vaults.manifest import ImageManifest
+from rewinddb.backup.vaults.manifest import ImageManifest, SliceName
 from rewinddb.backup.vaults.restorable import (
     Restorable,
     survey,
@@ -32,12 +32,14 @@ from rewinddb.backup.vaults.retention import (
     plan_expiry,
     qualifying_images,
 )
-from rewinddb.backup.vaults.vault import NotInVault, Vault
+from rewinddb.backup.vaults.tombstones import recording_deletion, trim_tombstones
+from rewinddb.backup.vaults.vault import NotInVault, Vault, is_object_name
 from rewinddb.backup.vaults.vault_contents import (
     HOLDS,
     IMAGES,
     VaultContents,
     finished_name,
+    is_truncated,
     list_contents,
     manifest_name,
     missing_blocks,
@@ -87,7 +89,7 @@ def expire(
         manifest, reason = contents.damaged[0]
         raise _damage_error(vault, manifest.split("/")[1], reason)
     select_history(contents)
-    segments = (*contents.segments, *contents.truncated)
+    segments = _deletable_segments(contents)
     plan = partial(plan_expiry, contents.images, segments, is_backup_running=running_since_ms is not None)
     expiry = plan(contents.held, policy, now_ms)
     if expiry.images or expiry.segments:
@@ -102,7 +104,8 @@ def expire(
         expiry = plan(contents.held | held, policy, now_ms, unlisted_images(vault, contents))
     leftovers = _leftovers(vault, contents, begun_before_ms)
     if not dry_run:
-        for image in (*dependants_first(expiry.images, manifests), *leftovers):
+        retire_images(vault, dependants_first(expiry.images, manifests))
+        for image in leftovers:
             delete_image(vault, image)
         if expiry.gap_until > contents.expired_index:
             record_expired_index(vault, expiry.gap_until)
@@ -110,6 +113,15 @@ def expire(
             vault.delete(segment.name)
         _remove_empty_directories(vault, contents, begun_before_ms)
     return ExpiryResult(expiry, leftovers)
+
+
+def _deletable_segments(contents: VaultContents) -> list[SliceName]:
+    """Leaves out the end of the log, if it is intact: the archiver checks its history there, and resumes after it."""
+    segments = (*contents.segments, *contents.truncated)
+    end = max((segment.last_index for segment in segments), default=0)
+    return [
+        one for one in segments if one.last_index < end or is_truncated(one) or one.name in contents.damaged_segments
+    ]
 
 
 def _check_afterwards(
@@ -160,7 +172,9 @@ def list_checked(vault: Vault) -> tuple[VaultContents, list[ImageManifest]]:
 
 def unlisted_images(vault: Vault, contents: VaultContents) -> list[ImageManifest]:
     """Returns the base backups that were completed after the listing `contents`, or that it omitted."""
-    names = {name.split("/")[1] for name in (*contents.sizes, *dict(vault.names(IMAGES)))} | contents.held
+    files = set(vault.files(IMAGES))
+    names = {name.split("/")[1] for name in (*contents.sizes, *filter(is_object_name, files))}
+    names |= {image for image in contents.held if f"{IMAGES}/{image}" not in files}  # else both are stray files
     names -= {image.image for image in contents.images} | {name.split("/")[1] for name, _ in contents.damaged}
     found = []
     for image in sorted(names):
@@ -212,12 +226,22 @@ def _time_of(image: str) -> float:
     return datetime.strptime(stamp[1], "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC).timestamp() * 1000
 
 
+def retire_images(
+    vault: WritableVault, images: Sequence[str], progress: Progress = lambda what, done, total: None
+) -> None:
+    """Deletes base backups that a server may know of, in this order, and leaves tombstones."""
+    if images:
+        trim_tombstones(vault)
+    for done, image in enumerate(images):
+        progress("files", done, len(images))
+        with recording_deletion(vault, image):
+            delete_image(vault, image)
+
+
 def delete_image(vault: WritableVault, image: str) -> None:
     """Deletes all objects of a base backup. After VaultUnavailable, a later `expire` removes the rest."""
     vault.delete(finished_name(image))
     vault.delete(manifest_name(image))
-    vault.delete_many([name for name, _ in vault.names(f"{IMAGES}/{image}")])
-    vault.sweep(f"{IMAGES}/{image}")
-    vault.delete_empty(f"{IMAGES}/{image}")
+    vault.delete_directory(f"{IMAGES}/{image}")
     vault.delete(f"{HOLDS}/{image}")
     vault.delete(f"{CHECKS}/{image}")

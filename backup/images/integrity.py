@@ -17,9 +17,9 @@ from rewinddb.backup.images.blocks import read_ahead, read_block
 from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest
 from rewinddb.backup.vaults.sealing import UnknownKey
 from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import DAMAGED, DAMAGED_FILES, IMAGES, with_dependants
+from rewinddb.backup.vaults.vault_contents import DAMAGED, DAMAGED_FILES, IMAGES, image_of, with_dependants
 from rewinddb.backup.vaults.writable import WritableVault
-from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.errors import RewindError, UnfitArchive
 
 CHECKS: Final = "checks"
 
@@ -59,7 +59,7 @@ def find_damaged(
         if reason := first_damage(vault, image, progress):
             damaged[image.image] = reason
         elif record_checks:
-            vault.put(f"{CHECKS}/{image.image}", b"")
+            vault.put_marker(f"{CHECKS}/{image.image}")
     if record_checks:
         record_damage(vault, damaged)
     return with_dependants(chains, damaged)
@@ -69,20 +69,19 @@ def record_damage(vault: WritableVault, images: Collection[str], mark: str = DAM
     """Marks base backups as damaged, until a verification finds them intact."""
     clear_checks(vault, images)
     for image in images:
-        if not vault.exists(name := f"{IMAGES}/{image}/{mark}"):
-            vault.put(name, b"")
+        vault.put_marker(f"{IMAGES}/{image}/{mark}")
 
 
 def record_segments(vault: WritableVault, marked: Collection[str], damaged: Collection[str]) -> None:
     """Changes the set of segments that are marked as damaged."""
     for name in sorted({*damaged} - {*marked}):
-        vault.put(f"{DAMAGED}/{name}", b"")
+        vault.put_marker(f"{DAMAGED}/{name}")
     vault.delete_many(f"{DAMAGED}/{name}" for name in marked if name not in damaged)
 
 
-def damaged_ancestor(image: ImageManifest, error: Exception) -> str | None:
+def damaged_ancestor(image: ImageManifest, error: RewindError) -> str | None:
     """Returns the backup in the chain of `image`, possibly itself, whose object an error is about."""
-    return next((one.image for one in image.chain if f"{IMAGES}/{one.image}/" in str(error)), None)
+    return next((one.image for one in image.chain if one.image == image_of(error.object_name)), None)
 
 
 @contextmanager

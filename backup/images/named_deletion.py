@@ -7,10 +7,10 @@ from collections.abc import Collection, Sequence
 from rewinddb.backup.images.consolidation import make_full
 from rewinddb.backup.images.expire import (
     cap_at_log_end,
-    delete_image,
     dependants_first,
     justifying_images,
     list_checked,
+    retire_images,
     unlisted_images,
 )
 from rewinddb.backup.images.integrity import Progress, find_damaged
@@ -57,8 +57,8 @@ def delete_images(
     for image in () if dry_run else reversed(children):  # newest first: each may read the blocks of earlier ones
         make_full(vault, image, progress)
     check_no_dependants(chosen, unlisted_images(vault, contents))
-    for name in () if dry_run else dependants_first(chosen, manifests):
-        delete_image(vault, name)
+    if not dry_run:
+        retire_images(vault, dependants_first(chosen, manifests))
     return [image.image for image in children]
 
 

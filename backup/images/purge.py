@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 
-from rewinddb.backup.images.expire import delete_image
+from rewinddb.backup.images.expire import retire_images
 from rewinddb.backup.images.integrity import Progress, find_damaged
 from rewinddb.backup.vaults.key_filters import FILTERS
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment, parse_segment_name
@@ -36,9 +36,7 @@ def purge_before(vault: WritableVault, image: str, progress: Progress) -> list[s
     for name in older:
         if vault.exists(f"{HOLDS}/{name}"):
             raise StillRequired(f"The backup {name} in {vault.url} is held.", "Release it, and purge again.")
-    for done, name in enumerate(reversed(older)):  # a backup goes before those that it depends on
-        progress("files", done, len(older))
-        delete_image(vault, name)
+    retire_images(vault, older[::-1], progress)  # a backup goes before those that it depends on
     segments = [segment for segment in list_segments(vault) if segment.first_index <= log_index]
     for done, segment in enumerate(segments):  # oldest first, since the archiver would repair a gap
         progress("log", done, len(segments))
@@ -49,7 +47,8 @@ def purge_before(vault: WritableVault, image: str, progress: Progress) -> list[s
         vault.delete(name)
     for directory in (LOG, FILTERS):
         vault.sweep(directory)
-    left = [*_older_images(vault, image, log_index), *_older_filters(vault, log_index)]
+    left = [name for name in _older_images(vault, image, log_index) if vault.files(f"{IMAGES}/{name}")]
+    left += _older_filters(vault, log_index)
     left += [segment.name for segment in list_segments(vault) if segment.first_index <= log_index]
     if left:
         raise RewindError(f"The vault {vault.url} still has {left[0]} after it was deleted.")
@@ -59,9 +58,10 @@ def purge_before(vault: WritableVault, image: str, progress: Progress) -> list[s
 def _older_images(vault: Vault, image: str, log_index: int) -> list[str]:
     """Returns the backups to delete, oldest first, with any later ones that depend on them.
 
-    The log index is taken from the name, so that damaged and unfinished backups are included.
+    The log index is taken from the name, so that damaged, unfinished and renamed backups are included.
     """
-    names = {name.split("/")[1] for name, _ in vault.names(IMAGES)} | set(vault.directories(IMAGES))
+    names = {name.split("/")[1] for name in vault.files(IMAGES) if name.count("/") > 1}
+    names.update(vault.directories(IMAGES))
     indexes = ((int(parts[1]), name) for name in names if len(parts := name.split("-")) > 1 and parts[1].isdigit())
     older: list[str] = []
     for index, name in sorted(indexes):

@@ -19,7 +19,7 @@ from rewinddb.backup.recovery.sources import AvailableHistory
 from rewinddb.backup.vaults.manifest import SliceName
 from rewinddb.backup.vaults.plan import IdleMark, ReadEntries, ReplayPlan, ReplayStep
 from rewinddb.backup.vaults.recovery_target import RecoveryTarget
-from rewinddb.backup.vaults.vault import VaultUnavailable
+from rewinddb.backup.vaults.vault import NotInVault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import VaultContents
 from rewinddb.model.errors import UnfitArchive
 
@@ -44,7 +44,9 @@ def extend_with_local_log(history: AvailableHistory, info: LocalLogInfo, *target
     bases = [_base_index(contents, target, end) for target, end in zip(targets, ends, strict=True) if end]
     missing = _missing_ranges(contents, min(bases, default=0), max(ends))
     if not missing:
-        return replace(history, contents=replace(contents, clock_steps=info.clock_steps), read=reader.read)
+        return replace(
+            history, contents=replace(contents, clock_steps=info.clock_steps), read=reader.read, archived=history
+        )
     ranges = [(max(first, local.first_index), min(last, local.last_index)) for first, last in missing]
     parts = [local.segment(first, last) for first, last in ranges if first <= last]
     together = replace(
@@ -53,7 +55,7 @@ def extend_with_local_log(history: AvailableHistory, info: LocalLogInfo, *target
         marks=(*contents.marks, IdleMark(local.last_index, info.now_ms)),
         clock_steps=info.clock_steps,
     )
-    return replace(history, contents=together, read=reader.read)
+    return replace(history, contents=together, read=reader.read, archived=history)
 
 
 def with_local_fallback(vault: AvailableHistory | None, info: LocalLogInfo | None) -> AvailableHistory | None:
@@ -61,7 +63,7 @@ def with_local_fallback(vault: AvailableHistory | None, info: LocalLogInfo | Non
     if vault is None or info is None:
         return vault
     contents = replace(vault.contents, clock_steps=info.clock_steps)
-    return replace(vault, contents=contents, read=_CombinedReader(vault.read, LocalLog(info)).read)
+    return replace(vault, contents=contents, read=_CombinedReader(vault.read, LocalLog(info)).read, archived=vault)
 
 
 def prefer_local_log(vault: AvailableHistory, local: AvailableHistory) -> AvailableHistory:
@@ -91,19 +93,29 @@ def prefer_local_log(vault: AvailableHistory, local: AvailableHistory) -> Availa
 def check_same_history(vault: AvailableHistory, local: AvailableHistory, last_index: int = sys.maxsize) -> None:
     """Raises DivergedHistory if the last entry that both have, up to `last_index`, differs.
 
-    The check is skipped if that entry is unreadable.
+    If that entry is damaged or deleted, an earlier one decides. Raises VaultUnavailable if the store fails, because the
+    entry might then be readable, and different, when it is needed.
     """
-    ends = [max((segment.last_index for segment in history.contents.segments), default=0) for history in (vault, local)]
-    last, found = min(last_index, *ends), []
-    for history in (vault, local) if vault.contents.images else ():
-        segments = [
-            segment for segment in history.contents.segments if segment.first_index <= last <= segment.last_index
-        ]
-        steps = [ReplayStep(segment, last, last) for segment in segments[:1]]
-        with suppress(UnfitArchive, VaultUnavailable):
-            found += list(history.read(ReplayPlan(history.contents.images[0], tuple(steps), None)))
-    if len(found) == 2 and found[0] != found[1]:
-        raise _diverged_error(last)
+    vault = vault.archived or vault  # the local log must not stand in for the vault here
+    if not vault.contents.images or not local.contents.segments:
+        return
+    first = min(segment.first_index for segment in local.contents.segments)
+    last = min(last_index, max(segment.last_index for segment in local.contents.segments))
+    ends = {min(segment.last_index, last) for segment in vault.contents.segments if segment.first_index <= last}
+    for index in sorted((index for index in ends if index >= first), reverse=True):
+        if (own := _intact_entry(local, index)) is not None and (archived := _intact_entry(vault, index)) is not None:
+            if archived != own:
+                raise _diverged_error(index)
+            return
+
+
+def _intact_entry(history: AvailableHistory, index: int) -> LogEntry | None:
+    for segment in history.contents.segments:
+        if segment.first_index <= index <= segment.last_index:
+            plan = ReplayPlan(history.contents.images[0], (ReplayStep(segment, index, index),), None)
+            with suppress(UnfitArchive, NotInVault):
+                return next(iter(list(history.read(plan))), None)
+    return None
 
 
 def _last_needed_index(target: RecoveryTarget, last_index: int, segments: Iterable[SliceName]) -> int:

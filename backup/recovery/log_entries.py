@@ -19,7 +19,7 @@ from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName
 from rewinddb.backup.vaults.plan import ReplayPlan, ReplayStep
 from rewinddb.backup.vaults.row_filter import EntryRun, skip_runs
 from rewinddb.backup.vaults.segment_reader import SegmentReader
-from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault import Vault, VaultUnavailable, reading
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.model.effect import time_of
 from rewinddb.model.errors import UnfitArchive
@@ -79,7 +79,8 @@ def _runs(pool: Executor, vault: Vault, plan: ReplayPlan) -> Iterable[EntryRun[S
 
 def _entries_of(run: EntryRun[SliceName], part: ArchivedSegment, cluster_id: str) -> Iterator[LogEntry]:
     if part.cluster_id != cluster_id:
-        raise UnfitArchive(f"{run.location.name} belongs to another cluster ({part.cluster_id}).")
+        with reading(run.location.name):
+            raise UnfitArchive(f"{run.location.name} belongs to another cluster ({part.cluster_id}).")
     for index, term, kind, data in part.entries:
         if run.first_index <= index <= run.last_index:
             payload = data if kind == EntryKind.NORMAL else b""

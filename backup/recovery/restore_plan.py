@@ -5,7 +5,6 @@ Restores and time-travel queries share this planning, so that a recovery target 
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -25,8 +24,8 @@ from rewinddb.backup.vaults.restorable import (
 )
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import (
-    IMAGES,
     VaultContents,
+    image_of,
     list_contents,
     manifest_name,
     without_wrong_rows,
@@ -35,7 +34,6 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.formatting import format_time
 
-_IMAGE_PATH: Final = re.compile(rf"\b{IMAGES}/([^/]+)/")
 MAX_SHOWN: Final = 8  # more segments than this are summarized in one line
 
 
@@ -221,7 +219,7 @@ def suggesting_workarounds(planned: RestorePlan) -> Iterator[None]:
             hint = f"The base backup {other.image} also reaches the target: use it (--image {other.image})."
             raise DamagedImage(error.message, hint, image) from error
         for replay in planned.plan.replays:
-            if replay.segment.name in error.message:
+            if replay.segment.name == error.object_name:
                 error.hint = f"The log before it can be restored: `--to index:{replay.first_index - 1}`."
         raise
 
@@ -232,8 +230,8 @@ def reporting_damaged_images() -> Iterator[None]:
     try:
         yield
     except (UnfitArchive, VaultUnavailable) as error:
-        if damaged := _IMAGE_PATH.search(error.message):
-            raise DamagedImage(error.message, error.hint, damaged[1]) from error
+        if damaged := image_of(error.object_name):
+            raise DamagedImage(error.message, error.hint, damaged) from error
         raise
 
 

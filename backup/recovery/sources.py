@@ -39,12 +39,18 @@ class RestoreSource:
 
 @dataclass(frozen=True, slots=True)
 class AvailableHistory:
-    """The available history: base backups, their rows and the log. `is_own` marks a server's local history."""
+    """The available history: base backups, their rows and the log.
+
+    Attributes:
+        is_own: it is a server's local history.
+        archived: the vault's history alone, if this one also reads the local log.
+    """
 
     contents: VaultContents
     read: ReadEntries
     open_rows: Callable[[ImageManifest], ImageRows]
     is_own: bool = False
+    archived: AvailableHistory | None = None
 
     def plan(self, stop: StopPoint, names: Collection[str] = ()) -> ReplayPlan:
         """Returns the shortest plan that reaches `stop`. Raises the errors of `plan_restore`."""

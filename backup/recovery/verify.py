@@ -25,11 +25,12 @@ from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.images.integrity import record_damage, record_segments
 from rewinddb.backup.images.table_reader import read_rows, whole_table
 from rewinddb.backup.recovery.raw_source import RawSource
+from rewinddb.backup.stores.store import PARTIAL_MARKER
 from rewinddb.backup.vault_requests import VerifySummary
 from rewinddb.backup.vaults.chains import dependants
 from rewinddb.backup.vaults.erasure_list import read_erasures
 from rewinddb.backup.vaults.history_choice import describe_fork, select_history
-from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest, SliceName, TableImage
+from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest, SliceName, TableImage, parse_segment_name
 from rewinddb.backup.vaults.plan import ReplayPlan, StopPoint, plan_restore
 from rewinddb.backup.vaults.retention import missing_entries
 from rewinddb.backup.vaults.sealing import UnknownKey, content_hash
@@ -211,8 +212,7 @@ def _check_listing(vault: Vault, contents: VaultContents, report: VerifyReport) 
     for segment in contents.truncated:
         damage = f"{segment.name} has {segment.stored_bytes} bytes, so it does not hold what its name says"
         _add_segment(contents, report, segment, damage)
-    known = {segment.name for segment in (*contents.segments, *contents.truncated)}
-    foreign = [name for name, _ in vault.names(LOG) if name not in known]
+    foreign = [name for name in vault.files(LOG) if PARTIAL_MARKER not in name and parse_segment_name(name) is None]
     report.notes += [f"{name} is not an archived segment" for name in foreign]
     report.notes += filter(None, [vault.permissions_warning()])
     _check_chain(contents, report)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 from rewinddb.backup.service.archiver import REFUSED, UNAVAILABLE, Archiver, ArchiveStatus
-from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS, TaskJob, VaultDocument
+from rewinddb.backup.service.documents import BACKUPS, SCHEDULES, TASKS, VAULTS, TaskJob, VaultDocument
 from rewinddb.backup.service.vault_inventory import MAX_AHEAD_S, VaultInventory
 from rewinddb.backup.vaults.access import find_secret
 from rewinddb.backup.vaults.vault import parse_other_owner
@@ -21,6 +21,7 @@ from rewinddb.server.jobs.queue import FAILED, JobT
 
 RETAINED_LOG_WARNING_RATIO: Final = 0.25  # fraction of the log retention limit at which an issue is raised
 FOREIGN_VAULT_ISSUE_MS: Final = 3_600_000
+UNATTENDED_TASKS: Final = ("sync", "consolidate", "synthesise")  # their failure is an issue if a schedule started them
 
 
 class BackupIssues:
@@ -166,26 +167,45 @@ class BackupIssues:
             yield Issue("backup_too_old", "all", True, text, {"age": round(age_s)})
 
     def _job_issues(self) -> Iterator[Issue]:
-        now_ms, tasks = self._documents.now_ms(), self._documents.all(TASKS).values()
-        for kind in ("verify", "drill"):
-            task = last_finished([task for task in tasks if task.task == kind and self._is_relevant(task)], now_ms)
-            if task is not None and task.state == FAILED:
+        now_ms, seen = self._documents.now_ms(), set()
+        for vault, task in self._failed_tasks():
+            kind, about = task.task, {"task": task.id, "vaults": task.vaults, "error": task.error}
+            if kind in ("verify", "drill") and kind not in seen:
+                seen.add(kind)
                 text = f"The last {kind} of backups failed: {task.error}"
-                about = {"task": task.id, "vaults": task.vaults, "error": task.error}
                 if kind == "verify":
                     yield Issue("backup_verify_failed", kind, True, text, about)
                 else:
                     yield Issue("backup_drill_failed", kind, True, text, about)
+            elif kind == "expire" and vault.retention:
+                text = f"Retention failed, so vault {vault.name} keeps growing: {task.error}"
+                yield Issue("backup_retention_failed", vault.name, False, text, {**about, "vault": vault.name})
+            elif kind in UNATTENDED_TASKS and self._is_scheduled(task):
+                text = f"The last {kind} of schedule {task.schedule} failed: {task.error}"
+                info = {**about, "vault": vault.name, "schedule": task.schedule}
+                yield Issue("backup_task_failed", f"{task.schedule} {vault.name}", False, text, info)
         backup = last_finished(self._documents.all(BACKUPS).values(), now_ms)
         if backup is not None and backup.state == FAILED:
             info = {"backup": backup.id, "name": backup.name, "error": backup.error}
             yield Issue("backup_failed", "backup", True, f"The last backup failed: {backup.error}", info)
 
-    def _is_relevant(self, task: TaskJob) -> bool:
-        """Whether a task has finished and concerns the current vaults. It does not if all were added after it."""
-        added_s = {vault.name: vault.added_s for vault in self._documents.all(VAULTS).values()}
-        finished = task.finished
-        return finished is not None and any(added_s.get(name, 0.0) <= finished.epoch_time for name in task.vaults)
+    def _failed_tasks(self) -> Iterator[tuple[VaultDocument, TaskJob]]:
+        """Yields the last task of each kind at each vault's current location, if it failed there."""
+        now_ms, tasks = self._documents.now_ms(), self._documents.all(TASKS).values()
+        for vault in self._documents.all(VAULTS).values():
+            by_kind: dict[tuple[str, str | None], list[TaskJob]] = {}
+            for task in tasks:
+                is_current = task.finished is not None and vault.added_s <= task.finished.epoch_time
+                if is_current and vault.name in task.vaults and not task.dry_run:
+                    by_kind.setdefault((task.task, task.to), []).append(task)
+            for last in (last_finished(similar, now_ms) for similar in by_kind.values()):
+                if last is not None and last.state == FAILED:
+                    result = (last.result or {}).get(vault.name)
+                    if result is None or result.get("problems"):
+                        yield vault, last
+
+    def _is_scheduled(self, task: TaskJob) -> bool:
+        return any(one.name == task.schedule and one.enabled for one in self._documents.all(SCHEDULES).values())
 
 
 def last_finished(jobs: Iterable[JobT], now_ms: int) -> JobT | None:

@@ -101,13 +101,15 @@ class VaultInventory:
     def lost(self, vault: VaultDocument) -> list[tuple[BackupJob, StoredImage]]:
         """Returns the backups that are missing from a vault although they were not expired."""
         entry = self._current(vault)
-        if entry is None:
-            return []
-        listed = {image.image for image in entry.listing.images}
+        return [] if entry is None else self.absent(vault, entry.listing, entry.seen_ms)
+
+    def absent(self, vault: VaultDocument, listing: VaultListing, began_ms: int) -> list[tuple[BackupJob, StoredImage]]:
+        """Returns the backups that would count as lost if this listing were recorded."""
+        listed = {image.image for image in listing.images}
         return [
             (job, image)
             for job, image, finished_s in self._stored(vault)
-            if finished_s < entry.seen_ms / 1000 and image.image not in listed
+            if finished_s < began_ms / 1000 and image.image not in listed
         ]
 
     def has_lost_all(self, vault: VaultDocument) -> bool:

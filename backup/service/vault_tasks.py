@@ -24,6 +24,7 @@ from rewinddb.backup.vault_requests import (
     DeletionReport,
     DrillReport,
     ExpireImages,
+    FindDeleted,
     HoldReport,
     ListVault,
     RunDrill,
@@ -87,26 +88,19 @@ class VaultTaskRunner:
         """Runs a task on each of its vaults in turn. Failures are reported after all have been tried."""
         results: dict[str, TaskResult] = {}
         failures: list[str] = []
-        try:
-            for name in job.row.vaults:
-                try:
-                    vault = self._vault(name)
-                    deleted = await self._already_deleted(job.row, vault) if is_repeated else []
-                    result = await self._run_on_vault(job, vault, deleted)
-                except RewindError as error:
-                    job.check_cancelled()
-                    failures.append(f"in vault {name}: {error}")
-                    continue
-                if deleted and isinstance(result, DeletionReport):
-                    result = structs.replace(result, images=list(dict.fromkeys([*deleted, *result.images])))
-                results[name] = result
-                job.row = replace(job.row, result=to_datum(results))
-                if problems := _problems(result):
-                    failures.append(f"in vault {name}: {len(problems)} problems, the first: {problems[0]}")
-        finally:  # record the deletions in each vault, even if another failed
-            for name, result in results.items():
-                if isinstance(result, DeletionReport) and not result.dry_run:
-                    self._documents.change(partial(mark_expired, name, result.images)).addErrback(ignore_logged_failure)
+        for name in job.row.vaults:
+            try:
+                vault = self._vault(name)
+                deleted = await self._already_deleted(job.row, vault) if is_repeated else []
+                result = await self._run_on_vault(job, vault, deleted)
+            except RewindError as error:
+                job.check_cancelled()
+                failures.append(f"in vault {name}: {error}")
+                continue
+            results[name] = result
+            job.row = replace(job.row, result=to_datum(results))
+            if problems := _problems(result):
+                failures.append(f"in vault {name}: {len(problems)} problems, the first: {problems[0]}")
         if failures:
             raise RewindError("; ".join(failures))
         reports = [result for result in results.values() if isinstance(result, DeletionReport | HoldReport)]
@@ -145,7 +139,7 @@ class VaultTaskRunner:
         return VaultRef(vault.access, vault.claimed, self._context.cluster_id)
 
     async def _already_deleted(self, task: TaskJob, vault: VaultDocument) -> list[str]:
-        """Returns the base backups that the first attempt deleted: those in `backups` that the vault lacks."""
+        """Returns the base backups that the first attempt deleted. A named one counts if it is gone."""
         if task.task not in ("delete", "expire"):
             return []
         written = [
@@ -155,6 +149,8 @@ class VaultTaskRunner:
             if (image.vault, image.url) == (vault.name, vault.url)
             and (image.image in task.images if task.images else not image.expired)
         ]
+        if not task.images:
+            return await self._find_deleted(vault, written)
         listing = await self.wait_for(self._context.launcher.start(ListVault(vault=self._owned_ref(vault))))
         stored = {manifest_name(image.image) for image in listing.images} | {one.name for one in listing.damaged}
         return [image for image in written if manifest_name(image) not in stored]
@@ -177,8 +173,11 @@ class VaultTaskRunner:
         finally:
             job.on_cancel = None
             await self._context.in_thread(shutil.rmtree, scratch, True)
+        if isinstance(result, DeletionReport) and not result.dry_run:
+            result = structs.replace(result, images=list(dict.fromkeys([*deleted, *result.images])))
+            await self._mark_expired(vault, result.images)
         if isinstance(result, VaultListing):
-            self._inventory.record(vault, result, began_ms)
+            await self._record_listing(vault, result, began_ms)
         elif isinstance(result, VerifySummary) or not _problems(result):  # a verification marks damaged backups
             await self.refresh_listing(vault)
         return result
@@ -236,13 +235,27 @@ class VaultTaskRunner:
         began_ms = self._documents.now_ms()
         try:
             listing = await self.wait_for(self._context.launcher.start(ListVault(vault=self._owned_ref(vault))))
-        except WorkerFailed as error:
+            await self._record_listing(vault, listing, began_ms)
+        except RewindError as error:
             log.warning("could not list vault %s: %s", vault.name, error)
-            if error.kind == VaultMissing.__name__:
+            if isinstance(error, WorkerFailed) and error.kind == VaultMissing.__name__:
                 self._inventory.record(vault, None, began_ms)
-        else:
-            self._inventory.record(vault, listing, began_ms)
         self._documents.changed()
+
+    async def _record_listing(self, vault: VaultDocument, listing: VaultListing, began_ms: int) -> None:
+        """Records a listing, after the deliberate deletions in it, so that those never appear as losses."""
+        if absent := [image.image for _, image in self._inventory.absent(vault, listing, began_ms)]:
+            await self._mark_expired(vault, await self._find_deleted(vault, absent))
+        self._inventory.record(vault, listing, began_ms)
+
+    async def _find_deleted(self, vault: VaultDocument, images: list[str]) -> list[str]:
+        return await self.wait_for(
+            self._context.launcher.start(FindDeleted(vault=self._owned_ref(vault), images=images))
+        )
+
+    async def _mark_expired(self, vault: VaultDocument, images: list[str]) -> None:
+        if images:
+            await self._documents.change(partial(mark_expired, vault.name, images))
 
     async def wait_for(self, worker: Worker[ResultT, Never]) -> ResultT:
         """Waits for a worker's result, killing the worker if it stalls."""

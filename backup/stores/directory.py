@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TypeVar
 
-from rewinddb.backup.stores.store import DIRECTORY_MODE, FILE_MODE, StoreTraits, partial_name
-from rewinddb.os_calls import sync_path, write_atomically
+from rewinddb.backup.stores.store import DIRECTORY_MODE, FILE_MODE, LABEL, StoreTraits, partial_name
+from rewinddb.os_calls import atomic_file, sync_path
 
 T = TypeVar("T")
 
@@ -40,7 +40,9 @@ class DirectoryStore:
     def write(self, path: str, content: bytes, sync_directory: bool) -> None:
         directory, part = Path(path).parent, Path(partial_name(path))
         self._make_directory(directory)
-        write_atomically(Path(path), content, mode=FILE_MODE, temporary=part)  # `Vault.sweep` removes leftovers
+        with atomic_file(Path(path), mode=FILE_MODE, temporary=part) as file:  # `Vault.sweep` removes leftovers
+            self._inherit_owner(part)
+            file.write(content)
         if sync_directory:
             sync_path(directory)
 
@@ -55,7 +57,31 @@ class DirectoryStore:
                 directory.mkdir(mode)  # fails again where directories cannot be created, as in /proc
         except FileExistsError:
             return
+        try:
+            self._inherit_owner(directory)
+        except OSError:
+            directory.rmdir()
+            raise
         sync_path(directory.parent)
+
+    def _inherit_owner(self, path: Path) -> None:
+        """Gives what root has created to the vault's owner, who could not read it otherwise.
+
+        That is the owner of the parent directory. At the top, which may be a mount point, it is that of the label.
+        Both are read through one descriptor, so that a symbolic link cannot gain its owner a file elsewhere.
+        """
+        if os.geteuid() or not path.parent.is_relative_to(self._root):
+            return
+        parent = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            try:
+                owner = os.lstat(LABEL if path.parent == self._root else ".", dir_fd=parent)
+            except FileNotFoundError:
+                return  # a new vault belongs to its creator
+            if owner.st_uid != os.lstat(path.name, dir_fd=parent).st_uid:
+                os.chown(path.name, owner.st_uid, owner.st_gid, dir_fd=parent, follow_symlinks=False)
+        finally:
+            os.close(parent)
 
     def sync(self, directory: str) -> None:
         sync_path(Path(directory))
@@ -68,7 +94,8 @@ class DirectoryStore:
         return list(_files(directory, after))
 
     def directories(self, directory: str) -> list[str]:
-        paths = ((name, _call_if_exists(os.lstat, f"{directory}/{name}")) for name in _names(directory))
+        visible = (name for name in _names(directory) if not name.startswith("."))
+        paths = ((name, _call_if_exists(os.lstat, f"{directory}/{name}")) for name in visible)
         return [name for name, found in paths if found is not None and stat.S_ISDIR(found.st_mode)]
 
     def delete_empty(self, directory: str) -> None:
@@ -80,6 +107,9 @@ class DirectoryStore:
             if error.errno not in (errno.ENOTEMPTY, errno.EEXIST, errno.ENOENT):
                 raise
 
+    def has_location(self, root: str) -> bool:
+        return self.size(root) is not None
+
     def mode(self, directory: str) -> int | None:
         return Path(directory).stat().st_mode & 0o777
 
@@ -89,13 +119,14 @@ def _files(directory: str, after: str) -> Iterator[tuple[str, int]]:
         path = f"{directory}/{name}"
         if path <= after:
             continue
-        found = _call_if_exists(os.stat, path)
+        is_hidden = name.startswith(".")  # such as an editor's lock, another user's trash, or a file server's snapshots
+        found = _call_if_exists(os.lstat if is_hidden else os.stat, path)
         if found is None:
             continue  # deleted since it was listed
-        if stat.S_ISDIR(found.st_mode):
-            yield from _files(path, after)
-        else:
+        if not stat.S_ISDIR(found.st_mode):
             yield path, found.st_size
+        elif not is_hidden:
+            yield from _files(path, after)
 
 
 def _names(directory: str) -> list[str]:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from rewinddb.backup.stores.deadlines import run_with_probe, write_deadline_s
-from rewinddb.backup.stores.store import StoreTraits, partial_name
+from rewinddb.backup.stores.store import LABEL, StoreTraits, partial_name
 
 REMOTE: Final = StoreTraits()
 
@@ -22,7 +22,7 @@ class BoundedFileSystem:
 
     def __init__(self, fs: Any, root: str) -> None:
         self.wrapped = fs
-        self._probed = f"{root}/vault.json"
+        self._probed = f"{root}/{LABEL}"
         self.invalidate_cache = fs.invalidate_cache
 
     def cat_file(self, path: str) -> Any:
@@ -126,6 +126,13 @@ class FsspecStore:
 
     def delete_empty(self, directory: str) -> None:
         """Does nothing: these stores have no empty directories."""
+
+    def has_location(self, root: str) -> bool:
+        try:
+            self._fs.ls(root.partition("/")[0] if isinstance(self._fs, BoundedFileSystem) else root, detail=True)
+        except FileNotFoundError:
+            return False
+        return True
 
     def mode(self, directory: str) -> int | None:
         return None

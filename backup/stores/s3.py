@@ -52,6 +52,14 @@ class S3Store(FsspecStore):
             found = self._list_objects(directory, "")  # some compatible stores refuse StartAfter
         return [(path, size) for path, size in found if path > after]
 
+    def has_location(self, root: str) -> bool:
+        bucket, _, prefix = f"{root}/".partition("/")
+        try:  # HeadBucket would need a permission on the whole bucket
+            self._fs.call_s3("list_objects_v2", Bucket=bucket, Prefix=prefix, MaxKeys=1)
+        except FileNotFoundError:
+            return False
+        return True
+
     def _list_objects(self, directory: str, after: str) -> list[tuple[str, int]]:
         bucket, _, prefix = f"{directory}/".partition("/")
         position = {"StartAfter": after.partition("/")[2]} if after else {}

@@ -109,6 +109,9 @@ class SftpStore:
         with suppress(FileNotFoundError, SFTPFailure):  # servers report a non-empty directory as a generic failure
             self._do(lambda sftp: sftp.rmdir(directory))
 
+    def has_location(self, root: str) -> bool:
+        return self.size(root) is not None
+
     def mode(self, directory: str) -> int | None:
         async def mode(sftp: SFTPClient) -> int | None:
             permissions = (await sftp.stat(directory)).permissions
@@ -162,8 +165,8 @@ async def _entries(sftp: SFTPClient, directory: str) -> list[tuple[str, SFTPAttr
     entries = []
     for entry in found:
         name, attributes = str(entry.filename), entry.attrs
-        if name in (".", ".."):
-            continue
+        if name.startswith(".") and not stat.S_ISREG(attributes.permissions or 0):
+            continue  # hidden directories and links are another program's, and may be unreadable
         if attributes.permissions is None or stat.S_ISLNK(attributes.permissions):
             try:
                 attributes = await sftp.stat(f"{directory}/{name}")

@@ -10,6 +10,7 @@ from __future__ import annotations
 import secrets
 from typing import Final, NamedTuple, Protocol
 
+LABEL: Final = "vault.json"
 PARTIAL_MARKER: Final = ".part-"  # marks the names of incomplete files
 DIRECTORY_MODE: Final = 0o700  # vaults hold all data and the users' credentials
 FILE_MODE: Final = 0o600
@@ -63,6 +64,9 @@ class ObjectStore(Protocol):
 
     def delete_empty(self, directory: str) -> None:
         """Recursively removes the directories that contain no objects, including `directory` itself."""
+
+    def has_location(self, root: str) -> bool:
+        """Whether the directory exists, or its bucket if directories are only name prefixes."""
 
     def mode(self, directory: str) -> int | None:
         """Returns the permission bits of a directory, or None if the store has none."""

@@ -30,6 +30,7 @@ from rewinddb.backup.vaults.compaction import HistoryMismatch
 from rewinddb.backup.vaults.key_filters import FILTERS
 from rewinddb.backup.vaults.lease import POLL_INTERVAL_S, LeaseHeld, WriterLease
 from rewinddb.backup.vaults.maintenance import Maintenance
+from rewinddb.backup.vaults.restorable import has_backup_since
 from rewinddb.backup.vaults.shipping import LastSegmentMissing, Shipper
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import LOG, MARKS
@@ -137,7 +138,8 @@ class ArchiveLoop:
             if shipper.shipped_index + 1 >= known.first_index:
                 self._pipe.send(ArchiveError(str(error)))  # a WAL file was just released; the next command retries
                 return
-            self._pipe.send(EntriesMissed(shipper.shipped_index + 1, known.first_index - 1))
+            if not has_backup_since(opened.vault, known.first_index - 1):
+                self._pipe.send(EntriesMissed(shipper.shipped_index + 1, known.first_index - 1))
             shipper.skip_to(known.first_index)
             return
         self._show_liveness(opened, known.last_index, idle_ms)

@@ -157,6 +157,13 @@ def survey(vault: Vault, contents: VaultContents | None = None) -> Restorable:
     return Restorable(contents, None)
 
 
+def has_backup_since(vault: Vault, log_index: int) -> bool:
+    """Whether an intact backup of the whole server includes that entry, so that later targets need no earlier log."""
+    contents = list_contents(vault)
+    intact = (image for image in contents.images if image.image not in contents.damage)
+    return any(image.is_whole_server and image.log_index >= log_index for image in intact)
+
+
 def confirm_written(vault: Vault, image: ImageManifest) -> None:
     """Raises NotRestorable unless the vault has a base backup and its chain in full. Lists nothing else."""
     if reason := Restorable(list_chain(vault, image), None).obstacle(image.image):

@@ -15,6 +15,7 @@ and use "/":
     expired/<index>                               the log after held backups was deleted up to this index
     damaged/log/<segment>                         segments that failed a check
     checks/<image>                                base backups that have been read in full once
+    deleted/<image>                               base backups that were deleted on purpose
 """
 
 from __future__ import annotations
@@ -23,21 +24,24 @@ import json
 import re
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit
 
 from rewinddb.backup.stores.factory import open_store
 from rewinddb.backup.stores.store import GROUP_AND_OTHER_BITS, PARTIAL_MARKER, ObjectStore, StoreTraits
+from rewinddb.backup.stores.store import LABEL as LABEL
 from rewinddb.backup.vaults.locations import local_directory
 from rewinddb.backup.vaults.sealing import DEFAULT_LEVEL, Keyring, digest, unseal
 from rewinddb.model.errors import BadSetting, RewindError, UnfitArchive
 from rewinddb.model.user_paths import has_variable
 
 FORMAT: Final = 1
-LABEL: Final = "vault.json"
 NAME: Final = re.compile(r"[A-Za-z0-9._-]+(/[A-Za-z0-9._-]+)*\Z")
+_OBJECT_NAME: Final = re.compile(r"(?!images/[^/]+\Z|erasures/(?![0-9a-f]{16}\Z))[A-Za-z0-9_/-]+((?<=/)vault\.json)?\Z")
+"""Excludes the files of other programs: no object but a label has a dot, and none is directly in `images`."""
 
 
 class VaultUnavailable(RewindError):
@@ -120,7 +124,8 @@ class Vault:
 
     def get(self, name: str, expected: str | None = None) -> bytes:
         """Returns an object's content. Raises UnfitArchive if it is damaged or its hash is not `expected`."""
-        return unseal(name, self.get_stored(name, expected), self.keyring, is_known=expected is not None)
+        with reading(name):
+            return unseal(name, self.get_stored(name, expected), self.keyring, is_known=expected is not None)
 
     def get_stored(self, name: str, expected: str | None = None) -> bytes:
         """Returns an object's stored bytes. Raises NotInVault if it does not exist."""
@@ -132,9 +137,12 @@ class Vault:
             except FileNotFoundError as error:
                 raise NotInVault(f"The vault {self.url} does not have {name}.") from error
 
-        stored = self._with_retries(f"read {name}", get)
-        if expected is not None and digest(stored) != expected:
-            raise UnfitArchive(f"{name} in {self.url} does not have the hash that its manifest says: it is damaged.")
+        with reading(name):
+            stored = self._with_retries(f"read {name}", get)
+            if expected is not None and digest(stored) != expected:
+                raise UnfitArchive(
+                    f"{name} in {self.url} does not have the hash that its manifest says: it is damaged."
+                )
         return stored
 
     def exists(self, name: str) -> bool:
@@ -144,7 +152,7 @@ class Vault:
     def names(self, directory: str) -> list[tuple[str, int]]:
         """Lists (name, size) of all objects below a directory, sorted. Raises VaultUnavailable, never returns a part.
 
-        Skips incomplete uploads, and foreign files whose names are not valid object names.
+        Skips incomplete uploads, and the files of other programs.
         """
         return _complete_objects(self._listed(directory))
 
@@ -152,13 +160,22 @@ class Vault:
         """Like `names`, for the objects that sort after `name` in its directory. That object need not exist."""
         return _complete_objects(self._listed(name.rpartition("/")[0], self._path(name)))
 
+    def files(self, directory: str) -> list[str]:
+        """Lists everything below a directory, including what `names` skips."""
+        return [name for name, _ in self._listed(directory)]
+
     def _listed(self, directory: str, after: str = "") -> list[tuple[str, int]]:
         found = self._with_retries(f"list {directory}", lambda store: store.files(self._path(directory), after))
         return sorted((path[len(self._root) + 1 :], size) for path, size in found)
 
     def directories(self, directory: str) -> list[str]:
         """Lists subdirectories, including empty ones, if the store has directories."""
-        return self._with_retries(f"list {directory}", lambda store: store.directories(self._path(directory)))
+        found = self._with_retries(f"list {directory}", lambda store: store.directories(self._path(directory)))
+        return list(filter(is_object_name, found))
+
+    def has_location(self) -> bool:
+        """Whether the vault's directory or bucket exists. Listings do not distinguish that from an empty one."""
+        return self._with_retries("check its location", lambda store: store.has_location(self._root))
 
     def permissions_warning(self) -> str:
         """Returns a warning if other OS users have access to the vault's directory, or else ""."""
@@ -238,8 +255,23 @@ class Vault:
         return f"{self._root}/{name}"
 
 
+@contextmanager
+def reading(name: str) -> Iterator[None]:
+    """Attributes the errors of the block to an object."""
+    try:
+        yield
+    except RewindError as error:
+        error.object_name = name
+        raise
+
+
+def is_object_name(name: str) -> bool:
+    """False for incomplete uploads and the files of other programs."""
+    return bool(_OBJECT_NAME.match(name) and NAME.match(name))
+
+
 def _complete_objects(listed: Iterable[tuple[str, int]]) -> list[tuple[str, int]]:
-    return [(name, size) for name, size in listed if PARTIAL_MARKER not in name and NAME.match(name)]
+    return [(name, size) for name, size in listed if is_object_name(name)]
 
 
 def parse_other_owner(error: str) -> str:

@@ -20,7 +20,7 @@ from rewinddb.backup.vaults.manifest import (
 )
 from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.sealing import MAGIC, MIN_OBJECT_BYTES, UnknownKey, digest, key_for, unseal
-from rewinddb.backup.vaults.vault import NotInVault, Vault
+from rewinddb.backup.vaults.vault import NotInVault, Vault, reading
 from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.errors import UnfitArchive
@@ -288,6 +288,11 @@ def check_keys(vault: Vault, segments: Collection[SliceName] | None = None) -> N
                 return
 
 
+def image_of(name: str) -> str | None:
+    """Returns the base backup to which an object belongs, if any."""
+    return name.split("/")[1] if name.startswith(f"{IMAGES}/") else None
+
+
 def manifest_name(image: str) -> str:
     return f"{IMAGES}/{image}/manifest"
 
@@ -298,9 +303,10 @@ def finished_name(image: str) -> str:
 
 def read_manifest(vault: Vault, image: str) -> ImageManifest:
     name = manifest_name(image)
-    manifest = decode(vault.get(name), name)
-    if manifest.image != image:
-        raise UnfitArchive(f"The manifest {name} belongs to the base backup {manifest.image}.")
+    with reading(name):
+        manifest = decode(vault.get(name), name)
+        if manifest.image != image:
+            raise UnfitArchive(f"The manifest {name} belongs to the base backup {manifest.image}.")
     return manifest
 
 
@@ -312,4 +318,5 @@ def is_stored_as(vault: Vault, manifest: ImageManifest, sha256: str) -> bool:
 
 
 def read_segment(vault: Vault, segment: SliceName) -> ArchivedSegment:
-    return decode_segment(vault.get(segment.name), segment)
+    with reading(segment.name):
+        return decode_segment(vault.get(segment.name), segment)

@@ -60,6 +60,12 @@ class WritableVault(Vault):
         self.put_stored(name, sealed.stored)
         return sealed.sha256, len(sealed.stored)
 
+    def put_marker(self, name: str) -> None:
+        """Stores an empty object of which only the name counts. It may exist, and others may be writing it too."""
+        stored = seal(name, b"", self.keyring, self.level).stored
+        if not self.exists(name):
+            self._write(f"write {name}", lambda store: store.write(self._path(name), stored, True))
+
     def put_stored(self, name: str, stored: bytes, sync_directory: bool = True, is_new: bool = False) -> None:
         """Stores sealed bytes. Unless `sync_directory`, a power loss before `sync` may lose the object.
 
@@ -93,7 +99,17 @@ class WritableVault(Vault):
 
     def delete_many(self, names: Iterable[str]) -> None:
         """Deletes those of the objects that exist, in as few requests as the store allows."""
-        paths, limit = [(name, self._path(name)) for name in names], self.traits.max_deletes
+        self._delete_paths([(name, self._path(name)) for name in names])
+
+    def delete_directory(self, directory: str) -> None:
+        """Deletes a directory with its objects, incomplete uploads and the files of other programs."""
+        names = [name for name in self.files(directory) if ".." not in name.split("/")]
+        self._delete_paths([(name, f"{self._root}/{name}") for name in names])
+        self.delete_empty(directory)
+
+    def _delete_paths(self, paths: list[tuple[str, str]]) -> None:
+        """Deletes objects, given as (name, path)."""
+        limit = self.traits.max_deletes
         for at in range(0, len(paths), limit):
             batch = paths[at : at + limit]
             self._write(f"delete {batch[0][0]}", methodcaller("delete", *(path for _, path in batch)))

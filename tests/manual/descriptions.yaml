@@ -61,6 +61,8 @@ issues:
   backup_vault_unavailable: "The log cannot be archived to a vault. See [Troubleshooting](troubleshooting.md#vaults-and-backups)"
   backup_verify_failed: The last [verification](verification.md) failed
   backup_drill_failed: The last [restore drill](verification.md) failed
+  backup_retention_failed: The last run of a vault's [retention policy](retention.md#safeguards) failed. Remove the cause, and run `rewinddb expire`
+  backup_task_failed: The last scheduled `sync`, `consolidate` or `synthesise` of a vault failed
   branch_failed: A branch's process does not start. See `branches/NAME/server.log` in the data directory
   branch_is_a_copy: A branch shares less than half of its files, and has at least 64 MB of its own
   branch_port_taken: Another program uses a branch's port

@@ -218,8 +218,8 @@ class BackupRunner:
         images = [_stored_image(vault, image, outcome) for vault, outcome in complete]
         job.row = replace(job.row, images=images)  # even if the job fails: these copies must expire eventually
         for vault, outcome in complete:
-            if vault.missing is not None and not outcome.selection and (job.row.log_index or 0) >= vault.missing[1]:
-                self._clear_missing(vault)
+            if not outcome.selection:
+                self._clear_missing(vault, job.row.log_index or 0)
         errors = [error for vault, error in failed if vault.required]
         if errors or not complete:
             raise RewindError(job.row.describe_failure("; ".join(errors or [error for _, error in failed])))
@@ -227,11 +227,12 @@ class BackupRunner:
         warnings += [error for _, error in failed]
         return replace(job.row, rows=totals.rows, bytes=totals.bytes, warnings=warnings, tables_done=totals.tables)
 
-    def _clear_missing(self, seen: VaultDocument) -> None:
-        """Records that a new whole-server backup follows the gap in a vault's log, unless there is a newer gap."""
+    def _clear_missing(self, seen: VaultDocument, log_index: int) -> None:
+        """Clears a gap in a vault's log that precedes a new whole-server backup, even one found while it was taken."""
 
         def clear(vault: VaultDocument) -> VaultDocument:
-            return replace(vault, missing=None) if (vault.url, vault.missing) == (seen.url, seen.missing) else vault
+            is_bridged = vault.url == seen.url and vault.missing is not None and vault.missing[1] <= log_index
+            return replace(vault, missing=None) if is_bridged else vault
 
         self._context.documents.update(VAULTS, seen.id, clear).addErrback(ignore_logged_failure)
 

@@ -69,10 +69,11 @@ def first_block(vault: Vault, image: str) -> str:
 
 def test_retention_keeps_ancestors_but_not_their_log(vault, history):
     taken = take(history, vault, "FIFII")
+    *_, newest = list_contents(vault).segments
     result = expire(vault, KEEP_ONE, NOW_MS).expiry
     assert (list(result.images), names(vault)) == (taken[:2], taken[2:])
     assert result.kept[taken[2]] == f"the base backup {taken[4]} depends on it"
-    assert list_contents(vault).segments == () and verify(vault, FILES, no_progress).problems == []
+    assert list_contents(vault).segments == (newest,) and verify(vault, FILES, no_progress).problems == []
     listed = [(one.kind, one.depends_on) for one in list_vault(vault).images]
     assert listed == [("full", None), ("incremental", taken[2]), ("incremental", taken[3])]
 

@@ -20,10 +20,11 @@ from rewinddb.backup.recovery.sources import vault_history
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.plan import LogEndsEarly, LogGap, StopPoint
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.errors import RewindError, UnfitArchive
+from tests.backup.faults import at_operation, make_faulty
 from tests.backup.history_requests import log_info
 from tests.backup.random_history import CLUSTER
 from tests.backup.recovery.test_row_histories import Server
@@ -296,3 +297,20 @@ def test_histories_are_compared_at_last_common_entry(tmp_path: Path) -> None:
     assert [differs(first, 8) for first in (6, 7)] == [6, None]
     other.damage(names[1])
     assert differs(1, 8) is None
+
+
+@pytest.mark.parametrize("has_fallback", [False, True])
+def test_unreadable_entry_does_not_hide_a_diverged_history(tmp_path: Path, has_fallback: bool) -> None:
+    other, server = ScriptedHistory(tmp_path).fill(6), ScriptedHistory(tmp_path).fill(3)
+    names = other.ship((1, 4), (5, 6))
+    other.image(1)
+    for _ in range(5):
+        server.write(put_row(2, 1))
+    info = server.place(1, 8)
+    vault = with_local_fallback(vault_history(other.vault), info if has_fallback else None)
+    make_faulty(other.vault, at_operation(1, "before", ("read",)))
+    with pytest.raises(VaultUnavailable):
+        check_same_history(vault, local_history(info))
+    other.damage(names[1])
+    with pytest.raises(DivergedHistory, match="entry 4 "):
+        check_same_history(vault, local_history(info))

@@ -17,7 +17,7 @@ from rewinddb.backup.recovery.restore_plan import (
 )
 from rewinddb.backup.vaults.plan import NoBaseImage
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.vault import VaultUnavailable
+from rewinddb.backup.vaults.vault import VaultUnavailable, reading
 from rewinddb.model.errors import RewindError, UnfitArchive
 from tests.backup.scripted_history import ScriptedHistory, ignore_progress, second
 
@@ -31,9 +31,9 @@ def plan(past: ScriptedHistory, to: str = "latest", base: str | None = None, *se
     return plan_from_vault(past.vault, parse_recovery_target(to, 0), base, selected)
 
 
-def hinted(planned: RestorePlan, error: RewindError) -> tuple[str | None, str]:
+def hinted(planned: RestorePlan, error: RewindError, name: str = "") -> tuple[str | None, str]:
     """Returns the base backup that the error blames, and its hint."""
-    with pytest.raises(RewindError) as caught, suggesting_workarounds(planned):
+    with pytest.raises(RewindError) as caught, suggesting_workarounds(planned), reading(name):
         raise error
     assert caught.value.message == error.message
     return getattr(caught.value, "image", None), caught.value.hint
@@ -42,7 +42,7 @@ def hinted(planned: RestorePlan, error: RewindError) -> tuple[str | None, str]:
 @pytest.mark.parametrize("kind", [UnfitArchive, VaultUnavailable])
 def test_suggested_image_is_newest_older_one_that_reaches_target(past: ScriptedHistory, kind: type) -> None:
     def other(image: str, *names: str) -> tuple[str | None, str]:
-        found, hint = hinted(plan(past, "latest", None, *names), kind(f"images/{image}/t1/0 is damaged."))
+        found, hint = hinted(plan(past, "latest", None, *names), kind("Damaged."), f"images/{image}/t1/0")
         return found, hint.rpartition("--image ")[2]
 
     past.image(1)
@@ -66,7 +66,7 @@ def test_damaged_segment_suggests_preceding_index(past: ScriptedHistory) -> None
     names = past.ship((1, 4), (5, 9), (10, 12))
     for name, index in zip(names, (2, 4, 9), strict=True):
         hint = f"The log before it can be restored: `--to index:{index}`."
-        assert hinted(plan(past), VaultUnavailable(f"{name} is gone.")) == (None, hint)
+        assert hinted(plan(past), VaultUnavailable("Gone."), name) == (None, hint)
     assert hinted(plan(past), UnfitArchive("Something else.", "Its hint.")) == (None, "Its hint.")
 
 
@@ -84,8 +84,9 @@ def test_damage_outside_images_is_not_retried(past: ScriptedHistory) -> None:
 
     with pytest.raises(DamagedImage):
         retry_with_older_image(plan_latest, work, ignore_progress)
-    for message, image in (("images/a/t1/0 is gone.", "a"), ("log/0001 is gone.", None)):
-        with pytest.raises(RewindError) as caught, reporting_damaged_images():
+    message = "The vault file:///srv/images/main/vault failed."
+    for name, image in (("images/a/t1/0", "a"), ("log/0001", None)):
+        with pytest.raises(RewindError) as caught, reporting_damaged_images(), reading(name):
             raise VaultUnavailable(message, "Look.")
         assert (str(caught.value), caught.value.as_plain().get("image")) == (f"{message} Look.", image)
 

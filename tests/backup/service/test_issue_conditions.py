@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from rewinddb.backup.service.archiver import ArchiveStatus
-from rewinddb.backup.service.documents import BACKUPS, TASKS, new_task
+from rewinddb.backup.service.documents import BACKUPS, SCHEDULES, TASKS, ScheduleDocument, new_task
 from rewinddb.backup.service.issues import BackupIssues
 from rewinddb.backup.service.vault_inventory import VaultInventory
 from rewinddb.backup.vaults.inventory import ListedLog, VaultListing
@@ -37,10 +37,10 @@ class Server(ScriptedServer):
     def kinds(self, **arguments):
         return [issue.kind for issue in self.issues(**arguments)]
 
-    def add_task(self, task, state, ago_ms=0, vaults=("main",)):
+    def add_task(self, task, state, ago_ms=0, vaults=("main",), **fields):
         finished = Timestamp.at(self.now_ms - ago_ms) if state in (FAILED, SUCCESSFUL) else None
         job = replace(new_task(task, [*vaults], 0, "admin"), state=state, finished=finished, error=f"{ago_ms} ago")
-        self.put(TASKS, job)
+        self.put(TASKS, replace(job, **fields))
         return job
 
 
@@ -130,9 +130,28 @@ def test_failure_in_a_vault_that_was_replaced_is_not_reported(server):
 
 
 def test_last_finished_task_of_each_kind_decides(server):
-    server.change_vault(added=Timestamp.at(server.now_ms))
     tasks = [("verify", SUCCESSFUL), ("verify", FAILED), ("drill", FAILED), ("drill", SUCCESSFUL), ("expire", FAILED)]
     for ago_ms, (task, state) in enumerate(tasks, 1):
         server.add_task(task, state, ago_ms, vaults=("main", "removed"))
     [issue] = server.issues()
     assert (issue.kind, issue.is_critical, issue.info["error"]) == ("backup_drill_failed", True, "3 ago")
+
+
+@pytest.mark.parametrize(("task", "kind"), [("verify", "backup_verify_failed"), ("expire", "backup_retention_failed")])
+def test_success_in_one_vault_does_not_hide_a_failure_in_another(server, task, kind):
+    for name in ("main", "far"):
+        server.add_vault(name, retention={"keep_images": 1})
+    server.add_task(task, FAILED, 3, vaults=("main", "far"), result={"far": {}})
+    assert server.kinds() == [kind]
+    server.add_task(task, SUCCESSFUL, 2, vaults=("far",))
+    assert server.kinds() == [kind]
+    server.add_task(task, SUCCESSFUL, 1)
+    assert server.kinds() == []
+
+
+@pytest.mark.parametrize("task", ["sync", "consolidate", "synthesise"])
+def test_failure_of_a_scheduled_task_is_reported_while_its_schedule_is_enabled(server, task):
+    server.add_task(task, FAILED, schedule="s")
+    for enabled, kinds in ((True, ["backup_task_failed"]), (False, [])):
+        server.put(SCHEDULES, ScheduleDocument(id="s", name="s", cron="", action=task, enabled=enabled, last_due_ms=0))
+        assert server.kinds() == kinds

@@ -1,10 +1,14 @@
 """Every state in which data may be lost raises an issue, which ends with the state."""
 
+import shutil
+
 import pytest
 from rethinkdb import r
 
+from rewinddb.backup.images.named_deletion import delete_images
 from rewinddb.backup.service.archiver import BROKEN
 from rewinddb.backup.service.documents import VAULTS
+from rewinddb.backup.vaults.retention import RetentionPolicy
 from tests.backup.service.fake_server import SYSTEM
 from tests.backup.vault_kit import OfflineVault
 
@@ -136,3 +140,44 @@ def test_refused_vault_of_another_cluster_is_reported(world):
     world.until(lambda: list(alarms(world)) == ["backup_vault_of_other_cluster"])
     world.add_vault()
     world.until(lambda: "backup_vault_of_other_cluster" not in alarms(world))
+
+
+@pytest.mark.parametrize("retention", [None, {"keep_images": 1}])
+def test_vault_with_a_backup_after_the_released_log_is_not_broken(backed, retention):
+    world = backed
+    world.shipped()
+    world.ask(SYSTEM.table("vaults").update({"pause": True, "retention": retention}))
+    world.until(lambda: world.vault()["state"] == "paused")
+    release_log(world)
+    world.do("backups", full=True)
+    world.do("backup_tasks", task="expire")
+    world.ask(SYSTEM.table("vaults").update({"pause": False}))
+    world.shipped()
+    assert (world.vault()["state"], alarms(world)) == ("ok", {})
+
+
+def test_failed_retention_is_an_issue_until_it_succeeds(backed):
+    world = backed
+    [manifest] = world.path.glob("main/images/*/manifest")
+    intact = manifest.read_bytes()
+    manifest.write_bytes(b"damaged")
+    world.ask(SYSTEM.table("vaults").update({"retention": {"keep_images": 1}}))
+    assert world.do("backups", full=True)["state"] == "successful"
+    [issue] = world.until(lambda: [one for one in world.service.issues() if one.kind == "backup_retention_failed"])
+    assert issue.about == "main" and manifest.parent.name in issue.description
+    manifest.write_bytes(intact)
+    world.do("backup_tasks", task="expire", dry_run=True)
+    assert world.service.issues() == [issue]
+    world.do("backup_tasks", task="expire")
+    assert world.service.issues() == []
+
+
+def test_backup_that_a_tool_deleted_is_expired_and_a_vanished_one_is_lost(backed):
+    world = backed
+    deleted, vanished, kept = (world.do("backups", full=True)["images"][0]["image"] for _ in range(3))
+    delete_images(OfflineVault(world.url("main")), [deleted], RetentionPolicy(), world.now_ms)
+    shutil.rmtree(world.path / "main/images" / vanished)
+    world.do("backup_tasks", task="look")
+    images = world.ask(SYSTEM.table("backups").concat_map(lambda row: row["images"]).coerce_to("array"))
+    flags = {one["image"]: one.keys() & {"lost", "expired"} for one in images}
+    assert (flags[deleted], flags[vanished], flags[kept]) == ({"expired"}, {"lost"}, set())

@@ -130,6 +130,7 @@ def test_cancellation_between_vaults_skips_the_second_and_records_the_first(serv
     job, done = server.start("expire", "main", "far")
     server.workers[0].done.callback(DeletionReport(images=["a"], dry_run=False))
     job.cancel("enough")
+    server.apply_all()
     server.workers[1].done.callback(listing())
     assert (str(outcome_of(done)), len(server.workers)) == ("enough", 2)
     assert [bool(image.expired) for image in server.all(BACKUPS)["a"].images] == [True, False]

@@ -446,7 +446,7 @@ def test_sftp_listing_without_attributes_is_completed_by_stat(far, tmp_path, mon
         return [asyncssh.SFTPName(name) for name in names]
 
     monkeypatch.setattr(asyncssh.SFTPClient, "readdir", names_only)
-    assert far.names("images") == [("images/a", 4), ("images/one/0", 4)]
+    assert far.names("images") == [("images/one/0", 4)] and far.files("images") == ["images/a", "images/one/0"]
 
 
 def test_sftp_without_fsync_is_accepted_but_a_failed_fsync_is_not(far, sftp, tmp_path):
