@@ -8,7 +8,10 @@ from rethinkdb import r
 
 from integration.backup_kit import SYSTEM, add_vault, done, shipped, until, vault
 from integration.store_kit import BUCKET, s3, sftp, use_a_vault  # noqa: F401
+from rewinddb.app.new_cluster.bootstrap_job import restore_newest
+from rewinddb.backup.vaults.access import access_for_url
 from rewinddb.backup.vaults.sealing import key_id, new_key
+from rewinddb.backup.vaults.vault import VaultUnavailable
 from tests.backup.sftp_server import PASSWORD
 
 pytestmark = pytest.mark.timeout(400)  # each child process imports the store's client again
@@ -72,6 +75,20 @@ def test_vault_on_sftp(start, tmp_path, sftp):  # noqa: F811
     until(lambda: vault(conn)["state"] == "ok")
     shipped(conn)
     assert "hunter" not in server.output
+
+
+def test_mistyped_bootstrap_vault_is_not_an_empty_one(tmp_path, s3, sftp):  # noqa: F811
+    def bootstrap(url, options):
+        (file := tmp_path / "options.json").write_text(json.dumps(options))
+        return restore_newest(access_for_url(url, options_file=str(file)), "", tmp_path / "staging", print)
+
+    for empty, mistyped, options in (
+        (f"s3://{BUCKET}/new", f"s3://{BUCKET}x/new", s3[0]),
+        (sftp.url(tmp_path), sftp.url(tmp_path / "x"), {"password": sftp.password, "known_hosts": None}),
+    ):
+        assert bootstrap(empty, options) is None
+        with pytest.raises(VaultUnavailable, match="does not exist"):
+            bootstrap(mistyped, options)
 
 
 def test_new_key_is_used_immediately(start, tmp_path):

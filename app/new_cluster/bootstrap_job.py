@@ -22,6 +22,8 @@ import msgspec
 
 from rewinddb.app.new_cluster.bootstrap import BootstrapRequest, bootstrap_vault_access
 from rewinddb.app.new_cluster.restore_directory import NewCluster, restore_to_directory
+from rewinddb.app.new_cluster.separation import successor_effects
+from rewinddb.app.new_cluster.successor_vault import adopt_vault
 from rewinddb.backup.recovery.restore_plan import RestorePlan, plan_from_vault, retry_with_older_image
 from rewinddb.backup.vaults.access import VaultAccess, open_vault
 from rewinddb.backup.vaults.archive_job import MARK_INTERVAL_S
@@ -33,12 +35,13 @@ from rewinddb.backup.vaults.lineage import (
     later_writers,
     list_cluster_archives,
 )
-from rewinddb.backup.vaults.locations import local_directory
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.vault import LABEL, Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import list_segments
+from rewinddb.backup.vaults.vault_contents import IMAGES, list_segments
 from rewinddb.backup.vaults.vault_time import log_end_ms
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import WallClock
+from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_size, format_time, plural
 from rewinddb.os_calls import wall_seconds
@@ -67,9 +70,6 @@ def restore_newest(
     def now_ms() -> int:
         return int(1000 * now_s())
 
-    directory = local_directory(base_url(access.url))
-    if directory is not None and not Path(directory).is_dir():
-        raise VaultUnavailable(f"The directory {directory} does not exist.", "Mount it; for a first start, create it.")
     archives = list_cluster_archives(access.url, open_at)
     for unknown in (one for one in archives if not one.has_label):
         raise AmbiguousLineage(
@@ -78,7 +78,9 @@ def restore_newest(
         )
     archive = current_archive(archives, access.url, cluster)
     if archive is None:
+        _check_empty(open_at(base_url(access.url)))
         say(f"The vault {access.url} is empty, so the cluster starts without data")
+        say(f"Warning: nothing is backed up until you run `rewinddb vault add NAME {shlex.quote(access.url)}`")
         return None
     if not archive.has_backup:
         raise RewindError(
@@ -97,9 +99,13 @@ def restore_newest(
             f"current one, start again with empty data directories and --bootstrap-cluster {other.cluster_id}"
         )
 
+    def first_effects(catalog: Catalog, cluster_id: str, log_index: int) -> list[Effect]:
+        adopt_vault(catalog, access, vault.label(), say)
+        return successor_effects(catalog, cluster_id, log_index, now_ms(), archive.cluster_id)
+
     def restore(planned: RestorePlan) -> NewCluster:
         say(f"Restoring the cluster {archive.cluster_id} from {archive.url}: {format_size(planned.stored_bytes)}")
-        return restore_to_directory(planned, staging, _progress(say), now_ms, archive.cluster_id)
+        return restore_to_directory(planned, staging, _progress(say), now_ms, first_effects)
 
     latest = parse_recovery_target("latest", now_ms())
     _, made = retry_with_older_image(lambda without: plan_from_vault(vault, latest, without=without), restore, say)
@@ -111,6 +117,20 @@ def restore_newest(
         f"({format_time(rebuilt.time_ms)}). Later writes of the cluster {archive.cluster_id}, if any, are lost"
     )
     return made
+
+
+def _check_empty(vault: Vault) -> None:
+    """Raises RewindError unless a location without a label and backups is a new vault."""
+    if not vault.has_location():
+        raise VaultUnavailable(
+            f"The directory or bucket of {vault.url} does not exist.",
+            "Check the URL, and that its volume is mounted. For a first start, create it.",
+        )
+    if list_segments(vault) or vault.names(IMAGES):
+        raise RewindError(
+            f"{vault.url} holds parts of a vault, but neither {LABEL} nor a complete backup.",
+            "If it is a copy, complete it. To start without data, use an empty vault.",
+        )
 
 
 def _check_no_writer(vault: Vault, archive: ClusterArchive) -> None:

@@ -16,13 +16,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from rewinddb.app.new_cluster.separation import successor_effects
 from rewinddb.backup.images.image_loading import Progress, max_worker_count
 from rewinddb.backup.recovery.index_build import BuiltIndexes, check_and_build_indexes
 from rewinddb.backup.recovery.partial_restore import MissingData, PartialRestorePlan, rebuild_from_partial_backups
 from rewinddb.backup.recovery.rebuild import RebuildResult, rebuild
 from rewinddb.backup.recovery.restore_plan import RestorePlan, suggesting_workarounds
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting, DiskFull
 from rewinddb.model.formatting import format_size
 from rewinddb.os_calls import sync_path
@@ -33,6 +33,9 @@ from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
 
 MIN_FREE_BYTES: Final = 256 << 20
+
+FirstEffects = Callable[[Catalog, str, int], list[Effect]]
+"""Returns the effects of a new cluster's first entry, given the restored catalog, its ID and the restored log index."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,12 +70,11 @@ def restore_to_directory(
     data_dir: Path,
     progress: Progress,
     now_ms: Callable[[], int],
-    predecessor: str = "",
+    first_effects: FirstEffects = lambda catalog, cluster_id, log_index: copy_effects(catalog, cluster_id),
 ) -> NewCluster:
     """Atomically creates `data_dir` for a new cluster with the data at the planned recovery target.
 
-    `predecessor` is the ID of a lost cluster whose vaults, schedules and alerts the new one takes over. Raises
-    BadSetting, FolderInUse (a concurrent restore into the directory), UnfitArchive, VaultUnavailable or DiskFull.
+    Raises BadSetting, FolderInUse (a concurrent restore), UnfitArchive, VaultUnavailable or DiskFull.
     """
     began_s = time.monotonic()
     data_dir = data_dir.absolute()
@@ -88,11 +90,7 @@ def restore_to_directory(
                 rebuilt = rebuild(planned.source, directory.rows, progress, workers=max_worker_count())
         catalog = _read_catalog(directory.rows)
         indexes = check_and_build_indexes(directory.rows, catalog, progress)
-        cluster_id = directory.identity.cluster_id
-        if predecessor:
-            effects = successor_effects(catalog, cluster_id, rebuilt.log_index, now_ms(), predecessor)
-        else:
-            effects = copy_effects(catalog, cluster_id)
+        effects = first_effects(catalog, directory.identity.cluster_id, rebuilt.log_index)
         create_log(directory.log, rebuilt.log_index, rebuilt.raft_term, effects, now_ms())
         sync_path(directory.path)
         check_empty(data_dir)

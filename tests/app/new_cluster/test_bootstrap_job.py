@@ -1,5 +1,6 @@
 """A bootstrap vault is restored, found empty or refused. It is never mistaken for an empty one."""
 
+import shutil
 from dataclasses import replace
 from pathlib import Path
 
@@ -7,6 +8,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.app.new_cluster.bootstrap_job import restore_newest
+from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.vaults.access import access_for_url
 from rewinddb.backup.vaults.lineage import cluster_location
 from rewinddb.backup.vaults.sealing import UnknownKey
@@ -18,9 +20,14 @@ from tests.backup.service.fake_server import SYSTEM
 
 
 @pytest.fixture
-def bootstrap(tmp_path):
+def said():
+    return []
+
+
+@pytest.fixture
+def bootstrap(tmp_path, said):
     def run(access, meanwhile=lambda seconds: None):
-        return restore_newest(access, "", tmp_path / "staging", lambda line: None, sleep=meanwhile)
+        return restore_newest(access, "", tmp_path / "staging", said.append, sleep=meanwhile)
 
     return run
 
@@ -35,14 +42,19 @@ def fill(world, **vault):
     return access_for_url(world.url("main"))
 
 
-def test_the_successor_keeps_the_vault_and_queues_a_backup(world, bootstrap):
-    made = bootstrap(fill(world))
-    assert made.rebuilt.rows == 1
+def first_catalog(made):
     store, catalog = LogStore(made.data_dir / "log", made.rebuilt.log_index), made.rebuilt.catalog
     [first] = store.entries(made.rebuilt.log_index + 1, store.last_index() + 1, 1 << 20)
     store.close()
     for effect in decode(first.data)[1]:
         catalog.apply(effect)
+    return catalog
+
+
+def test_the_successor_keeps_the_vault_and_queues_a_backup(world, bootstrap, said):
+    made = bootstrap(fill(world))
+    assert made.rebuilt.rows == 1 and not [line for line in said if line.startswith("Warning")]
+    catalog = first_catalog(made)
     [vault], [schedule] = (catalog.documents(name).values() for name in ("vaults", "backup_schedules"))
     assert vault["url"] == cluster_location(world.url("main"), made.cluster_id, world.folder.identity.cluster_id)
     assert schedule["enabled"]
@@ -89,3 +101,34 @@ def test_an_encrypted_vault_needs_its_passphrase(world, bootstrap, tmp_path):
     with pytest.raises(UnknownKey):
         bootstrap(access)
     assert bootstrap(replace(access, passphrase_file=str(tmp_path / "passphrase"))).rebuilt.rows == 1
+
+
+@pytest.mark.parametrize("name", ["main", "bootstrap"])
+def test_the_successor_archives_into_the_copy_that_it_came_from(world, bootstrap, said, tmp_path, name):
+    fill(world, options={"auto_mkdir": False})
+    world.stop_children()
+    label = shutil.copytree(tmp_path / "main", tmp_path / "copy") / "vault.json"
+    if name == "bootstrap":  # a vault that the cluster does not know
+        label.write_text(label.read_text().replace('"id": "', '"id": "0'))
+    made = bootstrap(access_for_url(world.url("copy")))
+    catalog = first_catalog(made)
+    vaults = {vault.name: (vault.url, vault.options) for vault in VAULTS.all(catalog).values()}
+    assert vaults[name] == (cluster_location(world.url("copy"), made.cluster_id, world.folder.identity.cluster_id), {})
+    assert [job["vaults"] for job in catalog.documents("backups").values()] == [sorted({"main", name})]
+    assert any(line.startswith(f"Warning: {world.url('copy')}") for line in said)
+
+
+def test_paused_vault_gets_a_warning(world, bootstrap, said):
+    access = fill(world)
+    world.ask(SYSTEM.table("vaults").update({"pause": True}))
+    world.do("backups")
+    bootstrap(access)
+    assert any("`rewinddb vault resume main`" in line for line in said)
+
+
+def test_incomplete_copy_is_not_an_empty_vault(world, bootstrap, tmp_path):
+    fill(world)
+    world.stop_children()
+    shutil.copytree(tmp_path / "main/log", tmp_path / "copy/log")
+    with pytest.raises(RewindError, match="parts of a vault"):
+        bootstrap(access_for_url(world.url("copy")))

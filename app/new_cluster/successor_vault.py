@@ -1,0 +1,58 @@
+"""Makes a cluster that was restored from `bootstrap.vault` archive into that vault.
+
+Invariant: the same setting finds the new cluster's writes after the next loss, or a warning says why not. The restored
+documents alone do not ensure that: in a copy of a vault, they name the location of the original.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from itertools import chain, count
+from typing import Final
+from uuid import uuid4
+
+from rewinddb.backup.service.documents import VAULTS, VaultDocument
+from rewinddb.backup.vaults.access import VaultAccess
+from rewinddb.backup.vaults.lineage import base_url
+from rewinddb.backup.vaults.vault import Label
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace
+
+ADDED_NAME: Final = "bootstrap"
+
+
+def adopt_vault(catalog: Catalog, source: VaultAccess, label: Label | None, say: Callable[[str], None]) -> None:
+    """Changes a restored catalog so that one of its vaults is at `source`, which has this label."""
+    vaults, url = VAULTS.all(catalog).values(), base_url(source.url)
+    if all(base_url(vault.access.url) != url for vault in vaults):
+        vault = next((vault for vault in vaults if vault.label == label), None)
+        if vault is None:
+            vault = VaultDocument(id=str(uuid4()), name=_free_name([vault.name for vault in vaults]), url=url)
+            say(
+                f"Warning: {url} is none of the restored cluster's vaults. It is added as vault {vault.name}, without "
+                "a retention policy"
+            )
+        else:
+            say(
+                f"Warning: {url} is a copy of vault {vault.name}. The cluster archives into it from now on, and no "
+                f"longer into {base_url(vault.url)}. Stop any job that overwrites the copy"
+            )
+        catalog.apply(VAULTS.put(catalog, vault.id, _relocate(vault, source)))
+    for vault in VAULTS.all(catalog).values():
+        if vault.pause:
+            say(
+                f"Warning: vault {vault.name} is paused, so new writes cannot be restored from it. Run `rewinddb vault "
+                f"resume {vault.name}` and `rewinddb backup`"
+            )
+
+
+def _relocate(vault: VaultDocument, source: VaultAccess) -> VaultDocument:
+    """The former location's credentials are dropped. Encryption is never turned off."""
+    if source.key_file or source.passphrase_file:
+        vault = replace(vault, key_file=source.key_file, passphrase_file=source.passphrase_file)
+    return replace(vault, url=source.url, options_file=source.options_file, options={}, environment={})
+
+
+def _free_name(taken: Collection[str]) -> str:
+    names = chain([ADDED_NAME], (f"{ADDED_NAME}-{number}" for number in count(2)))
+    return next(name for name in names if name not in taken)
