@@ -16,8 +16,8 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlError
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the term registry)
 from rewinddb.reql.ids import Term
-from rewinddb.reql.index_suggestion import IndexSuggestion, python_string, suggest_index
 from rewinddb.reql.permissions import SYSTEM_DB
+from rewinddb.reql.planner.advice import IndexSuggestion, python_string, suggest_index
 from rewinddb.reql.query_parser import parse_query
 from rewinddb.reql.query_text import query_text, redact
 from rewinddb.reql.responses import Response

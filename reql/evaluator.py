@@ -28,10 +28,10 @@ from rewinddb.reql.feeds.cursor import FeedCursor
 from rewinddb.reql.feeds.row_feeds import is_shareable, projection_of
 from rewinddb.reql.historical_permissions import HistoricalPermissions
 from rewinddb.reql.ids import Term
-from rewinddb.reql.index_suggestion import default_db_name
 from rewinddb.reql.nodes import Node, convert_at_path
 from rewinddb.reql.noreply_order import NoreplyOrder, connection_of
 from rewinddb.reql.parallel_scan import PartScan, ScanStrategy, read_all
+from rewinddb.reql.planner.advice import default_db_name
 from rewinddb.reql.point_get import compile_point_get
 from rewinddb.reql.profile import STREAM, TimedData, describe, is_profile_requested
 from rewinddb.reql.query_parser import LARGE_QUERY_BYTES, parse_query

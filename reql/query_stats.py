@@ -20,8 +20,8 @@ import msgspec
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.users import USERS
-from rewinddb.reql.index_suggestion import IndexSuggestion, suggest_index
 from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.planner.advice import IndexSuggestion, suggest_index
 from rewinddb.reql.query_text import ShapeTexts
 from rewinddb.reql.responses import ATOM, DoneCallback, Response
 

@@ -19,8 +19,8 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node
 from rewinddb.reql.permissions import SYSTEM_DB
-from rewinddb.reql.planned_reads import ALL_KEYS, PlannedRead
-from rewinddb.reql.planner import RowFilter, TableIndexes, plan_scan
+from rewinddb.reql.planner.reads import ALL_KEYS, PlannedRead
+from rewinddb.reql.planner.rules import RowFilter, TableIndexes, plan_scan
 from rewinddb.reql.prefetch import prefetch_rows, prefetch_scan
 from rewinddb.reql.row_sources import FIRST_CHUNK, MAX_CHUNK, IteratorStream, Rows, Stream, chunked
 from rewinddb.reql.traffic import TableCounters

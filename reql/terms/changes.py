@@ -27,8 +27,8 @@ from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, PolledFeed, app
 from rewinddb.reql.geo.lookups import IntersectingRows
 from rewinddb.reql.ids import Term
 from rewinddb.reql.index_functions import index_function
-from rewinddb.reql.key_sets import Equalities
 from rewinddb.reql.nodes import Node
+from rewinddb.reql.planner.key_sets import Equalities
 from rewinddb.reql.prefetch import prefetch_rows
 from rewinddb.reql.registry import CONSTANT_NOW, NEVER, SINGLE_SERVER, TermSpec, fail, special
 from rewinddb.reql.responses import ATOM_FEED, SEQUENCE_FEED

@@ -14,11 +14,11 @@ from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlEmptyUserError, ReqlError, ReqlNonExistenceError
 from rewinddb.model.index_function import Fields
-from rewinddb.reql.conditions import pattern_condition
-from rewinddb.reql.key_sets import KeySets, flat_key_sets, key_sets
 from rewinddb.reql.partial_decoding import fields_read
-from rewinddb.reql.planner import TableIndexes
-from rewinddb.reql.predicate_keys import FunctionCondition
+from rewinddb.reql.planner.conditions import pattern_condition
+from rewinddb.reql.planner.key_sets import KeySets, flat_key_sets, key_sets
+from rewinddb.reql.planner.predicate_keys import FunctionCondition
+from rewinddb.reql.planner.rules import TableIndexes
 from rewinddb.reql.row_code import USE_FALLBACK
 from rewinddb.reql.values import DATUM_TYPES, Func, NativeFunc, yielding_rows
 

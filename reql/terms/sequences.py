@@ -13,10 +13,10 @@ from rewinddb.reql.chunk_size import ChunkSize
 from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
-from rewinddb.reql.key_sets import Equalities, scalar_fields
 from rewinddb.reql.literals import is_func
 from rewinddb.reql.nodes import Node, combined_determinism, convert_at_path, convert_value, producer_path
 from rewinddb.reql.partial_decoding import fields_read
+from rewinddb.reql.planner.key_sets import Equalities, scalar_fields
 from rewinddb.reql.registry import CONSTANT_NOW, TERMS, fail, special, term
 from rewinddb.reql.row_code import ROWS_PER_YIELD
 from rewinddb.reql.row_sources import (

@@ -12,8 +12,8 @@ from typing import Any, Final, NamedTuple
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import TIME_KEY, after_prefix, index_key_bytes, prefix_range
-from rewinddb.reql.conditions import AllOf, Comparison, Condition, FieldPath, Subject, field_path, field_subject
 from rewinddb.reql.ids import Term
+from rewinddb.reql.planner.conditions import AllOf, Comparison, Condition, FieldPath, Subject, field_path, field_subject
 
 LOWEST: Final = b""
 HIGHEST: Final = b"\xff"

@@ -13,7 +13,9 @@ from typing import Any, Final
 import msgspec
 
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.reql.conditions import (
+from rewinddb.reql.ids import Term
+from rewinddb.reql.permissions import SYSTEM_DB
+from rewinddb.reql.planner.conditions import (
     AllOf,
     Comparison,
     Condition,
@@ -24,8 +26,6 @@ from rewinddb.reql.conditions import (
     index_subject,
     pattern_condition,
 )
-from rewinddb.reql.ids import Term
-from rewinddb.reql.permissions import SYSTEM_DB
 from rewinddb.reql.query_parser import parse_query
 
 MAX_ANALYZED_BYTES: Final = 8 << 10  # the analysis runs on the main thread, and is quadratic in the nesting depth

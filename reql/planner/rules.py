@@ -15,11 +15,11 @@ from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.errors import NotLeader, ReqlOpFailedError
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import prefix_range
-from rewinddb.reql.conditions import Subject, element_of, field_path, field_subject, index_subject
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
-from rewinddb.reql.key_sets import HIGHEST, LOWEST, MAX_KEYS, KeySet, KeySets, restrict
-from rewinddb.reql.planned_reads import (
+from rewinddb.reql.planner.conditions import Subject, element_of, field_path, field_subject, index_subject
+from rewinddb.reql.planner.key_sets import HIGHEST, LOWEST, MAX_KEYS, KeySet, KeySets, restrict
+from rewinddb.reql.planner.reads import (
     IndexPath,
     KeyList,
     OneKeyRead,

@@ -6,10 +6,10 @@ from functools import partial
 from typing import Any
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.reql.conditions import Comparison, Subject, bind, comparisons, function_condition, has_parameters
 from rewinddb.reql.env import Env
-from rewinddb.reql.key_sets import NO_VALUE, KeySets, key_sets
 from rewinddb.reql.nodes import Node, Parameter
+from rewinddb.reql.planner.conditions import Comparison, Subject, bind, comparisons, function_condition, has_parameters
+from rewinddb.reql.planner.key_sets import NO_VALUE, KeySets, key_sets
 from rewinddb.reql.registry import CONSTANT_NOW
 from rewinddb.reql.values import DATUM_TYPES
 

@@ -7,7 +7,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.reql import planned_reads
+from rewinddb.reql.planner import reads
 from tests.reql.conftest import SmallWorld
 
 T = r.table("t")
@@ -121,7 +121,7 @@ def budgets(request, monkeypatch):
     """With small budgets, plans take snapshots, alternate with the scan and are abandoned."""
     if request.param == 4:
         for name, value in {"CHUNK_ENTRIES": 4, "BUDGET_GROWTH": 2, "SCANNED_PER_LOOKUP": 4}.items():
-            monkeypatch.setattr(planned_reads, name, value)
+            monkeypatch.setattr(reads, name, value)
 
 
 @pytest.mark.parametrize("seed", range(20))
