@@ -143,7 +143,12 @@ def _interrupt_on_termination() -> None:
             signal.signal(number, interrupt)
 
 
-VERSION_TEXT = f"rewinddb {VERSION} (Python {sys.version.split()[0]})"
+def _print_version(ctx: click.Context, _: object = None, is_requested: bool = True) -> None:
+    if is_requested and not ctx.resilient_parsing:
+        from rewinddb.source_commit import source_commit
+
+        click.echo(f"rewinddb {VERSION} (Python {sys.version.split()[0]}), commit {source_commit()}")
+        ctx.exit()
 
 
 @click.group(
@@ -151,7 +156,14 @@ VERSION_TEXT = f"rewinddb {VERSION} (Python {sys.version.split()[0]})"
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
     epilog="`rewinddb COMMAND --help` describes a command and its options.",
 )
-@click.version_option(VERSION, message=VERSION_TEXT)
+@click.option(
+    "--version",
+    is_flag=True,
+    expose_value=False,
+    is_eager=True,
+    callback=_print_version,
+    help="Show the version and exit.",
+)
 @click.pass_context
 def main(ctx: click.Context) -> None:
     """RewindDB: a RethinkDB-compatible server with continuous backup, point-in-time recovery and per-query undo."""
@@ -169,7 +181,7 @@ def main(ctx: click.Context) -> None:
 @main.command()
 def version() -> None:
     """Print the version."""
-    click.echo(VERSION_TEXT)
+    _print_version(click.get_current_context())
 
 
 @main.group(cls=SectionedGroup)
