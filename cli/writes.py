@@ -114,8 +114,10 @@ def format_writes(result: Row, width: int | None) -> list[str]:
     """Formats a row of the system table `writes`. Query texts are truncated to `width`, unless it is None."""
     queries = result["writes"]
     notes = [] if result["since"] is None else [f"Writes before {result['since']} may be missing."]
+    if unknown := result.get("unknown_origin"):
+        notes.append(f"Not shown: {plural(unknown, 'write')} of unknown origin. Omit the user and address to see all.")
     if not queries:
-        return ["Nothing was written.", *notes]
+        return ["No write is known to match." if unknown else "Nothing was written.", *notes]
     header, *rows = format_table(COLUMNS, map(_query_cells, queries))
     if width is not None:
         rows = [truncate(row, max(width, header.index(COLUMNS[-1]) + MIN_QUERY_CHARACTERS)) for row in rows]

@@ -12,8 +12,9 @@ also applies to the following effects, up to the next mark. Effects before the f
         place       the position of that first write within its entry
         atomic      1 if these effects are all rows of an atomic query; older readers ignore it
 
-A number refers to its latest definition. All definitions are repeated in each window of the log (4096 entries or 8
-MB). A reader that starts one window early can therefore resolve every query, and a truncated log resolves nearly all.
+A number refers to its latest definition. A negative one is defined in the entry that uses it, so a history can begin at
+any entry. Earlier releases wrote positive numbers, and defined them once in each window of the log (4096 entries or 8
+MB). A reader of their logs has to start one window early, or gets an `UnknownOrigin` for some writes.
 
 Catalog effects carry no mark. They are preceded by the deletion of a system document that never existed:
 
@@ -26,6 +27,8 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
@@ -51,14 +54,49 @@ Mark = tuple[Any, ...] | int
 
 
 class Origin(NamedTuple):
-    """The user, client address and query text (without its data) of a write. Empty strings mean unknown."""
+    """The user, client address and query text (without its data) of a write. Replicated writes have no user."""
 
     user: str = ""
     address: str = ""
     text: str = ""
 
 
-UNKNOWN: Final = Origin()
+@dataclass(frozen=True, slots=True)
+class UnknownOrigin:
+    """An origin that the log lacks, in whole or in part. Two writes with equal ones may come from different clients.
+
+    Attributes:
+        known_client, known_text: the part that the log has, if any.
+        is_marked: the writes are known to belong to one query, whose origin was defined before the history begins.
+    """
+
+    known_client: tuple[str, str] | None = None
+    known_text: str | None = None
+    is_marked: bool = False
+
+
+class Attribution(Enum):
+    """Whether a write came from a given client."""
+
+    MATCH = auto()
+    OTHER = auto()
+    UNKNOWN = auto()
+
+
+def attribute(origin: Origin | UnknownOrigin, user: str | None, address: str | None = None) -> Attribution:
+    """Compares an origin with a user and an address. None stands for any."""
+    client = origin[:2] if isinstance(origin, Origin) else origin.known_client
+    if client is None:
+        return Attribution.MATCH if user is None and address is None else Attribution.UNKNOWN
+    return Attribution.MATCH if user in (None, client[0]) and address in (None, client[1]) else Attribution.OTHER
+
+
+def displayed(origin: Origin | UnknownOrigin) -> Origin:
+    """Returns an origin as system tables show it, with empty strings for the unknown parts."""
+    return origin if isinstance(origin, Origin) else Origin(*origin.known_client or ("", ""), origin.known_text or "")
+
+
+UNMARKED: Final = UnknownOrigin()
 UNKNOWN_MARK: Final = 0
 EXPIRY_USER: Final = "(expiry)"  # the user of the deletions by row expiry
 
@@ -135,7 +173,7 @@ class QueryEffects(NamedTuple):
     """The effects of one query in one log entry. `new` counts the rows that did not exist before."""
 
     query: QueryId
-    origin: Origin
+    origin: Origin | UnknownOrigin
     new: int
     effects: list[Effect]
     is_atomic: bool = False
@@ -148,7 +186,7 @@ class WritingQuery:
     position, so those with the same client and text may share one object.
     """
 
-    __slots__ = ("client", "entry", "is_atomic", "marks", "position", "text", "window")
+    __slots__ = ("client", "entry", "is_atomic", "marks", "position", "scope", "text")
 
     def __init__(self, user: str, address: str, text: str) -> None:
         self.client = (user, address)
@@ -156,7 +194,7 @@ class WritingQuery:
         self.entry = 0
         self.position = 0
         self.is_atomic = False
-        self.window: object = None  # the window for which `marks` (for zero and one new row) is valid
+        self.scope: object = None  # the definitions for which `marks` (for zero and one new row) is valid
         self.marks: tuple[Mark, Mark] = (UNKNOWN_MARK, UNKNOWN_MARK)
 
     def began(self, entry: int, position: int) -> None:
@@ -169,34 +207,26 @@ class OriginMarks:
     """Generates origin marks. Must be called in the order in which the effects enter the log."""
 
     def __init__(self) -> None:
-        self.begin_window()
+        self.begin_entry()
 
-    def begin_window(self) -> None:
-        """Resets the definitions. Must also be called when marked effects did not reach the log."""
-        self._window = object()
+    def begin_entry(self) -> None:
+        """Resets the definitions. Must be called before the first mark of each entry."""
         self._clients: dict[tuple[str, str], int] = {}
         self._texts: dict[str, int] = {}
-        self._left_bytes = WINDOW_BYTES
-
-    def count_entry(self, size: int) -> None:
-        """Counts an entry with `size` payload bytes towards the window limit. Call for every entry."""
-        self._left_bytes -= size + ENTRY_BYTES
-        if self._left_bytes < 0:
-            self.begin_window()
 
     def mark(self, query: WritingQuery, new: int) -> Mark:
         """The mark for the query's first effect in an entry, in which it adds `new` rows."""
-        if query.window is self._window and new < 2 and not query.entry:
+        if query.scope is self._clients and new < 2 and not query.entry:
             return query.marks[new]  # the common case
         clients, texts = self._clients, self._texts
         client: Any = clients.get(query.client)
         text: Any = texts.get(query.text)
         if client is None:
-            client = (clients.setdefault(query.client, len(clients) + 1), *query.client)
+            client = (clients.setdefault(query.client, -1 - len(clients)), *query.client)
         elif text is not None and not query.is_atomic:
-            query.window, query.marks = self._window, ((client, text), (client, text, 1))
+            query.scope, query.marks = clients, ((client, text), (client, text, 1))
         if text is None:
-            text = (texts.setdefault(query.text, len(texts) + 1), query.text)
+            text = (texts.setdefault(query.text, -1 - len(texts)), query.text)
         if query.is_atomic:
             return (client, text, new, query.entry, query.position, 1)
         if query.entry:
@@ -204,6 +234,11 @@ class OriginMarks:
                 (client, text, new, query.entry, query.position) if query.position else (client, text, new, query.entry)
             )
         return (client, text, new) if new else (client, text)
+
+
+def defines_for_later_entries(mark: Sequence[Any]) -> bool:
+    """Whether a row's mark has a definition that other entries may use."""
+    return (mark[0].__class__ is not int and mark[0][0] > 0) or (mark[1].__class__ is not int and mark[1][0] > 0)
 
 
 def catalog_mark(query: WritingQuery, done: Sequence[str] = ()) -> Effect:
@@ -253,7 +288,7 @@ class OriginReader:
     def read(self, log_index: int, effects: Sequence[Effect]) -> list[QueryEffects]:
         """Groups an entry's effects by query, in order. Packed rows count as one effect.
 
-        Every entry must be read or skipped. After a gap, origins are unknown until they are defined again.
+        Every entry must be read or skipped. After a gap, numbers are unknown until they are defined again.
         """
         if log_index != self._next_index:
             self._clients.clear()
@@ -276,7 +311,7 @@ class OriginReader:
                 current.append(effect)
                 continue
             else:
-                part = QueryEffects(QueryId(log_index, position), UNKNOWN, 0, [])
+                part = QueryEffects(QueryId(log_index, position), UNMARKED, 0, [])
             part.effects.append(effect)
             found.append(part)
             current = part.effects
@@ -285,7 +320,7 @@ class OriginReader:
     def _begin(self, log_index: int, position: int, mark: Any) -> QueryEffects:
         name = QueryId(log_index, position)
         if mark == UNKNOWN_MARK:
-            return QueryEffects(name, UNKNOWN, 0, [])
+            return QueryEffects(name, UNMARKED, 0, [])
         items: list[Any] = [*mark, 0, 0, 0, 0]
         client, text, new, entry, first_position = items[:_MARK_ITEMS]
         if client.__class__ is not int:
@@ -297,5 +332,7 @@ class OriginReader:
             text = text[0]
         if entry:
             name = QueryId(entry, first_position)
-        origin = Origin(*self._clients.get(client, ("", "")), self._texts.get(text, ""))
+        client, text = self._clients.get(client), self._texts.get(text)
+        is_known = client is not None and text is not None
+        origin = Origin(client[0], client[1], text) if is_known else UnknownOrigin(client, text, is_marked=True)
         return QueryEffects(name, origin, new, [], is_atomic=bool(items[_MARK_ITEMS]))

@@ -23,7 +23,7 @@ from rewinddb.backup.recovery.query_scan import (
 )
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.formatting import format_time
-from rewinddb.model.origin import UNKNOWN, OriginReaderState, QueryEffects
+from rewinddb.model.origin import UNMARKED, Origin, OriginReaderState, QueryEffects, displayed
 from rewinddb.model.scratch_databases import is_scratch
 
 MIN_ROWS: Final = 20  # rows that a query must change or delete to count as large
@@ -124,17 +124,18 @@ class LargeWriteDetector:
         """Processes the next entry. `catalog` is the catalog after it."""
         state = self._state
         for part in queries:
-            if part.origin == UNKNOWN:
+            if part.origin == UNMARKED:
                 continue  # older logs record neither the query nor which rows were new
             if part.query.entry == log_index and len(part.effects) == 1 and part.effects[0][0] in ROW_KINDS:
-                if not part.new:
-                    self._extend_loop(log_index, time_ms, part, catalog)
+                if not part.new and isinstance(part.origin, Origin):
+                    self._extend_loop(log_index, time_ms, part, part.origin, catalog)
                 continue  # the common case; a query that continues is picked up at its next write
-            state.open_loops.pop(part.origin, None)  # a loop's ID would also cover this query
+            origin = displayed(part.origin)
+            state.open_loops.pop(origin, None)  # a loop's ID would also cover this query
             name = str(part.query)
             write = state.running.get(name)
             if write is None:
-                write = state.running[name] = LargeWrite(name, time_ms, *part.origin)
+                write = state.running[name] = LargeWrite(name, time_ms, *origin)
                 if part.query.entry != log_index:  # its first row was skipped; assume that it was like this one
                     _add(write.tables, part._replace(effects=part.effects[:1]), catalog)
             write.last_index = log_index
@@ -148,12 +149,12 @@ class LargeWriteDetector:
             paused_ms = time_ms - MAX_LOOP_PAUSE_MS
             state.open_loops = {origin: loop for origin, loop in state.open_loops.items() if loop.last_ms >= paused_ms}
 
-    def _extend_loop(self, log_index: int, time_ms: int, part: QueryEffects, catalog: Catalog) -> None:
+    def _extend_loop(self, log_index: int, time_ms: int, part: QueryEffects, origin: Origin, catalog: Catalog) -> None:
         """Counts a query that changed or deleted one row."""
         state = self._state
-        loop = state.open_loops.get(part.origin)
+        loop = state.open_loops.get(origin)
         if loop is None or time_ms - loop.last_ms > MAX_LOOP_PAUSE_MS or time_ms - loop.time_ms > MAX_LOOP_MS:
-            loop = state.open_loops[part.origin] = LargeWrite(str(part.query), time_ms, *part.origin, queries=0)
+            loop = state.open_loops[origin] = LargeWrite(str(part.query), time_ms, *origin, queries=0)
         loop.queries += 1
         loop.last_index, loop.last_ms = log_index, time_ms
         was_large = loop.rows >= MIN_LOOP_ROWS

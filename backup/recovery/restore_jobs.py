@@ -59,7 +59,7 @@ from rewinddb.model.catalog import Table
 from rewinddb.model.clock_steps import corrected_ms
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import WINDOW_ENTRIES
+from rewinddb.model.origin import WINDOW_ENTRIES, Origin
 from rewinddb.model.selection import parse_name
 from rewinddb.server.jobs.messages import Event
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
@@ -282,7 +282,7 @@ def _needs_no_older_history(found: _FoundVersions, spans: Sequence[HistorySpan],
     if len(found.versions) <= limit or not complete or found.versions[0].log_index <= complete[0]:
         return False
     defined = spans[0].plan.image.log_index + WINDOW_ENTRIES
-    return all(one.log_index > defined or (one.origin.user and one.origin.text) for one in found.versions[1:])
+    return all(one.log_index > defined or isinstance(one.origin, Origin) for one in found.versions[1:])
 
 
 def _history_row(request: FindVersions, found: _FoundVersions) -> DocumentHistory:

@@ -1,11 +1,13 @@
 """Finds in the log the writes that an undo targets: by query ID, or all of a user or an address.
 
-A query is known by its origin mark (model/origin). Writes without one are found only by their ID.
+A query is known by its origin mark (model/origin). Writes without one are found only by their ID, and an
+undo by user or address counts them.
 """
 
 from __future__ import annotations
 
 import mmap
+from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -33,7 +35,19 @@ from rewinddb.model.effect import PUT_ROWS, Effect
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_time
-from rewinddb.model.origin import EXPIRY_USER, UNKNOWN, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects, QueryId
+from rewinddb.model.origin import (
+    EXPIRY_USER,
+    UNMARKED,
+    WINDOW_ENTRIES,
+    Attribution,
+    Origin,
+    OriginReader,
+    QueryEffects,
+    QueryId,
+    UnknownOrigin,
+    attribute,
+    displayed,
+)
 from rewinddb.model.selection import TableName
 from rewinddb.server.jobs.messages import Event
 
@@ -134,6 +148,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
         is_widened: whether the limits of an ID were ignored, because they divide an atomic query.
         divided: the IDs of the whole queries of which only some writes are targeted.
         expired_tables: the IDs of the `tables` in which some of the writes are deletions by row expiry.
+        unknown_origin: table UUID -> the writes that are not targeted, but may be of the filter's user or address.
     """
 
     log_index: int
@@ -146,6 +161,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
     is_widened: bool = False
     divided: list[str] = []
     expired_tables: list[int] = []
+    unknown_origin: dict[str, int] = {}
 
 
 @dataclass(slots=True)
@@ -153,7 +169,7 @@ class QuerySummary:
     """The summary of one query ID, or of all queries of one origin."""
 
     query: str
-    origin: Origin
+    origin: Origin | UnknownOrigin
     first_ms: int
     newest: QueryId
     last_ms: int = 0
@@ -162,7 +178,7 @@ class QuerySummary:
 
     def as_row(self) -> UndoneQuery:
         times = format_time(self.first_ms), format_time(self.last_ms)
-        return UndoneQuery(self.query, *times, *self.origin, self.queries, self.rows)
+        return UndoneQuery(self.query, *times, *displayed(self.origin), self.queries, self.rows)
 
 
 class UndoTargets:
@@ -176,6 +192,7 @@ class UndoTargets:
         self._is_widened = False
         self._divided: set[QueryId] = set()
         self._expired_tables: set[int] = set()
+        self._unknown_origin: Counter[str] = Counter()
         self.touched = TouchedKeys()
         self.tables: dict[int, WrittenTable] = {}
         self.lineage = TableLineage()
@@ -188,7 +205,7 @@ class UndoTargets:
             if not name.last:
                 self._singles.setdefault(QueryId(name.entry, name.position), []).append(name)
         self._ranges = [name for name in undo_filter.names if name.last]
-        self._origins: dict[QueryId, Origin] = {}  # of the first query of each range
+        self._origins: dict[QueryId, Origin | UnknownOrigin] = {}  # of the first query of each range
         self._seen: set[Hashable] = set()  # IDs whose queries are in the log
         self._with_rows: set[Hashable] = set()  # IDs that wrote rows, whether or not the filter matches them
         self._packed: set[Hashable] = set()  # IDs that wrote packed rows
@@ -230,16 +247,17 @@ class UndoTargets:
             more_queries=self._more_queries + sum(summary.queries for summary in summaries[MAX_LISTED:]),
             tables=self.tables,
             changes=len(self.positions),
-            unattributed=[summary.query for summary in summaries if summary.origin == UNKNOWN][:MAX_LISTED],
+            unattributed=[summary.query for summary in summaries if summary.origin == UNMARKED][:MAX_LISTED],
             has_units=bool(self.units),
             is_widened=self._is_widened,
             divided=list(map(str, sorted(self._divided))),
             expired_tables=sorted(self._expired_tables),
+            unknown_origin=dict(self._unknown_origin),
         )
 
     def _match_entry(self, entry: ScannedEntry, catalog: Catalog) -> None:
         parts, time_ms = entry.queries, entry.time_ms
-        matches = [self._matching_ids(part, time_ms) for part in parts]
+        matches = [self._matching_ids(part, entry, catalog) for part in parts]
         if not any(matches):
             return
         position = write_position(entry.log_index, 0)
@@ -247,8 +265,8 @@ class UndoTargets:
             rows = list(enumerate((effect for effect in part.effects if effect[0] in ROW_KINDS), position))
             position += len(rows)
             rows = [row for row in rows if row[1][2] != HIDDEN_KEY]
-            if names and self._filter.owner not in (None, part.origin.user):
-                raise BadSetting("Only `admin` may undo queries of others.")
+            if names:
+                self._check_owner(part)
             if self._filter.names:
                 self._seen.update(names)
                 if part.effects and part.effects[0][0] == PUT_ROWS:
@@ -269,7 +287,7 @@ class UndoTargets:
                     self._divided.add(part.query)
             self.positions.extend(sorted(targeted))
             self._touch(targeted.values(), catalog, part.query)
-            if targeted and part.origin.user == EXPIRY_USER:
+            if targeted and attribute(part.origin, EXPIRY_USER) is Attribution.MATCH:
                 self._expired_tables.update(effect[1] for effect in targeted.values())
 
     def _whole_unit(
@@ -288,24 +306,41 @@ class UndoTargets:
             raise too_large_for_one_entry(f"{self._filter.atomic_rows:,} rows", "atomic_rows")
         return rows
 
-    def _matching_ids(self, part: QueryEffects, time_ms: int) -> Sequence[Hashable]:
+    def _matching_ids(self, part: QueryEffects, entry: ScannedEntry, catalog: Catalog) -> Sequence[Hashable]:
         """Returns the IDs that cover a query or, for a filter by user or address, its origin if that matches."""
         undo_filter = self._filter
         if undo_filter.names:
             names = self._singles.get(part.query, [])
             for name in self._ranges:
                 if part.query[:2] == name[:2]:
+                    if isinstance(part.origin, UnknownOrigin) and part.origin.is_marked:
+                        raise NotInLog(
+                            f"The origin of query {part.query} is unknown, so the queries of {name} cannot be found.",
+                            "`rewinddb writes` lists them one by one.",
+                        )
                     self._origins[name] = part.origin
                 if self._origins.get(name) == part.origin and name.covers(part.query):
                     names = [*names, name]
             return names
-        origin = part.origin
-        is_match = (
-            undo_filter.from_ms <= time_ms <= undo_filter.to_ms
-            and undo_filter.user in (None, origin.user)
-            and undo_filter.address in (None, origin.address)
-        )
-        return (origin,) if is_match and origin.user else ()
+        if not undo_filter.from_ms <= entry.time_ms <= undo_filter.to_ms:
+            return ()
+        attribution = attribute(part.origin, undo_filter.user, undo_filter.address)
+        if attribution is Attribution.UNKNOWN:
+            self._count_unknown(part, entry.log_index, catalog)
+        return (part.origin,) if attribution is Attribution.MATCH and displayed(part.origin).user else ()
+
+    def _count_unknown(self, part: QueryEffects, log_index: int, catalog: Catalog) -> None:
+        rows = [(0, effect) for effect in part.effects if effect[0] in ROW_KINDS and effect[2] != HIDDEN_KEY]
+        for _, effect in self._matching_rows(None, rows, log_index, catalog):
+            table = catalog.tables.get(effect[1])
+            self._unknown_origin["" if table is None else table.uuid] += 1
+
+    def _check_owner(self, part: QueryEffects) -> None:
+        attribution = attribute(part.origin, self._filter.owner)
+        if attribution is Attribution.OTHER:
+            raise BadSetting("Only `admin` may undo queries of others.")
+        if attribution is Attribution.UNKNOWN:
+            raise NotInLog(f"The user of query {part.query} is unknown.", "Only `admin` may undo it.")
 
     def _matching_rows(
         self, name: Hashable, rows: list[tuple[int, Effect]], log_index: int, catalog: Catalog

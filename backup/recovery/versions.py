@@ -36,7 +36,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, packed_contents
 from rewinddb.model.formatting import format_time
-from rewinddb.model.origin import UNKNOWN, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects
+from rewinddb.model.origin import UNMARKED, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects, UnknownOrigin, displayed
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
 
@@ -74,7 +74,7 @@ class DocumentVersion:
     row: bytes | None
     gap: bool = False
     query: str = ""
-    origin: Origin = UNKNOWN
+    origin: Origin | UnknownOrigin = UNMARKED
 
     def as_row(self) -> VersionRow:
         return VersionRow(
@@ -85,7 +85,7 @@ class DocumentVersion:
             None if self.row is None else d.loads(self.row),
             self.gap,
             self.query or None,
-            *self.origin,
+            *displayed(self.origin),
         )
 
 
@@ -273,7 +273,7 @@ def _changes(
             is_new = was is None and (not is_first or write.is_insert)
             change = (DROPPED if write.is_drop else DELETED) if row is None else CREATED if is_new else CHANGED
             version = DocumentVersion(entry.log_index, entry.time_ms, change, table_id, write.table, row)
-            if write.by is not None and write.by.origin != UNKNOWN:
+            if write.by is not None and write.by.origin != UNMARKED:
                 version = replace(version, query=str(write.by.query), origin=write.by.origin)
             now[table_id] = row
             yield version

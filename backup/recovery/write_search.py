@@ -32,7 +32,19 @@ from rewinddb.model.clock_steps import SkewedRange, corrected_ms
 from rewinddb.model.effect import PUT_ROWS, Effect, Kind, has_row_effects
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_time
-from rewinddb.model.origin import UNKNOWN, WINDOW_BYTES, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects, QueryId
+from rewinddb.model.origin import (
+    UNMARKED,
+    WINDOW_BYTES,
+    WINDOW_ENTRIES,
+    Attribution,
+    Origin,
+    OriginReader,
+    QueryEffects,
+    QueryId,
+    UnknownOrigin,
+    attribute,
+    displayed,
+)
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import IndexDefinition
@@ -110,6 +122,7 @@ class WritesReport(Struct, frozen=True):
     writes: list[WriteRow]
     more: int  # groups that were omitted
     unknown: list[str] | UnsetType = UNSET  # requested names that do not exist, such as "table shop.produts"
+    unknown_origin: int | UnsetType = UNSET  # omitted row writes that may be of the requested user or address
 
 
 class FindWrites(SimpleHistoryRequest[WritesReport], tag="find_writes", frozen=True, kw_only=True):
@@ -155,7 +168,8 @@ class WriteSearch:
         self._listed_tables: dict[int, bool] = {}
         self._hidden_by_name: set[int] = set()  # tables whose writes were hidden because of their name
         # The writer of each table's packed rows, which have no origin marks.
-        self._bulk: dict[int, tuple[QueryId | None, Origin]] = {}
+        self._bulk: dict[int, tuple[QueryId | None, Origin | UnknownOrigin]] = {}
+        self._unknown_origin = 0
 
     def read(self, spans: Iterable[HistorySpan], progress: Progress) -> None:
         """Reads the log of the spans, which are in order."""
@@ -192,7 +206,7 @@ class WriteSearch:
         since = format_time(self._complete_since_ms) if self._complete_since_ms > self._filter.from_ms else None
         changed = {change.name for group in groups for _, change in group.changes.values()}
         unknown = sorted(describe_name(name) for name in self._unseen if str(name) not in changed)
-        return WritesReport(since, list(map(self._row, groups)), more, unknown)
+        return WritesReport(since, list(map(self._row, groups)), more, unknown, self._unknown_origin or UNSET)
 
     def _row(self, group: WriteGroup) -> WriteRow:
         inserted, changed, deleted = total_rows(group.tables.values())
@@ -265,14 +279,19 @@ class WriteSearch:
         for part in entry.queries:
             form = QueryShape.ONE_ROW if len(part.effects) == 1 else QueryShape.MANY_ROWS
             if part.effects and part.effects[0][0] == PUT_ROWS:
-                query, origin = self._bulk.get(part.effects[0][1], (None, UNKNOWN))
+                query, origin = self._bulk.get(part.effects[0][1], (None, UNMARKED))
                 part = part._replace(query=query or part.query, origin=origin)
                 form = QueryShape.PACKED if query is None else QueryShape.ALONE
-            elif not part.origin.user or entry.catalog_effects:
+            elif entry.catalog_effects or not displayed(part.origin).user:
                 self._record_bulk_writer(part)
-            if is_within and self._has_origin(part.origin):
-                is_alone = self._filter.is_each or entry.catalog_effects or part.origin == UNKNOWN
+            if not is_within:
+                continue
+            attribution = attribute(part.origin, self._filter.user, self._filter.address)
+            if attribution is Attribution.MATCH:
+                is_alone = self._filter.is_each or entry.catalog_effects or isinstance(part.origin, UnknownOrigin)
                 self._count_query(part, entry, QueryShape.ALONE if is_alone else form)
+            elif attribution is Attribution.UNKNOWN and not self._filter.only_drops:
+                self._unknown_origin += sum(map(sum, count_rows(part, self._has_table, self._filter.key).values()))
         self._groups.trim()
 
     def _read_ahead(self, later: Iterator[ScannedEntry], last_index: int) -> None:
@@ -281,7 +300,7 @@ class WriteSearch:
         with suppress(RewindError):  # the listing needs none of these entries, so damage only makes it conservative
             for entry in islice(later, LOOKAHEAD_ENTRIES):
                 for part in entry.queries:
-                    self._groups.truncate(part.query, part.origin)
+                    self._groups.truncate(part.query, displayed(part.origin))
                 reached = entry.log_index
         if reached < last_index:
             self._groups.truncate_all()
@@ -291,26 +310,23 @@ class WriteSearch:
         for effect in part.effects:
             if effect[0] == Kind.CREATE_TABLE:
                 self._bulk[effect[1]] = part.query, part.origin
-            elif effect[0] < Kind.CREATE_DATABASE and part.origin != UNKNOWN:
+            elif effect[0] < Kind.CREATE_DATABASE and part.origin != UNMARKED:
                 self._bulk[effect[1]] = None, part.origin
-
-    def _has_origin(self, origin: Origin) -> bool:
-        writes_filter = self._filter
-        return writes_filter.user in (None, origin.user) and writes_filter.address in (None, origin.address)
 
     def _count_query(self, part: QueryEffects, entry: ScannedEntry, form: QueryShape) -> None:
         """Counts what a query did in an entry."""
         writes_filter, log_index, time_ms = self._filter, entry.log_index, entry.time_ms
         counts = {} if writes_filter.only_drops else count_rows(part, self._has_table, writes_filter.key)
-        listed = [change for change in entry.changes if self._is_listed(change, part.origin)]
+        origin = displayed(part.origin)
+        listed = [change for change in entry.changes if self._is_listed(change, origin)]
         if counts or listed:
-            group = self._groups.group_for(part.query, part.origin, form, log_index, time_ms)
+            group = self._groups.group_for(part.query, origin, form, log_index, time_ms)
             group.count(log_index, time_ms, counts, listed)
             group.is_truncated |= part.query.entry < self._since_index
         if writes_filter.tables or writes_filter.key is not None or writes_filter.readable is not None:
             rows = sum(effect[0] < PUT_ROWS for effect in part.effects)
             if sum(map(sum, counts.values())) < rows:
-                self._groups.hide(part.query, part.origin, part.query.entry == log_index and not counts and not listed)
+                self._groups.hide(part.query, origin, part.query.entry == log_index and not counts and not listed)
 
     def _has_table(self, table_id: int) -> bool:
         if (cached := self._listed_tables.get(table_id)) is not None:

@@ -29,7 +29,7 @@ from rewinddb.backup.recovery.restore_jobs import DiffTargets, FindVersions
 from rewinddb.backup.recovery.write_search import ChangeRow, FindWrites, WritesFilter, WritesReport, describe_name
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import time_to_text
-from rewinddb.backup.service.table_successors import successors, uuids_named
+from rewinddb.backup.service.table_successors import readable_uuids, uuids_named
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, TABLE
@@ -39,7 +39,7 @@ from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import EXPIRY_USER
 from rewinddb.model.selection import TableName, parse_name
-from rewinddb.model.users import HISTORY, USERS, current_grants
+from rewinddb.model.users import USERS
 from rewinddb.reql.driver_syntax import JAVASCRIPT, PYTHON
 from rewinddb.reql.env import Env
 from rewinddb.server.system_tables import SystemTable
@@ -76,7 +76,7 @@ def history_tables(reader: HistoryReader) -> list[SystemTable]:
         writes_filter, catalog = parse_writes_key(key, reader.now_ms()), env.data.catalog
         writes_filter = dataclasses.replace(
             writes_filter,
-            readable=None if env.permissions is None else _readable_tables(catalog, env.user),
+            readable=None if env.permissions is None else readable_uuids(catalog, env.user),
             table_uuids=frozenset(uuids_named(catalog, writes_filter.tables)),
         )
         work = reader.run(FindWrites(filter=writes_filter), format_time(writes_filter.from_ms))
@@ -176,17 +176,6 @@ def parse_activity_key(key: Any, now_ms: int, file: Path) -> FindActivity:
     return FindActivity(from_ms=low, to_ms=high, step_ms=step_s * 1000, file=file)
 
 
-def _readable_tables(catalog: Catalog, user: str) -> frozenset[str]:
-    """The UUIDs of the tables whose past a user may read, and of those that they replaced."""
-    permissions = current_grants(catalog, user)
-    tables = successors(catalog).items()
-    return frozenset(
-        uuid
-        for uuid, table in tables
-        if all(permissions.has(name, table.database, table.uuid) for name in ("read", HISTORY))
-    )
-
-
 def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:
     ends = list(map(time_to_text, key[:2])) if isinstance(key, list) else []
     if not isinstance(key, list) or not 2 <= len(key) <= 3 or not all(isinstance(end, str) for end in ends):
@@ -231,7 +220,8 @@ def _unknown_names(catalog: Catalog, writes_filter: WritesFilter, report: Writes
         if name.database in catalog.databases and name.table in (None, *catalog.databases[name.database].tables)
     }
     unknown, user = [name for name in report.unknown or () if name not in present], writes_filter.user
-    if writes_filter.readable is None and not report.writes and user not in (None, EXPIRY_USER, *USERS.all(catalog)):
+    has_none = not report.writes and not report.unknown_origin
+    if writes_filter.readable is None and has_none and user not in (None, EXPIRY_USER, *USERS.all(catalog)):
         unknown.append(f"user {user}")
     return unknown
 

@@ -7,6 +7,7 @@ from collections.abc import Collection
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
+from rewinddb.model.users import HISTORY, current_grants
 from rewinddb.reql.historical_permissions import DROPPED_GRANTS, latest_successor
 
 
@@ -30,3 +31,14 @@ def uuids_named(catalog: Catalog, names: Collection[TableName]) -> list[str]:
     """The UUIDs of the tables that these table or database names select now, and of those that they replaced."""
     named = ((uuid, name_of(catalog, table)) for uuid, table in successors(catalog).items()) if names else ()
     return [uuid for uuid, name in named if name in names or TableName(name.database) in names]
+
+
+def readable_uuids(catalog: Catalog, user: str) -> frozenset[str]:
+    """The UUIDs of the tables whose past a user may read, and of those that they replaced."""
+    permissions = current_grants(catalog, user)
+    tables = successors(catalog).items()
+    return frozenset(
+        uuid
+        for uuid, table in tables
+        if all(permissions.has(name, table.database, table.uuid) for name in ("read", HISTORY))
+    )

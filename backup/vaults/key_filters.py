@@ -23,7 +23,7 @@ import msgspec
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, decode_stored, encode, packed_contents
 from rewinddb.model.errors import Corrupt
-from rewinddb.model.origin import is_catalog_mark
+from rewinddb.model.origin import defines_for_later_entries, is_catalog_mark
 from rewinddb.model.undecodable import UNDECODABLE
 
 FILTERS: Final = "filters"
@@ -136,7 +136,7 @@ class _Builder:
             add_hash(crc32(effect[2], seed))
             at = 4 if kind == PUT_ROW else 3
             if len(effect) > at and (mark := effect[at]):
-                if mark[0].__class__ is not int or mark[1].__class__ is not int:
+                if defines_for_later_entries(mark):
                     definitions.append((DELETE_ROW, NO_TABLE, b"", mark))
                 if len(mark) > 3:
                     self._note_query(mark)

@@ -405,10 +405,6 @@ class Replica:
         """Logs a query's change to an object outside the catalog, as (change, what, name)."""
         self._wait_until_applied(self._propose([catalog_mark(query, done)], None, are_rows=False))
 
-    def repeat_origins(self) -> None:
-        """Defines the origins of queries again in the next entries, because the earlier log was deleted."""
-        self._marks.begin_window()
-
     def view(self) -> SnapshotRows:
         """A snapshot of the applied state, which the caller must close."""
         return self._rows.view()
@@ -443,7 +439,6 @@ class Replica:
         self._shared.clear()
         self._pending.drop()
         self._unique.forget()
-        self._marks.begin_window()
         batch, self._batch = self._batch, None
         if batch is not None:
             self._refuse(batch, _not_leader_error())
@@ -476,6 +471,7 @@ class Replica:
             if not are_rows:
                 effects = [catalog_mark(query), *effects]
             elif effects[0][0] != PUT_ROWS:  # readers of packed rows reject an origin mark
+                self._marks.begin_entry()
                 effects = [(*effects[0], self._marks.mark(query, new)), *effects[1:]]
             position = self._append(effects, are_rows, unpacked)
             if may_write_more:
@@ -502,6 +498,8 @@ class Replica:
             self.writers.add(writer)
             batch.writers.append(writer)
         row = effect[3] if effect[0] == PUT_ROW else None
+        if is_first:
+            self._marks.begin_entry()
         if query is not None:
             if may_write_more:
                 batch.continuing_queries.append((query, len(batch.effects)))
@@ -544,7 +542,6 @@ class Replica:
         return None
 
     def _refuse(self, batch: WriteBatch, error: Exception) -> None:
-        self._marks.begin_window()
         self.writers.difference_update(batch.writers)
         batch.close(lambda done: done(error))
 
@@ -553,13 +550,8 @@ class Replica:
     ) -> tuple[int, int]:
         time_ms = self._now_ms()
         payload = encode(effects, time_ms)
-        try:
-            self._newest = position = self._log.propose(payload)
-        except BaseException:
-            self._marks.begin_window()
-            raise
+        self._newest = position = self._log.propose(payload)
         log_index, size = position[0], len(payload)
-        self._marks.count_entry(size)
         self._pending.stage(log_index, effects)
         if are_rows and self._on_proposed is not None:  # catalog effects hold documents that others could mutate
             self._on_proposed(log_index, payload, (time_ms, effects if unpacked is None else unpacked))

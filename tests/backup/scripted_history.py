@@ -33,7 +33,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, decode, encode
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import OriginMarks, WritingQuery
+from rewinddb.model.origin import WritingQuery
 from rewinddb.model.packed_rows import decode_rows, encode_rows, pack_rows
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.server.jobs.messages import Event
@@ -42,6 +42,7 @@ from rewinddb.storage.catalog_documents import creation_effects
 from tests.backup.history_requests import as_json, log_info
 from tests.backup.random_history import CLUSTER, SETTINGS, Rows
 from tests.backup.vault_kit import OfflineVault
+from tests.windowed_marks import WindowedMarks
 
 HIDDEN = f"{SCRATCH_UUID}1"  # the scratch database of an unfinished restore
 HIDE: Effect = (int(Kind.CREATE_DATABASE), HIDDEN, f"{SCRATCH_NAME}1")
@@ -92,7 +93,7 @@ class ScriptedHistory:
         self.times = [0]  # by log index; an entry without a timestamp has its predecessor's
         self.raft_term = 1
         self.later_ms = 0
-        self.marks = OriginMarks()
+        self.marks = WindowedMarks()
         self.write((int(Kind.CREATE_DATABASE), "d", "shop"), make_table(1, "orders"), make_table(2, "notes"))
 
     @property

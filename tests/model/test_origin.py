@@ -11,18 +11,20 @@ from hypothesis import strategies as st
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind, decode_stored, encode
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.origin import (
-    UNKNOWN,
-    WINDOW_BYTES,
-    WINDOW_ENTRIES,
+    UNMARKED,
+    Attribution,
     Origin,
     OriginMarks,
     OriginReader,
     QueryEffects,
     QueryId,
+    UnknownOrigin,
     WritingQuery,
+    attribute,
     catalog_mark,
     key_digest,
 )
+from tests.windowed_marks import WindowedMarks
 
 PUT, DELETE = (PUT_ROW, 7, b"k", b'{"id":1}'), (DELETE_ROW, 7, b"k")
 DROP = (int(Kind.DROP_TABLE), 7)
@@ -36,8 +38,8 @@ Written = list[tuple[int, list[Any], list[QueryEffects]]]
 class Log:
     """A log as a leader writes it: several queries share an entry, or one has many."""
 
-    def __init__(self) -> None:
-        self.marks = OriginMarks()
+    def __init__(self, marks) -> None:
+        self.marks = marks
         self.entries: Written = []
 
     def write(self, *parts: tuple[WritingQuery | None, list[Any], int]) -> int:
@@ -47,7 +49,7 @@ class Log:
         expected = []
         for query, own, new in parts:
             place = len(effects)
-            name, origin = QueryId(log_index, place), UNKNOWN
+            name, origin = QueryId(log_index, place), UNMARKED
             if query is None:
                 effects += [(*own[0], 0), *own[1:]]
             else:
@@ -56,7 +58,8 @@ class Log:
                 name, origin = QueryId(query.entry, query.position), Origin(*query.client, query.text)
             expected.append(QueryEffects(name, origin, new if query else 0, effects[place:]))
         payload = encode(effects, 1)
-        self.marks.count_entry(len(payload))
+        if isinstance(self.marks, OriginMarks):
+            self.marks.begin_entry()
         self.entries.append((log_index, decode_stored(payload).effects, expected))
         return len(payload)
 
@@ -80,14 +83,19 @@ ENTRIES = st.lists(
 )
 
 
-@given(st.lists(st.tuples(st.sampled_from(CLIENTS), st.sampled_from(TEXTS)), min_size=6, max_size=6), ENTRIES)
-def test_each_effect_is_attributed_to_its_query(origins: list[Any], entries: list[Any]) -> None:
-    log = Log()
+@given(
+    st.sampled_from([OriginMarks, WindowedMarks]),
+    st.lists(st.tuples(st.sampled_from(CLIENTS), st.sampled_from(TEXTS)), min_size=6, max_size=6),
+    ENTRIES,
+)
+def test_each_effect_is_attributed_to_its_query(marks, origins: list[Any], entries: list[Any]) -> None:
+    log = Log(marks())
     queries = [WritingQuery(*client, text) for client, text in origins]
     chapters = [1]
     for parts, is_new_chapter in entries:
-        if is_new_chapter:
+        if is_new_chapter and marks is WindowedMarks:
             log.marks.begin_window()
+        if is_new_chapter or marks is OriginMarks:
             chapters.append(len(log.entries) + 1)
         log.write(*((None if at is None else queries[at], effects, new) for at, effects, new in parts))
     for first in chapters:
@@ -95,7 +103,7 @@ def test_each_effect_is_attributed_to_its_query(origins: list[Any], entries: lis
 
 
 def test_reader_starting_mid_window_never_misattributes() -> None:
-    log = Log()
+    log = Log(WindowedMarks())
     first, second = (WritingQuery(*client, TEXTS[0]) for client in CLIENTS[:2])
     log.write((first, [PUT], 1))
     log.write((second, [PUT], 1))
@@ -105,39 +113,26 @@ def test_reader_starting_mid_window_never_misattributes() -> None:
     reader = OriginReader()
     reader.read(*log.entries[0][:2])
     (after_gap,) = reader.read(*log.entries[3][:2])
-    assert after_gap.origin == Origin(
-        *CLIENTS[0], ""
-    )  # the client is defined there; the text was defined in the skipped entry
+    assert after_gap.origin == UnknownOrigin(CLIENTS[0], None, is_marked=True)  # the skipped entry has the text
+    assert [attribute(after_gap.origin, user) for user in ("anna", "bob")] == [Attribution.MATCH, Attribution.OTHER]
+    log.write((second, [PUT], 1))
+    [[alone]] = log.read(5)
+    assert attribute(alone.origin, "bob") is attribute(alone.origin, None, "::1") is Attribution.UNKNOWN
 
 
-def test_window_ends_by_entries_or_bytes() -> None:
-    marks, query = OriginMarks(), WritingQuery("anna", "::1", "text")
-    described = marks.mark(query, 0)
-    assert marks.mark(query, 0) == (1, 1) != described
-    for _ in range(WINDOW_ENTRIES):
-        marks.count_entry(0)
-    assert marks.mark(query, 0) == (1, 1)
-    marks.count_entry(0)
-    assert marks.mark(query, 0) == described
-    marks.count_entry(WINDOW_BYTES)
-    assert marks.mark(query, 0) == described
-
-
-def test_a_single_write_takes_few_bytes() -> None:
-    """Measured after a thousand other writes in the window, each with its own host and text."""
-    log = Log()
-    for number in range(1000):
-        log.write((WritingQuery("app", f"10.0.{number // 250}.{number % 250}", f"text {number}"), [PUT], 1))
-    query = WritingQuery("app", "10.0.3.249", "text 999")
-    assert log.write((query, [PUT], 1)) - len(encode([PUT], 1)) <= 8
-    assert log.write((query, [PUT], 1)) - len(encode([PUT], 1)) <= 16
+def test_an_origin_is_stored_once_in_an_entry() -> None:
+    log = Log(OriginMarks())
+    parts = [(WritingQuery("app", "10.0.3.249", "text"), [PUT], 1) for _ in range(64)]
+    first = log.write(parts[0]) - len(encode([PUT], 1))
+    assert first == len("app10.0.3.249text") + 9
+    assert log.write(*parts[1:]) - len(encode([PUT] * 63, 1)) == first + 62 * 4
 
 
 def test_effects_without_marks_are_of_unknown_queries() -> None:
     """As older servers write them."""
-    assert OriginReader().read(5, [PUT, DELETE]) == [QueryEffects(QueryId(5), UNKNOWN, 0, [PUT, DELETE])]
+    assert OriginReader().read(5, [PUT, DELETE]) == [QueryEffects(QueryId(5), UNMARKED, 0, [PUT, DELETE])]
     packed = (PUT_ROWS, 7, b"")
-    assert OriginReader().read(5, [packed]) == [QueryEffects(QueryId(5), UNKNOWN, 0, [packed])]
+    assert OriginReader().read(5, [packed]) == [QueryEffects(QueryId(5), UNMARKED, 0, [packed])]
     assert OriginReader().read(5, []) == []
 
 

@@ -78,7 +78,6 @@ class LocalPurge:
         await self._replace_log()
         self.phase = "deleting the checkpoints"
         await self._ports.checkpoints.restart_history(self._context.sleeper.sleep)
-        server.replica.repeat_origins()
         while self._key_filters.is_running:
             await self._context.sleeper.sleep(POLL_S)
         with suppress(FileNotFoundError):  # they hold copies of the documents of jobs

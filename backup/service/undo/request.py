@@ -70,6 +70,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
         kept, more_kept: the first atomic queries that are not reverted, and the number of others.
         undo: its own query ID.
         taken_back, more_queries: the first queries that it reverts, and the number of others.
+        unknown_origin: writes of that period that it leaves alone, because the log does not say whose they are.
         left_out: dropped table -> skipped rows.
         fields, returned: for a dry run, field -> rows that would change, and samples.
         in_conflict, conflicts: field -> rows with a conflict, and samples.
@@ -99,6 +100,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     undo: str | None = None
     taken_back: list[UndoneQuery] = []
     more_queries: int = 0
+    unknown_origin: int | UnsetType = UNSET
     kept: list[str] = []
     more_kept: int = 0
     changed: int = 0

@@ -22,7 +22,7 @@ from rewinddb.backup.recovery.undo_targets import TargetsFound, UndoFilter, Writ
 from rewinddb.backup.service.restore.history_reader import POLL_S, NamedSource
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
 from rewinddb.backup.service.restore.writing import PipelinedData
-from rewinddb.backup.service.table_successors import successors, uuids_named
+from rewinddb.backup.service.table_successors import readable_uuids, successors, uuids_named
 from rewinddb.backup.service.undo.atomic import AtomicUndo, PreferablyAtomicUndo
 from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites, LogReleased
 from rewinddb.backup.service.undo.conflict_files import ConflictFile, ConflictFiles
@@ -32,7 +32,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import BadSetting, ReqlOpFailedError
 from rewinddb.model.features import ATOMIC_QUERIES
-from rewinddb.model.formatting import format_time
+from rewinddb.model.formatting import format_time, plural
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import EXPIRY_USER, QueryId, WritingQuery
 from rewinddb.model.selection import TableName, parse_name
@@ -139,6 +139,9 @@ class UndoRunner:
             _check_filter(row, found, request.successors, ports.data.catalog)
             warnings = list(map(_unattributed_warning, found.unattributed))
             warnings += map(_divided_warning, found.divided)
+            if unknown := _count_unknown_origin(row, found, ports.data.catalog):
+                warnings.append(_unknown_origin_warning(unknown))
+            job.row = replace(job.row, unknown_origin=unknown or UNSET)
             if found.is_widened:
                 warnings.append(WIDENED_WARNING)
             expired = _expired_tables(row, found)
@@ -200,7 +203,7 @@ def _check_filter(row: UndoJob, found: TargetsFound, present: Mapping[str, int],
     for name in map(parse_name, row.tables):
         if not uuids_named(catalog, [name]) and not any(name in (one, TableName(one.database)) for one in written):
             raise BadSetting(f"There is no table or database {name} that the queries could have written to.")
-    if not found.queries and row.user not in (None, EXPIRY_USER, *USERS.all(catalog)):
+    if not found.queries and not found.unknown_origin and row.user not in (None, EXPIRY_USER, *USERS.all(catalog)):
         raise BadSetting(f"There is no user {row.user}, and the log of that period does not mention one.")
     if row.queries and not tables:
         raise BadSetting(
@@ -210,6 +213,20 @@ def _check_filter(row: UndoJob, found: TargetsFound, present: Mapping[str, int],
     if row.keys and len({present.get(past_table.uuid, past_table.uuid) for past_table in tables.values()}) > 1:
         names = ", ".join(sorted(set(map(str, written))))
         raise BadSetting(f"The queries wrote to these keys in several tables: {names}.", "Name one with `table`.")
+
+
+def _count_unknown_origin(row: UndoJob, found: TargetsFound, catalog: Catalog) -> int:
+    """Counts only the tables whose past the user may read."""
+    counts = found.unknown_origin
+    visible = counts if row.requested_by == ADMIN else readable_uuids(catalog, row.requested_by)
+    return sum(count for uuid, count in counts.items() if uuid in visible)
+
+
+def _unknown_origin_warning(count: int) -> str:
+    return (
+        f"This undo may be incomplete: it leaves out {plural(count, 'write')} of unknown origin, which an earlier "
+        "version of RewindDB logged in that period. `rewinddb writes` lists their IDs, by which `admin` can undo them."
+    )
 
 
 def _divided_warning(name: str) -> str:

@@ -930,6 +930,7 @@ export interface UndoJob {
   undo: string | null;
   taken_back: UndoneQuery[];
   more_queries: number;
+  unknown_origin?: number;
   kept: string[];
   more_kept: number;
   changed: number;
@@ -1039,4 +1040,5 @@ export interface WritesReport {
   writes: WriteRow[];
   more: number;
   unknown?: string[];
+  unknown_origin?: number;
 }

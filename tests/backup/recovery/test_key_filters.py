@@ -19,7 +19,7 @@ from rewinddb.backup.recovery.local_log import local_history
 from rewinddb.backup.recovery.sources import vault_history
 from rewinddb.backup.service.checkpoints.key_filters import UpdateFilters, update_filters
 from rewinddb.backup.vaults import row_filter
-from rewinddb.backup.vaults.key_filters import build_filter, filter_name
+from rewinddb.backup.vaults.key_filters import build_filter, describe_entries, filter_name
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.plan import StopPoint
 from rewinddb.backup.vaults.row_filter import NO_ROWS, rows_of
@@ -319,3 +319,12 @@ def test_newest_versions_need_no_vault(tmp_path: Path) -> None:
         find_versions({**job, "limit": 5})
     found = find_versions({**job, "limit": 20, "is_local": True})
     assert ([one["log_index"] for one in found["versions"]], found["more"]) == (list(range(10, 4, -1)), True)
+
+
+def test_filter_omits_the_origins_that_each_entry_defines_for_itself(tmp_path: Path) -> None:
+    past = ScriptedHistory(tmp_path)
+    for_later = past.by(WritingQuery("anna", "::1", "insert"), put_row(1, 1))
+    past.marks = origin.OriginMarks()
+    past.by(WritingQuery("bob", "::1", "update"), put_row(1, 2))
+    found = describe_entries([(index, raft_term, 0, payload) for index, raft_term, _, payload in past.log])
+    assert [entry[0] for entry in found.outline_with_origins() if b"::1" in entry[3]] == [for_later]

@@ -11,9 +11,10 @@ from rewinddb.backup.recovery import large_writes
 from rewinddb.backup.recovery.large_writes import DAY_MS, MAX_PER_DAY, MIN_ROWS, LargeWriteDetector, LargeWrites
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
-from rewinddb.model.origin import OriginMarks, OriginReader, WritingQuery, catalog_mark
+from rewinddb.model.origin import OriginReader, WritingQuery, catalog_mark
 from tests.backup.history_requests import as_json
 from tests.backup.scripted_history import HIDDEN, HIDE, make_table
+from tests.windowed_marks import WindowedMarks
 
 HOUR_MS = 3_600_000
 
@@ -30,7 +31,7 @@ class Log:
             (int(Kind.CREATE_TABLE), 2, "t2", "d", "orders", "id", {}),
         ):
             self.catalog.apply(effect)
-        self._marks = OriginMarks()
+        self._marks = WindowedMarks()
         self._reader, self._origins = LargeWriteDetector(self.known), OriginReader(self.known.origins)
         self._reload_every = reload_every
         self.log_index = 0
@@ -224,7 +225,7 @@ def test_skipped_first_write_counts_as_one_row():
 
 
 def test_large_query_is_found_in_shared_entry():
-    log, marks, row = Log(), OriginMarks(), (DELETE_ROW, 1, b"1")
+    log, marks, row = Log(), WindowedMarks(), (DELETE_ROW, 1, b"1")
     single, large = ((*row, marks.mark(WritingQuery("anna", "", text), 0)) for text in ("single", "large"))
     log.read(1, 0, [row, single, large, *[row] * MIN_ROWS])
     assert brief(log) == [("1.2", 0, MIN_ROWS + 1, 1)]

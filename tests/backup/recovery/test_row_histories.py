@@ -22,13 +22,14 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, Snapshot
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import OriginMarks, WritingQuery, catalog_mark
+from rewinddb.model.origin import WritingQuery, catalog_mark
 from rewinddb.model.packed_rows import decode_rows, pack_rows
 from rewinddb.model.undo_rules import HistoryBuilder, RowHistory
 from tests.backup.history_requests import as_json, read_row_histories
 from tests.backup.random_history import CLUSTER, History
 from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, delete_row, put_row, row_of
 from tests.backup.vault_kit import OfflineVault
+from tests.windowed_marks import WindowedMarks
 
 ANNA, BOB = ("anna", "10.0.0.1"), ("bob", "10.0.0.2")
 Versions = dict[tuple[int, bytes], list[tuple[bytes | None, Any]]]
@@ -64,7 +65,7 @@ class Server(History):
 
     def __init__(self, folder: Path, seed: int = 1) -> None:
         super().__init__(folder, random.Random(seed))
-        self.marks = OriginMarks()
+        self.marks = WindowedMarks()
         self.versions: Versions = {}
         self.write((int(Kind.CREATE_DATABASE), "d", "shop"))
         for table_id in (1, 2):

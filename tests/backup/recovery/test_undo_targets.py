@@ -14,6 +14,7 @@ from rewinddb.backup.recovery.undo_targets import NotInLog, TouchedKeys, UndoFil
 from rewinddb.model.clock_steps import SkewedRange
 from rewinddb.model.effect import Kind
 from rewinddb.model.origin import QueryId, WritingQuery, catalog_mark
+from rewinddb.model.selection import TableName
 from tests.backup.history_requests import as_json
 from tests.backup.scripted_history import (
     RecordingPipe,
@@ -87,6 +88,7 @@ def test_summary_fields(past: ScriptedHistory) -> None:
         "is_widened": False,
         "divided": [],
         "expired_tables": [],
+        "unknown_origin": {},
         "tables": {"1": table("t1", "orders"), "2": table("t2", "notes")},
         "event": "targets",
         "log_index": 0,
@@ -152,3 +154,35 @@ def test_touched_filter_has_few_false_positives() -> None:
     for key in keys[:100]:
         touched.add(key)
     assert all(map(touched.may_contain, keys[:100])) and sum(map(touched.may_contain, keys[100:])) < 10
+
+
+@pytest.fixture
+def trimmed(tmp_path: Path) -> ScriptedHistory:
+    """The log of an earlier release, whose history begins after the entry that defines Anna and the query text."""
+    past = ScriptedHistory(tmp_path)
+    past.image(past.by(WritingQuery(*ANNA, "update"), put_row(1, 1)))
+    past.by(WritingQuery(*ANNA, "update"), put_row(1, 2), put_row(1, 3))
+    past.by(WritingQuery(*BOB, "update"), put_row(1, 4))
+    past.by(WritingQuery(*ANNA, "update"), put_row(2, 5))
+    past.write(put_row(1, 6))
+    past.ship()
+    return past
+
+
+def test_writes_of_unknown_origin_are_counted_and_not_targeted(trimmed: ScriptedHistory) -> None:
+    for who, queries, unknown in (
+        ({"user": "anna"}, [], {"t1": 3, "t2": 1}),
+        ({"address": "10.0.0.1"}, [("4", 1, 1)], {"t1": 3, "t2": 1}),
+        ({"user": "bob", "from_ms": 4000}, [("4", 1, 1)], {"t1": 1, "t2": 1}),
+        ({"user": "anna", "tables": frozenset([TableName("shop", "notes")])}, [], {"t2": 1}),
+    ):
+        found = targets_of(trimmed, to_ms=9000, **who)
+        assert (brief(found), found.summary(0).unknown_origin) == (queries, unknown), who
+
+
+def test_query_of_unknown_origin_is_undone_only_by_admin_and_its_own_id(trimmed: ScriptedHistory) -> None:
+    assert brief(targets_of(trimmed, "3")) == [("3", 1, 2)]
+    with pytest.raises(NotInLog):
+        targets_of(trimmed, "3..5")
+    with pytest.raises(NotInLog):
+        targets_of(trimmed, "3", owner="anna")

@@ -505,3 +505,14 @@ def test_clock_correction_applies_when_skipping_old_rows(
     step = {"first_index": 3, "doubted_index": 3, "last_index": 6, "by_ms": 60_000}
     log = {**small.fill(6).own_log(2), "clock_steps": [step]}
     assert names(asked(small, log=log, from_ms=64_000)) == list("654")
+
+
+def test_filter_by_client_counts_the_writes_of_unknown_origin(tmp_path: Path) -> None:
+    server = Server(tmp_path)
+    server.marks.mark(WritingQuery(*ANNA, "update"), 0)  # defined in an entry that is gone
+    lost = [server.entry((WritingQuery(*ANNA, "insert"), [put(1, number)])) for number in range(3)]
+    found = ask(tmp_path, server, user="anna")
+    assert (found["writes"], found["unknown_origin"]) == ([], 3)
+    assert "unknown_origin" not in ask(tmp_path, server, user="anna", readable=["t2"])
+    listed = [(one["query"], one["user"]) for one in ask(tmp_path, server)["writes"]]
+    assert listed == [(str(index), "") for index in reversed(lost)]

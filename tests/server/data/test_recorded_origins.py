@@ -4,7 +4,7 @@ import pytest
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, decode_stored
 from rewinddb.model.errors import Overloaded
-from rewinddb.model.origin import UNKNOWN, Origin, OriginReader, QueryId, WritingQuery
+from rewinddb.model.origin import UNMARKED, Origin, OriginReader, QueryId, WritingQuery
 from rewinddb.model.packed_rows import pack_rows
 from tests.commit_kit import commit, commit_later
 from tests.server.data.replica_fakes import Run, create, make_fake_replica
@@ -26,11 +26,10 @@ def world():
 
 
 def logged_writes(log):
-    """Returns (query ID, origin, new rows, keys or kinds) for the writes in the log."""
-    reader = OriginReader()
+    """Returns (query ID, origin, new rows, keys or kinds) for the writes in the log. Each entry is read alone."""
     found = []
     for index, payload in enumerate(log.entries, 1):
-        for name, origin, new, effects, _ in reader.read(index, decode_stored(payload).effects):
+        for name, origin, new, effects, _ in OriginReader().read(index, decode_stored(payload).effects):
             found.append((str(name), origin, new, [effect[2] if effect[0] < 3 else effect[0] for effect in effects]))
     return found
 
@@ -43,7 +42,7 @@ def test_batched_writes_keep_their_origins(world):
     Run(commit, replica, [put(b"d"), put(b"e")], "hard", query(ANNA), 2)
     assert logged_writes(log) == [
         ("1", ANNA, 1, [b"a"]),
-        ("1.1", UNKNOWN, 0, [b"b"]),
+        ("1.1", UNMARKED, 0, [b"b"]),
         ("1.2", BOB, 0, [b"c"]),
         ("2", ANNA, 2, [b"d", b"e"]),
     ]
@@ -94,7 +93,7 @@ def test_origins_are_redefined_after_losing_leadership(world):
     Run(commit, replica, [put(b"c")], "hard", query(ANNA))
     log.turn()
     marks = [decode_stored(payload).effects[0][4] for payload in log.entries]
-    assert marks[0] == marks[1] == [[1, "anna", "10.0.0.1"], [1, "insert"]]
+    assert marks[0] == marks[1] == [[-1, "anna", "10.0.0.1"], [-1, "insert"]]
 
 
 def test_packed_rows_have_no_origin_mark(world):
