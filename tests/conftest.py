@@ -8,12 +8,14 @@
 | explore | `make explore` | five times as many, new in every run |
 | mutants | `make mutants` | as quick, without shrinking |
 
-A test with a parameter named `seed` runs its first seeds in `make test`; the others are marked as slow.
+A test with a parameter named `seed` runs its first seeds in `make test`; the others are marked as slow. Likewise,
+a test with the marker `sampled` runs a fixed fifth of its cases.
 """
 
 import gc
 import math
 import os
+import random
 from collections import defaultdict
 
 import pytest
@@ -49,6 +51,22 @@ def pytest_collection():
 
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects
 def pytest_collection_modifyitems(items):
+    _mark_later_seeds(items)
+    _mark_unsampled_cases(items)
+
+
+def _mark_unsampled_cases(items):
+    cases = defaultdict(list)
+    for item in items:
+        if item.get_closest_marker("sampled") and not item.get_closest_marker("slow"):
+            cases[item.function].append(item)
+    for group in cases.values():
+        random.Random(0).shuffle(group)  # every fifth case could always have the same value of one parameter
+        for item in group[math.ceil(len(group) * QUICK_SHARE) :]:
+            item.add_marker(pytest.mark.slow)
+
+
+def _mark_later_seeds(items):
     cases = defaultdict(list)
     for item in items:
         if hasattr(item, "callspec") and "seed" in item.callspec.params:

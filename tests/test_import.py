@@ -12,6 +12,7 @@ def run(code):
     return done.stdout
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "imports",
     [
@@ -31,6 +32,7 @@ def test_driver_is_extended(imports):
 SLOW = ("cronsim", "logging.config", "pycurl", "rethinkdb", "yaml", "zoneinfo")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "unwanted"),
     [

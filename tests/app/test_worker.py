@@ -53,6 +53,7 @@ def test_unexpected_exception_is_blamed_on_the_source(monkeypatch, capsys):
     assert "Traceback" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_forked_worker_returns_its_result_or_error(tmp_path):
     OfflineVault(f"file://{tmp_path}").claim("c", 1)
@@ -66,6 +67,7 @@ async def test_forked_worker_returns_its_result_or_error(tmp_path):
     launcher.stop()
 
 
+@pytest.mark.slow
 def test_worker_is_niced_ignores_signals_and_exits_with_its_input(tmp_path):
     request = CaptureImage(
         vault=VaultRef(access_for_url(f"file://{tmp_path}")), cluster_id="c", writer=ServerJob(tmp_path)

@@ -240,6 +240,7 @@ def test_missing_images_are_skipped_only_on_request(directory, filled):
     assert vault_jobs.delete(DeleteImages(**named, **TOOL, skip_missing=True, **KEEP_ONE), Pipe()).images == [first]
 
 
+@pytest.mark.slow
 def test_verify_drill_and_synthesise(tmp_path, directory, filled):
     fields = {"vault": filled, "scratch": tmp_path / "scratch"}
     full = vault_jobs.verify(VerifyVault(**fields, **TOOL, depth="rows"), Pipe())

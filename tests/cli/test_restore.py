@@ -39,6 +39,7 @@ def damage_newest_image(folder: Path) -> str:
     return newest.image
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("index", [150, 200])
 def test_target_is_restored_into_new_directory(tmp_path: Path, history: History, index: int) -> None:
     result = restore(tmp_path, "--to", f"index:{index}", "--data-dir", str(tmp_path / "new"))
@@ -50,6 +51,7 @@ def test_target_is_restored_into_new_directory(tmp_path: Path, history: History,
     assert result["next_vault"] != f"file://{tmp_path}/vault"
 
 
+@pytest.mark.slow
 def test_damaged_backup_falls_back_to_previous(tmp_path: Path, history: History) -> None:
     damaged = damage_newest_image(tmp_path)
     result = restore(tmp_path, "--to", "latest", "--data-dir", str(tmp_path / "new"))

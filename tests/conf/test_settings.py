@@ -167,6 +167,7 @@ def test_literal_dollar_sign_is_allowed(monkeypatch, tmp_path):
     assert load(None, {"server.data_dir": "$HOME"}).server.data_dir == "$HOME"
 
 
+@pytest.mark.slow
 @given(st.recursive(st.none() | st.booleans() | st.integers() | st.text() | st.floats(), lambda inner: st.lists(inner)))
 def test_any_value_is_accepted_or_rejected_by_name(value):
     try:

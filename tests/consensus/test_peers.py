@@ -934,6 +934,7 @@ def test_snapshot_is_complete_before_delivery_to_core(tmp_path: Path) -> None:
     assert servers.ears[1].snapshots == [(2, True)]
 
 
+@pytest.mark.slow
 def test_snapshot_transfer_is_throttled(tmp_path: Path) -> None:
     servers, message, arrived = snapshot_servers(
         tmp_path, replace(LIMITS, chunk_bytes=64 << 10, buffer_bytes=64 << 20), 30 << 20

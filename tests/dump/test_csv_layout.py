@@ -15,6 +15,7 @@ TITLES = [
 ]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("count", [1, 200])
 @pytest.mark.parametrize("delimiter", [",", ";", "\t", "|"])
 @pytest.mark.parametrize("title", TITLES, ids=range(len(TITLES)))

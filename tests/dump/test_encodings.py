@@ -35,6 +35,7 @@ def table(words):
     return "id,name\r\n" + "".join(f"{number},{word}\r\n" for number, word in enumerate(words))
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("words", "encoding"), SAMPLES, ids=[encoding for _, encoding in SAMPLES])
 def test_text_is_never_garbled_and_the_right_reading_is_offered(words, encoding):
     for chosen in [words, *([word] for word in words)]:

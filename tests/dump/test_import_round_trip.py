@@ -4,6 +4,7 @@ from collections import Counter
 from random import Random
 
 import orjson
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -33,6 +34,7 @@ def is_imported(table, directory):
     return True
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(100))
 @given(st.integers(0, 1 << 64))
 def test_values_are_never_misread(tmp_path_factory, rng_seed):
@@ -41,6 +43,7 @@ def test_values_are_never_misread(tmp_path_factory, rng_seed):
         is_imported(saved_table(rng), tmp_path_factory.getbasetemp())
 
 
+@pytest.mark.slow
 def test_refusals_are_rare(tmp_path):
     rng, outcomes = Random(1), Counter()
     for table in (saved_table(rng) for _ in range(300)):

@@ -209,6 +209,7 @@ def test_directory_and_summary(tmp_path, form):
     assert f"The file {tmp_path}/files/shop/empty.{form} begins neither" in output
 
 
+@pytest.mark.slow
 def test_any_query_failure_leaves_all_rows_or_none(tmp_path):
     populated_server().command(dump.export, "-d", tmp_path / "files", "-e", "shop.orders")
     server, arguments = FakeServer(), ("-d", tmp_path / "files", "--clients", 1)

@@ -63,6 +63,7 @@ def test_any_layout_and_chunking(rows: list[Any], layout: str, sizes: list[int])
     assert [json.loads(row) for row in cut(data, sizes)] == rows
 
 
+@pytest.mark.slow
 @given(rows, st.integers(0, 400), st.integers(1, 50))
 def test_truncated_array_is_detected(rows: list[Any], size: int, chunk: int) -> None:
     data = rethinkdb_layout(rows).encode().rstrip()
@@ -216,6 +217,7 @@ def test_unclosed_brackets_are_rejected_early():
     assert file.tell() < 8 << 20
 
 
+@pytest.mark.slow
 def test_rows_after_a_long_row_are_found():
     file = BytesIO(b'[\n{"id":0,"text":"' + b"x" * (9 << 20) + b'"},\n' + b'{"id":1},\n' * 200_000 + b'{"id":2}\n]')
     cutter = JsonRowSplitter("t.json")

@@ -81,6 +81,7 @@ def command(server, subcommand, *arguments, code=0, standard_input=None):
     return done.output
 
 
+@pytest.mark.slow
 @in_thread
 def test_dump_restores_everything(server, tmp_path):
     fill(server)
@@ -97,6 +98,7 @@ def test_dump_restores_everything(server, tmp_path):
         assert ORDERS.count().run(connection) == 31
 
 
+@pytest.mark.slow
 @in_thread
 def test_progress_bar_on_a_terminal(server, tmp_path, monkeypatch):
     fill(server)
@@ -114,6 +116,7 @@ def test_progress_bar_on_a_terminal(server, tmp_path, monkeypatch):
         assert re.search(rf"  {title} .* [1-9][0-9]+% ", shown), shown
 
 
+@pytest.mark.slow
 @in_thread
 def test_json_output_is_one_document(server, tmp_path):
     fill(server)
@@ -136,6 +139,7 @@ def test_json_output_is_one_document(server, tmp_path):
         assert {name: summary[name] for name in expected} == expected
 
 
+@pytest.mark.slow
 @in_thread
 def test_restore_with_rename_and_force(server, tmp_path):
     fill(server)
@@ -174,6 +178,7 @@ def test_missing_rows_are_reported(server, tmp_path):
     assert server.ask(r.db_list()) == ["rethinkdb", "test"], "the created tables are dropped"
 
 
+@pytest.mark.slow
 @in_thread
 def test_missing_member_is_rejected_and_leaves_nothing(server, tmp_path):
     fill(server)
@@ -197,6 +202,7 @@ def test_missing_member_is_rejected_and_leaves_nothing(server, tmp_path):
         assert server.ask(r.db_list()) == ["rethinkdb", "test"]
 
 
+@pytest.mark.slow
 @in_thread
 def test_missing_selection_is_reported(server, tmp_path):
     fill(server)
@@ -230,6 +236,7 @@ def broken_once(monkeypatch, after=lambda: None):
     return answers
 
 
+@pytest.mark.slow
 @in_thread
 def test_retry_after_lost_connection_writes_rows_once(server, tmp_path, monkeypatch):
     fill(server)
@@ -327,6 +334,7 @@ def test_duplicate_member_is_rejected(server, tmp_path):
     assert server.ask(r.db_list()) == ["rethinkdb", "test"]
 
 
+@pytest.mark.slow
 @in_thread
 def test_piped_archive_may_have_rows_before_info(server, tmp_path):
     fill(server)
@@ -345,6 +353,7 @@ def test_piped_archive_may_have_rows_before_info(server, tmp_path):
         assert state(server) == before
 
 
+@pytest.mark.slow
 @in_thread
 def test_directory_round_trip(server, tmp_path):
     fill(server)
@@ -411,6 +420,7 @@ def test_progress_is_complete_when_indexes_are_ready(server, monkeypatch):
     assert parts[:4] == [30, 0, 30, 40]
 
 
+@pytest.mark.slow
 @in_thread
 def test_large_batches(server, tmp_path):
     fill(server)
@@ -423,6 +433,7 @@ def test_large_batches(server, tmp_path):
         assert server.ask(ORDERS.count(), ORDERS.sum("n")) == sum(range(1000, 3500))
 
 
+@pytest.mark.slow
 @in_thread
 def test_stdout_carries_only_the_archive(server, tmp_path):
     fill(server)
@@ -492,6 +503,7 @@ def test_partial_restore_is_verified(server, tmp_path):
     assert "shop.orders do not match" in output
 
 
+@pytest.mark.slow
 @in_thread
 def test_unknown_members_are_skipped(server, tmp_path):
     fill(server)
@@ -506,6 +518,7 @@ def test_unknown_members_are_skipped(server, tmp_path):
     assert state(server) == before
 
 
+@pytest.mark.slow
 @in_thread
 def test_queue_timeouts_lose_no_rows(server, tmp_path, monkeypatch):
     fill(server)
@@ -787,6 +800,7 @@ def test_unreachable_server_ends_the_restore(server, tmp_path, monkeypatch):
     assert len(tried) == MAX_ATTEMPTS and server.ask(SHOP.table_list()) == ["empty"]
 
 
+@pytest.mark.slow
 @in_thread
 def test_slow_disk_loses_no_rows(server, tmp_path, monkeypatch):
     fill(server)
@@ -840,6 +854,7 @@ def test_piped_rows_without_info_are_rejected(server, tmp_path):
     assert server.ask(r.db_list()) == ["rethinkdb", "test"]
 
 
+@pytest.mark.slow
 @in_thread
 def test_colliding_or_misspelled_renames_are_rejected(server, tmp_path):
     fill(server)

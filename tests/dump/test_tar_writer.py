@@ -91,6 +91,7 @@ SOME = [
 ]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("codec", CODECS)
 @pytest.mark.parametrize("out", [io.BytesIO, Pipe])
 def test_round_trip(codec: Any, out: Callable[[], io.BytesIO]) -> None:

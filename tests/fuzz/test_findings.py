@@ -41,6 +41,7 @@ def at_most_bytes(limit):
         tracemalloc.stop()
 
 
+@pytest.mark.slow
 def test_pax_header_is_not_copied_for_each_record():
     records = {f"k{number}": "v" for number in range(20_000)}
     with tarfile.open(fileobj=(stream := io.BytesIO()), mode="w", format=tarfile.PAX_FORMAT) as archive:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -65,6 +66,7 @@ def test_key_end_is_independent_of_suffix(datum, after, before):
     assert compare(key_from_bytes(raw + after), datum) == 0
 
 
+@pytest.mark.slow
 @given(keys, keys, st.binary(max_size=6))
 def test_a_prefix_range_holds_the_entries_of_one_key(datum, other, after):
     low, high = prefix_range(index_key_bytes(datum))

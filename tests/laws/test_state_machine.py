@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -121,6 +122,7 @@ def on_rocks(work: Callable[[Engine], Any]) -> Any:
         shutil.rmtree(directory)
 
 
+@pytest.mark.slow
 @given(HISTORIES)
 def test_packed_rows_equal_single_rows(entries: Entries) -> None:
     packed, single = Machine(MemoryEngine(), index_function), Machine(MemoryEngine(), index_function)
@@ -130,6 +132,7 @@ def test_packed_rows_equal_single_rows(entries: Entries) -> None:
     assert state(packed) == state(single)
 
 
+@pytest.mark.slow
 @given(HISTORIES, CUTS, CUTS)
 def test_any_chunking_gives_the_same_state(entries: Entries, cuts: list[int], other_cuts: list[int]) -> None:
     one, other = Machine(MemoryEngine(), index_function), Machine(MemoryEngine(), index_function)
@@ -154,6 +157,7 @@ def test_both_engines_give_the_same_state(entries: Entries, cuts: list[int]) -> 
     assert on_rocks(on_disk) == state(model)
 
 
+@pytest.mark.slow
 @given(HISTORIES, st.integers(0, 41), st.integers(0, 41), CUTS)
 def test_a_crash_and_a_replay_give_the_same_state(entries: Entries, flushed: int, killed: int, cuts: list[int]) -> None:
     whole = Machine(MemoryEngine(), index_function)
@@ -235,6 +239,7 @@ class Ticks:
         return self.now
 
 
+@pytest.mark.slow
 @given(HISTORIES, st.lists(st.integers(0, 6), min_size=1, max_size=40))
 def test_indexes_are_correct_for_any_build_schedule(entries: Entries, budgets: list[int]) -> None:
     machine = Machine(MemoryEngine(), index_function, Ticks())
@@ -250,6 +255,7 @@ def test_indexes_are_correct_for_any_build_schedule(entries: Entries, budgets: l
     )
 
 
+@pytest.mark.slow
 @given(HISTORIES, st.integers(0, 41))
 def test_view_is_immutable(entries: Entries, taken: int) -> None:
     machine = Machine(MemoryEngine(), index_function)

@@ -109,6 +109,7 @@ def by_itself(datum):
     return json_text(datum)
 
 
+@pytest.mark.slow
 @given(
     st.recursive(
         st.floats(allow_nan=False, allow_infinity=False)

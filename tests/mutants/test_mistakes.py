@@ -32,6 +32,7 @@ def test_each_kind_of_mutation(operator: type[Operator]) -> None:
         assert made == example.post_mutation_code
 
 
+@pytest.mark.slow
 def test_only_function_bodies_are_mutated(tmp_path: Path) -> None:
     (tmp_path / "a.py").write_text(SOURCE, "utf-8")
     for seed in range(30):

@@ -85,6 +85,7 @@ def test_broken_or_flaky_test_kills_nothing(tried: Trials) -> None:
     assert tried.noticing(step("number += 2"), [BROKEN, THREE]) == THREE
 
 
+@pytest.mark.slow
 def test_super_call_can_be_omitted(tmp_path: Path) -> None:
     source, names = "class Words(list):\n    def __init__(self):\n        super().__init__('a')\n", {}
     exec(source, names)

@@ -648,6 +648,7 @@ def test_coalescing_is_limited_in_size(world, frame):
     assert len(w.take_responses(wire)) == 7
 
 
+@pytest.mark.slow
 def test_large_response_is_sent_in_chunks(world, frame):
     w = world()
     items = [b'"%09d%b"' % (number, b"x" * 6000) for number in range(3000)]

@@ -321,6 +321,7 @@ def test_unexpected_exception_is_logged_as_internal_error(bench, caplog):
     assert "1 / 0" in caplog.text
 
 
+@pytest.mark.slow
 def test_infinite_recursion_is_a_resource_limit_error(bench):
     def deeper():
         return deeper() + 1

@@ -216,6 +216,7 @@ def test_as_atom_leaves_other_kinds_unchanged():
     assert frames.as_atom(answer) is answer
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["array", "sequence", "partial"])
 @pytest.mark.parametrize("profile", [None, b"[]"])
 @pytest.mark.parametrize("count", [257, 511, 512, 513, 1025])

@@ -348,6 +348,7 @@ async def test_table_metrics_require_read_permission(web):
     assert await in_thread(tables, "bob", "secret") == ["open"]
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_browser_login_and_logout(web):
     server = await web()
@@ -629,6 +630,7 @@ def test_sessions_expire_and_are_limited():
     assert sum(sessions.find(key) is not None for key in keys) == MAX_SESSIONS
 
 
+@pytest.mark.slow
 def test_one_user_cannot_evict_other_sessions():
     clock = Clock()
     login = UserDirectory({}.get, b"secret", clock.seconds)

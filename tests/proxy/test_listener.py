@@ -221,6 +221,7 @@ async def test_half_close_ends_the_connection(serving, frame):
     sock.close()
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_memory_is_bounded_when_a_client_does_not_read(serving, frame):
     server = await serving(limits=ClientLimits(write_high_bytes=200_000))
@@ -328,6 +329,7 @@ async def test_tls(serving, certificate, frame):
     assert b"SUCCESS" not in await in_thread(without_tls)
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_back_pressure_over_tls(serving, certificate, frame):
     options, path = certificate
@@ -390,6 +392,7 @@ async def test_connection_moves_before_opening_a_changefeed(serving, frame):
     busy.close()
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_tls_connection_is_handed_off_and_back(serving, certificate):
     options, path = certificate

@@ -94,6 +94,7 @@ def on_table(scope: dict[str, Any], name: str = "t") -> Any:
     return DB.table(name).grant("ann", scope)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("before", "after", "is_allowed"),
     [

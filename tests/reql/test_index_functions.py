@@ -10,6 +10,7 @@ def nested(row):
     return row["items"].fold([], lambda inner, _: [inner])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("function", [nested, lambda row: nested(row).to_json_string()])
 def test_row_whose_value_is_nested_too_deeply_is_not_indexed(function):
     world, table = SmallWorld(), r.db("test").table("t")

@@ -14,6 +14,7 @@ def sums(count):
     return [24, [[24, [1, 2]] for _ in range(count)]]
 
 
+@pytest.mark.slow
 def test_lifting_stops_once_the_query_is_too_large_for_the_cache():
     key, parameters = lift([1, [24, [sums(100) for _ in range(1000)]], {}])
     assert key is None and len(parameters) <= 2 * MAX_ITEMS

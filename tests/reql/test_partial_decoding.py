@@ -92,6 +92,7 @@ QUERIES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", QUERIES)
 def test_results_match_fully_decoded_rows(world, t, name):
     ordered = t.order_by(index="id")
@@ -119,6 +120,7 @@ data = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(st.dictionaries(names, data, max_size=5), max_size=5), st.frozensets(names, max_size=3))
 def test_decoder_returns_only_the_requested_fields(rows, fields):
     texts = [orjson.dumps(row) for row in rows]

@@ -142,6 +142,7 @@ def denial(world: UserWorld) -> Callable[..., tuple[str, list[int | str]]]:
     return find
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("query", "permission", "path"),
     [

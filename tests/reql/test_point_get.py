@@ -89,6 +89,7 @@ def outcome(world: SmallWorld, query: Any, options: dict[str, Any]) -> Any:
     return answer.kind, answer.items
 
 
+@pytest.mark.slow
 @given(st.lists(st.one_of(st.tuples(GETS, OPTIONS, USERS), EVENTS), max_size=12))
 def test_fast_path_matches_general_path(steps: list[Any]) -> None:
     world = new_world()

@@ -42,6 +42,7 @@ def test_cached_insert_generates_a_new_key_each_time(run, table):
     assert run(r.table("t").count()) == 3
 
 
+@pytest.mark.slow
 def test_cache_is_bounded(world, monkeypatch):
     parsed = []
     monkeypatch.setattr(evaluator, "parse_query", lambda body, *_: parsed.append(body) or parse_query(body))

@@ -62,6 +62,7 @@ def test_compile_time_is_linear(make: Any) -> None:
     assert steps_of(make(60)) < 2.3 * steps_of(make(30))
 
 
+@pytest.mark.slow
 def test_compiler_yields() -> None:
     yields: list[None] = []
     Compiler(lambda: yields.append(None)).compile_query(flat_sum(1000))

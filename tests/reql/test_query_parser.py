@@ -86,6 +86,7 @@ def test_dense_parse_matches_orjson(values, item, indent):
         assert outcome(lambda text: dense_json.loads_dense(text, lambda: None), text) == outcome(orjson.loads, text)
 
 
+@pytest.mark.slow
 def test_query_of_many_terms_is_parsed_in_small_steps_whatever_its_shape(monkeypatch):
     sums = [2, [[24, [number, 1]] for number in range(query_parser.MANY_CONTAINERS // 2)]]
     query = [1, [43, [[38, [[2, []], [69, [[2, [1]], {"sums": sums}]]]]]], {}]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import orjson
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from rethinkdb import r
@@ -106,6 +107,7 @@ def normal(value: Any) -> Any:
     return value
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(250))
 @given(rows=ROWS, query=EXPRESSIONS)
 def test_compiled_query_matches_the_reference(rows: list[dict[str, Any]], query: RqlQuery) -> None:
@@ -131,6 +133,7 @@ def test_compiled_query_matches_the_reference(rows: list[dict[str, Any]], query:
 BOUNDS = st.one_of(st.integers(-5, 5), st.sampled_from(["", "x", "yy"]))
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(100))
 @given(rows=ROWS, low=BOUNDS, high=BOUNDS)
 def test_index_lookup_matches_a_filter(rows: list[dict[str, Any]], low: Any, high: Any) -> None:

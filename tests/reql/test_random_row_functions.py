@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 import orjson
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from rethinkdb import r
@@ -120,6 +121,7 @@ def compiled(make: Any) -> Any:
     return compile_function(orjson.loads(ReQLEncoder().encode(r.expr(make))))
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(200))
 @given(st.data(), ROWS)
 def test_generated_code_matches_closures(data: st.DataObject, rows: list[Any]) -> None:
@@ -137,6 +139,7 @@ def test_generated_code_matches_closures(data: st.DataObject, rows: list[Any]) -
         assert fallback_count or bool(kept) == (expected not in ("None", "False"))
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(100))
 @given(st.data(), ROWS)
 def test_generated_reduce_matches_closures(data: st.DataObject, rows: list[Any]) -> None:

@@ -38,6 +38,7 @@ def held(world):
     return world.feeds.open_count, world.machine.store.open_views, len(world.machine.watched)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("profile", [False, True])
 @pytest.mark.parametrize("name", ENDING)
 def test_query_that_ends_holds_nothing(world, name, profile):
@@ -65,6 +66,7 @@ def test_query_that_is_interrupted_before_its_first_response_holds_nothing(world
     assert held(world) == (0, 0, 0)
 
 
+@pytest.mark.slow
 def test_limit_feed_keeps_no_change_that_it_has_read():
     def links():
         return sum(one.__class__ is ChangeLink for one in gc.get_objects())

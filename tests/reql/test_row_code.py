@@ -189,6 +189,7 @@ def outcome(call: Any, *arguments: Any) -> Any:
         return type(error).__name__, error.message, error.path
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("make", GENERATED.values(), ids=GENERATED.keys())
 def test_generated_code_matches_closures(make: Any) -> None:
     func = function(make)

@@ -42,6 +42,7 @@ def alike(row):
 NONE = "-"  # no row has a field of that name
 
 
+@pytest.mark.slow
 @given(st.data(), ROW, ROW)
 def test_splice_matches_merge_or_falls_back(data, base, others):
     found = plan_splice(list(loads(dumps(base))), list(fields(others)), NONE)
@@ -141,6 +142,7 @@ class TestPlanSplice:
 ROWS = st.lists(st.dictionaries(NAMES, VALUES, max_size=4), min_size=1, max_size=3)
 
 
+@pytest.mark.slow
 @given(ROWS, ROWS, st.lists(st.tuples(st.integers(0, 2), st.integers(0, 2)), min_size=10, max_size=40))
 @example([{"a": {"x": 1}}], [{"a": {"y": 2}}], [(0, 0)] * 20)
 @example([{"a": 1}], [{"b": {"x": 2}, "c": "long"}], [(0, 0)] * 20)

@@ -60,6 +60,7 @@ def run_with_change(world, query, changes, at_yield):
     return world.run(query)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.parametrize("name", QUERIES)
 def test_answer_is_complete_or_an_error(name, change):

@@ -91,6 +91,7 @@ def test_falls_back_without_permission_or_lease(world: Any, table: Any) -> None:
     assert world.evaluator.try_inline(body_of(query(1)), world.context("admin")) is None
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", [*SHORT, *OTHERS])
 def test_rows_are_counted_once(world: Any, table: Any, name: str) -> None:
     """Also when the query restarts on the general path."""

@@ -88,6 +88,7 @@ def outcome(world: SmallWorld, query: Any) -> Any:
         return type(error), error.message, error.path
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(WRITES, TABLES, USERS, st.sampled_from([None, "hard", "soft"])), min_size=1, max_size=8))
 def test_fast_path_matches_general_path(history: list[Any]) -> None:
     fast, general = new_world(), new_world()
@@ -118,6 +119,7 @@ def try_inline(world: SmallWorld, query: Any, user: str = "admin", **optargs: An
     return orjson.loads(response.answer.items[0])
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(WRITES, TABLES, USERS, st.sampled_from([None, "hard", "soft"])), min_size=1, max_size=8))
 def test_inline_write_matches_general_path_or_has_no_effect(history: list[Any]) -> None:
     inline, general = new_world(), new_world()

@@ -15,6 +15,7 @@ def copies(row: Any) -> Any:
     return row.without("id").merge({"copied": True})
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("count", ROW_COUNTS)
 @pytest.mark.parametrize(
     "copy",
@@ -40,6 +41,7 @@ def test_table_is_copied_into_itself_once(world: Any, table: Any, copy: Any, cou
     assert world.run(T.count()) == 2 * count
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("count", ROW_COUNTS)
 @pytest.mark.parametrize(
     ("change", "expected"),
@@ -63,6 +65,7 @@ def test_row_that_moves_in_the_index_is_changed_once(
     assert {abs(row["n"] - before[row["id"]]) for row in world.run(T)} == {1}
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("count", ROW_COUNTS)
 def test_write_functions_see_the_state_before_the_write(run: Any, table: Any, count: int) -> None:
     table("t", [{"id": at, "n": 1} for at in range(count)])

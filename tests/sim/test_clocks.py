@@ -95,6 +95,7 @@ def test_paused_leader_adopts_cluster_time():
     assert abs(cluster.wrong_s) < 0.1 and cluster.goes_back() == []
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(60))
 def test_random_clock_faults(seed):
     """Log time decreases only at recorded steps, jumps expire nothing, and the clock converges to true time."""

@@ -86,6 +86,7 @@ def test_oversized_rows_are_read_one_by_one(tmp_path: Path) -> None:
         assert list(image.blocks(1, b"05", high=b"05")) == list(image.blocks(1, b"07", high=b"05")) == []
 
 
+@pytest.mark.slow
 def test_another_process_reads_while_this_one_writes(log: AppliedLog, tmp_path: Path) -> None:
     copy = tmp_path / "copy"
     index = log.machine.checkpoint(copy)

@@ -240,6 +240,7 @@ def test_before_catalog_listener_sees_old_catalog(log: AppliedLog) -> None:
     assert not received
 
 
+@pytest.mark.slow
 def test_large_entry_survives_crash_between_parts(tmp_path: Path) -> None:
     class Crashing(MemoryEngine):
         writes = 0

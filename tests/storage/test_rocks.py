@@ -82,6 +82,7 @@ def test_chunks_concatenate_to_range(engine: RocksEngine, limit: int, reverse: b
     assert found == (expected[::-1] if reverse else expected)
 
 
+@pytest.mark.slow
 def test_unflushed_writes_are_lost_together_with_the_applied_index(tmp_path: Path) -> None:
     pid = os.spawnv(os.P_NOWAIT, sys.executable, [sys.executable, "-c", CRASHING, str(tmp_path / "db")])
     assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == 7

@@ -34,6 +34,7 @@ def held_bytes(cache):
     return sum(OVERHEAD_BYTES + len(key) + len(value or b"") for key, value in held)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("buffer_bytes", [None, 16_000, 1 << 20])
 @pytest.mark.parametrize("limit_bytes", [0, 1000, 20_000, 60_000, 1 << 20])  # some sizes fill up repeatedly
 @pytest.mark.parametrize("seed", range(5))

@@ -44,6 +44,7 @@ def pages(read: Callable[[bytes, bytes], Page], low: bytes, high: bytes, reverse
         low, high = (low, last) if reverse else (last + b"\0", high)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("limit", [1, 7, 50, 100, 200, 500])
 @pytest.mark.parametrize("reverse", [False, True])
 def test_pages_concatenate_to_whole_range(filled: AppliedLog, limit: int, reverse: bool) -> None:

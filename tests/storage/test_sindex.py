@@ -329,6 +329,7 @@ def test_an_index_that_is_far_ahead_does_not_wait(engine: Engine, monkeypatch: p
         assert entries(log, index_id) == expected(log, index_id) != []
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(20))
 def test_staggered_builds_match_rows_up_to_cursor(engine: Engine, seed: int) -> None:
     rng = random.Random(seed)

@@ -93,6 +93,7 @@ def test_nothing_is_rewritten_without_room(engine, name):
     assert file in engine.files()
 
 
+@pytest.mark.slow
 def test_file_that_only_spans_a_range_is_no_failure(engine):
     engine.compact([(b"r", b"s")])
     engine.put({b"a": b"first", b"z": b"last"})
@@ -115,6 +116,7 @@ def test_close_erases_key_in_only_file(tmp_path):
     assert files_with(tmp_path, SECRET_KEY) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_flushed", [False, True])
 def test_open_engine_keeps_no_trace_of_deleted_row(engine, is_flushed):
     engine.put({SECRET_KEY: VALUES[b"r001"], b"r001": None})

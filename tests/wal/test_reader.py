@@ -122,6 +122,7 @@ def play(disk, number, script, rng, fail_after):
     return disk
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(300))
 @given(st.lists(steps, min_size=1, max_size=3), st.integers(1, 60), st.integers(0, 10**9))
 def test_a_power_cut_loses_nothing_acknowledged_and_revives_nothing(lives, cut_after, seed):

@@ -51,6 +51,7 @@ def first_catalog(made):
     return catalog
 
 
+@pytest.mark.slow
 def test_the_successor_keeps_the_vault_and_queues_a_backup(world, bootstrap, said):
     made = bootstrap(fill(world))
     assert made.rebuilt.rows == 1 and not [line for line in said if line.startswith("Warning")]

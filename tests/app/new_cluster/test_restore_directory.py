@@ -53,6 +53,7 @@ def plan_of(world):
     return plan_from_vault(OfflineVault(world.url("main")), parse_recovery_target("latest", 0))
 
 
+@pytest.mark.slow
 def test_server_starts_on_the_restored_directory(source, tmp_path, monkeypatch):
     plan = plan_of(source)
     made = restore_to_directory(plan, tmp_path / "new" / "data", nothing, lambda: 7_000_000_000_000)
@@ -87,6 +88,7 @@ def test_server_starts_on_the_restored_directory(source, tmp_path, monkeypatch):
         new.stop()
 
 
+@pytest.mark.slow
 def test_non_empty_directory_is_refused(source, tmp_path):
     plan = plan_of(source)
     (tmp_path / "taken").mkdir()
@@ -100,6 +102,7 @@ def test_non_empty_directory_is_refused(source, tmp_path):
     assert restore_to_directory(plan, tmp_path / "empty", nothing, lambda: 5).rebuilt.rows == 6
 
 
+@pytest.mark.slow
 def test_failed_restore_is_cleaned_up_and_killed_one_restarts(source, tmp_path, monkeypatch):
     plan = plan_of(source)
     block = plan.plan.image.tables[0].blocks[0].name
@@ -122,6 +125,7 @@ def test_failed_restore_is_cleaned_up_and_killed_one_restarts(source, tmp_path, 
     assert [path.name for path in tmp_path.glob("new*")] == ["new"]
 
 
+@pytest.mark.slow
 def test_restore_is_durable_and_closes_its_files(source, tmp_path, monkeypatch):
     """The directory's entries are synced before it is renamed, and the rename before success is reported."""
     plan = plan_of(source)
@@ -168,6 +172,7 @@ def several_databases(world):
     world.add_vault()
 
 
+@pytest.mark.slow
 def test_partial_backup_restores_its_database_and_later_tables(world, tmp_path, monkeypatch):
     several_databases(world)
     world.do("backups", database="test")
@@ -190,6 +195,7 @@ def test_partial_backup_restores_its_database_and_later_tables(world, tmp_path, 
     assert "shop.t" in " ".join(missing_data.in_words())
 
 
+@pytest.mark.slow
 def test_partial_backups_are_combined(world, tmp_path, monkeypatch):
     several_databases(world)
     world.do("backups", table="shop.t")
@@ -206,6 +212,7 @@ def test_partial_backups_are_combined(world, tmp_path, monkeypatch):
     assert missing_data.tables == ("logs.t",)
 
 
+@pytest.mark.slow
 def test_full_backup_is_preferred(world, tmp_path, monkeypatch):
     several_databases(world)
     world.do("backups")

@@ -94,6 +94,7 @@ def restored_hash(vault: Vault, stop: StopPoint, folder: Path) -> tuple[int, str
         machine.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encrypted", [False, True])
 def test_every_point_after_an_image_is_restored(server: Server, tmp_path: Path, encrypted: bool) -> None:
     vault = OfflineVault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]) if encrypted else None)
@@ -135,6 +136,7 @@ def test_unreachable_target_fails_before_any_write(server: Server, tmp_path: Pat
     assert not list(tmp_path.glob("*.rebuilding"))
 
 
+@pytest.mark.slow
 def test_damage_anywhere_is_detected(server: Server, tmp_path: Path) -> None:
     vault = OfflineVault(f"file://{tmp_path}/vault")
     server.image(vault, "full")

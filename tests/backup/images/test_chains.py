@@ -90,6 +90,7 @@ def test_hold_keeps_ancestors_and_not_dependants(vault, history):
     assert names(vault) == taken[3:]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("chosen", [(0,), (1,), (0, 1), (0, 2)])
 def test_dependants_are_consolidated_under_their_names_before_a_deletion(vault, history, chosen):
     taken = take(history, vault, "FIIII")
@@ -107,6 +108,7 @@ def test_dependants_are_consolidated_under_their_names_before_a_deletion(vault, 
     assert history.back_up(vault).depends_on == taken[4]
 
 
+@pytest.mark.slow
 def test_crash_while_a_parent_is_deleted_loses_no_other_backup(vault, history):
     taken, before = take(history, vault, "FII"), objects(vault)
     for step in count():
@@ -120,6 +122,7 @@ def test_crash_while_a_parent_is_deleted_loses_no_other_backup(vault, history):
     assert step > 5 and names(vault) == taken[1:]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("keep_full", "first"), [(1, 5), (2, 2), (3, 0), (4, 0)])
 def test_retention_by_full_backups_keeps_whole_chains_with_their_log(vault, history, keep_full, first):
     taken = take(history, vault, "FIFIIFI")
@@ -242,6 +245,7 @@ def test_backup_with_wrong_rows_is_restored_only_by_name(vault, wrong_chain):
     assert [base("latest"), base(f"image:{wrong_chain[1]}"), base("latest", wrong_chain[2])] == wrong_chain
 
 
+@pytest.mark.slow
 def test_wrong_rows_are_not_passed_on(vault, history, wrong_chain, tmp_path):
     with pytest.raises(UnfitArchive, match="cannot be consolidated"):
         consolidate(vault, no_progress)
@@ -346,6 +350,7 @@ def test_copy_onto_a_damaged_parent_is_reported(vault, history, damaged):
     assert [problem.partition(" cannot be restored from memory://copy")[0] for problem in problems] == taken
 
 
+@pytest.mark.slow
 def test_consolidation_frees_the_chain_and_can_be_continued(vault, history, tmp_path):
     taken = take(history, vault, "FII")
     assert drill(vault, tmp_path / "scratch", no_progress).problems == []

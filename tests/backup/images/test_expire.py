@@ -93,6 +93,7 @@ policies = st.builds(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(200))
 @given(images, policies, st.integers(0, 3))
 def test_recovery_window_stays_restorable(drawn, policy, first_slice):
@@ -287,6 +288,7 @@ DAMAGES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_verified", [False, True])
 @pytest.mark.parametrize("damage", DAMAGES)
 def test_only_restorable_images_count_as_kept(tmp_path, rows, damage, is_verified):

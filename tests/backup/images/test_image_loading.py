@@ -31,6 +31,7 @@ def no_progress(what: str, done: int, total: int) -> None:
     pass
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [0, 2])
 def test_threads_and_processes_load_the_same_rows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int
@@ -53,6 +54,7 @@ def test_threads_and_processes_load_the_same_rows(
     history.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [0, 1])
 def test_wrong_row_count_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int) -> None:
     monkeypatch.setattr(image_loading, "MIN_PARALLEL_ROWS", 1)

@@ -148,6 +148,7 @@ def test_local_log_alone_gives_time_range(tmp_path):
     assert (reported["since"], reported["until"]) == ("1970-01-01T00:00:01.000Z", "1970-01-01T00:00:03.000Z")
 
 
+@pytest.mark.slow
 def test_long_log_is_counted_over_several_runs(past, monkeypatch):
     for number in range(100):
         put(past, number)

@@ -74,6 +74,7 @@ def _id(model: Model, selected) -> int:
     return next(at for at, table in model.tables.items() if table is selected)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60, 64))
 def test_diff_matches_model(tmp_path: Path, seed: int) -> None:
     vault = OfflineVault(f"file://{tmp_path}/vault")
@@ -211,6 +212,7 @@ def test_rows_restored_before_the_base_backup_count_as_inserted(tmp_path: Path) 
     assert counts(compared(past, 2, 3)) == [(None, "shop.copy", 3, 0, 0)]
 
 
+@pytest.mark.slow
 def test_memory_is_independent_of_row_size(tmp_path: Path) -> None:
     past, count, size = ScriptedHistory(tmp_path), 100, 100_000
     past.image(1)

@@ -92,6 +92,7 @@ def shop(tmp_path: Path) -> tuple[Vault, History, int]:
     return vault, history, history.last_index - 1
 
 
+@pytest.mark.slow
 def test_server_list_applies_only_to_related_vault(shop: tuple[Vault, History, int], tmp_path: Path) -> None:
     vault, history, index = shop
     [(name, rows)] = expected(history, index).items()

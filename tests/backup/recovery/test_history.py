@@ -61,6 +61,7 @@ def spans(vault: Vault) -> list[HistorySpan]:
     return history_spans(vault_history(vault))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30, 33))
 def test_versions_match_model(tmp_path: Path, seed: int) -> None:
     vault = OfflineVault(f"file://{tmp_path}/vault")

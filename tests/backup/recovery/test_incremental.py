@@ -36,6 +36,7 @@ def history(tmp_path):
         yield history
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("selection", [(), ("main",)])
 @pytest.mark.parametrize("seed", range(5))
 def test_chains_equal_the_model(vault, tmp_path, monkeypatch, seed, selection):
@@ -112,6 +113,7 @@ def rewrite_as_released(vault, history, image, has_row_hash):
     vault.put(name, json.dumps(plain).encode())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_row_hash", [False, True])
 def test_backup_of_a_released_build_is_continued(vault, history, tmp_path, monkeypatch, has_row_hash):
     monkeypatch.setattr(capture_tables, "BLOCK_BYTES", 500)

@@ -241,6 +241,7 @@ def test_build_is_obsolete_after_a_snapshot_replaced_the_state(tmp_path):
         assert not later.is_obsolete and log.machine.indexes_waiting == list(INDEXES)
 
 
+@pytest.mark.slow
 def test_overlapping_files_wait_for_compactions_instead_of_stalling_writes(tmp_path, monkeypatch):
     monkeypatch.setattr(index_files, "BLOCK_BYTES", 1)
     log = AppliedLog(Machine(RocksEngine(tmp_path / "rows", replace(SMALL, compacts=False)), index_function))

@@ -273,6 +273,7 @@ def test_filters_of_another_history_are_ignored_and_replaced(tmp_path: Path) -> 
     assert filter_files(log)[0].read_bytes() != filter_files(other)[0].read_bytes()
 
 
+@pytest.mark.slow
 def test_only_runs_with_the_key_are_read(tmp_path: Path) -> None:
     past = ScriptedHistory(tmp_path)
     past.image(1)

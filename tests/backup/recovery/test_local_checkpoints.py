@@ -87,6 +87,7 @@ class CheckpointedHistory(History):
         return {"to": to, "names": [], "now_ms": log["now_ms"], "log": log}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60, 64))
 def test_every_target_matches_model(tmp_path: Path, seed: int) -> None:
     history = CheckpointedHistory(tmp_path, seed)
@@ -136,6 +137,7 @@ def test_checkpoint_on_another_file_system_is_copied(tmp_path: Path, monkeypatch
     history.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(70, 73))
 def test_selected_tables_match_model_and_checkpoints_are_unchanged(tmp_path: Path, seed: int) -> None:
     history = CheckpointedHistory(tmp_path, seed)
@@ -177,6 +179,7 @@ class Leaping(CheckpointedHistory):
         return super().time_ms(index) + (3_600_000 if 150 <= index < 220 else 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(90, 93))
 def test_time_target_is_corrected_for_clock_steps(tmp_path: Path, seed: int) -> None:
     history = Leaping(tmp_path, seed)
@@ -219,6 +222,7 @@ def test_descriptor_is_closed_if_checkpoint_is_deleted_before_lock(
         os.fstat(opened[0])
 
 
+@pytest.mark.slow
 def test_versions_start_at_oldest_checkpoint(tmp_path: Path) -> None:
     history = CheckpointedHistory(tmp_path, 80)
     [span] = combined_spans(None, local_history(log_info(history.job("latest")["log"])))[-1:]
@@ -245,6 +249,7 @@ class Backed(CheckpointedHistory):
             self.image(self.vault)
 
 
+@pytest.mark.slow
 def test_vault_is_read_only_before_oldest_checkpoint(tmp_path: Path) -> None:
     history = Backed(tmp_path, 82)
     own, oldest = local_history(log_info(history.job("latest")["log"])), history.kept[0].log_index

@@ -120,6 +120,7 @@ def shop(tmp_path: Path) -> History:
     return history
 
 
+@pytest.mark.slow
 def test_missing_data_is_reported(tmp_path: Path, vault: Vault, shop: History) -> None:
     """A dropped table is not missing, and one that no backup names is only counted."""
     shop.image(vault, "shop.orders")

@@ -49,6 +49,7 @@ def shop(folder: Path) -> History:
     return history
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10, 14))
 def test_selected_tables_match_model(tmp_path: Path, seed: int) -> None:
     vault = OfflineVault(f"file://{tmp_path}/vault")
@@ -101,6 +102,7 @@ def test_database_selection_and_missing_names(tmp_path: Path) -> None:
     history.close()
 
 
+@pytest.mark.slow
 def test_only_segments_that_touch_table_are_read(tmp_path: Path) -> None:
     vault = OfflineVault(f"file://{tmp_path}/vault")
     history = shop(tmp_path)
@@ -150,6 +152,7 @@ def test_partial_image_restores_its_tables(tmp_path: Path) -> None:
     history.close()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "row", [b"[1]", b'{"id":2}', b"{}", b'{"id":1', b'{"id":{}}', b"\xff", b"[" * 3000, b'"x"', b'{"id":null}']
 )
@@ -200,6 +203,7 @@ def test_replay_batches_are_bounded_by_rows(monkeypatch: pytest.MonkeyPatch) -> 
     assert len(list(machine.store.scan(1))) == 20
 
 
+@pytest.mark.slow
 def test_catalog_changes_in_otherwise_skipped_log_are_applied(tmp_path: Path) -> None:
     """Most of the log is about another table, and is not read."""
     vault = OfflineVault(f"file://{tmp_path}/vault")

@@ -57,6 +57,7 @@ def assert_equals(machine: Machine, model: Model) -> None:
         assert (table.write_hook is not None) == modelled.hook
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_sampled_targets_match_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     if seed % 3 == 0:  # apply the rows in several batches, as for a long log
@@ -91,6 +92,7 @@ def test_ids_of_dropped_tables_are_not_reused(tmp_path: Path) -> None:
     history.close()
 
 
+@pytest.mark.slow
 def test_ring_invariant_holds_at_every_target(tmp_path: Path) -> None:
     """Each row points to the next. An entry swaps three links or moves money, so every prefix is consistent."""
     nodes, rng = 12, random.Random(5)
@@ -152,6 +154,7 @@ def test_damaged_manifest_is_named_if_no_image_remains(tmp_path: Path) -> None:
     history.close()
 
 
+@pytest.mark.slow
 def test_older_image_is_used_after_damage(tmp_path: Path) -> None:
     vault = OfflineVault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path / "server", vault, 3)
@@ -205,6 +208,7 @@ def test_plan_lists_damage_and_summarizes_long_log(tmp_path: Path) -> None:
     history.close()
 
 
+@pytest.mark.slow
 def test_restore_retries_on_write_stall(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     vault = OfflineVault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, 3)

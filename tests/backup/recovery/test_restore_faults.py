@@ -63,6 +63,7 @@ def failures(url: str, kind: str, restore: Callable[[Vault], None], folder: Path
     pytest.fail("it never came through")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["before", "flip", "kill"])
 def test_fault_at_any_read_leaves_nothing_of_full_restore(tmp_path: Path, kind: str) -> None:
     vault, folder = OfflineVault(f"file://{tmp_path}/vault"), tmp_path / "back"
@@ -81,6 +82,7 @@ def test_fault_at_any_read_leaves_nothing_of_full_restore(tmp_path: Path, kind: 
     history.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["before", "flip", "kill"])
 def test_fault_at_any_read_leaves_nothing_of_table_restore(tmp_path: Path, kind: str) -> None:
     vault, folder = OfflineVault(f"file://{tmp_path}/vault"), tmp_path / "back"
@@ -140,6 +142,7 @@ def test_target_time_is_never_exceeded(tmp_path: Path) -> None:
     history.close()
 
 
+@pytest.mark.slow
 def test_damaged_image_suggests_older_one(tmp_path: Path) -> None:
     """The previous base backup and the log reach the same target, and the error says so."""
     vault = OfflineVault(f"file://{tmp_path}/vault")

@@ -236,6 +236,7 @@ def test_invalid_manifests(forge: Forge, text: bytes) -> None:
     forge.refused()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "payload",
     [
@@ -273,6 +274,7 @@ def test_packed_rows_in_log_are_validated(forge: Forge) -> None:
     forge.refused(forge.part, forge.chunks)
 
 
+@pytest.mark.slow
 def test_segments_that_contradict_their_names(forge: Forge) -> None:
     good = encode_batch([(PUT_ROW, 1, KEY, ROW)], 6000)
     forge.image(forge.table(forge.block("images/i/t/0", packed([KEY], [ROW]))))
@@ -322,6 +324,7 @@ def test_rows_are_trusted_only_with_matching_manifest_hash(forge: Forge) -> None
     )
 
 
+@pytest.mark.slow
 def test_damaged_blocks_of_own_images_are_rejected(forge: Forge) -> None:
     forge.image(forge.table(forge.block("images/i/t/0", packed([KEY], [ROW]))))
     own = {"i": digest(forge.vault.get_stored("images/i/manifest"))}

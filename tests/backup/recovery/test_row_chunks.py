@@ -45,6 +45,7 @@ def rows_in(chunks: list[RowChunk]) -> dict[int, dict[bytes, bytes]]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30, 34))
 @pytest.mark.parametrize("are_own", [False, True])
 def test_chunks_match_model(tmp_path: Path, seed: int, are_own: bool) -> None:
@@ -150,6 +151,7 @@ def test_unordered_or_missing_blocks_are_rejected(tmp_path: Path, monkeypatch: p
     history.close()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("keys", [[], [new_key()]])
 @pytest.mark.parametrize("are_own", [False, True])
 def test_any_flipped_byte_is_detected(tmp_path: Path, keys: list[bytes], are_own: bool) -> None:

@@ -83,6 +83,7 @@ def problems(vault, depth, tmp_path, part=None):
     return verify(vault, depth, nothing, tmp_path / "scratch", part).problems
 
 
+@pytest.mark.slow
 def test_intact_vault_has_no_problems_and_leaves_no_scratch_files(vault, tmp_path, history):
     for depth in (MANIFEST, FILES, ROWS):
         report = verify(vault, depth, nothing, tmp_path / "scratch")
@@ -137,6 +138,7 @@ def test_swapped_objects_are_found(vault, tmp_path):
     assert len(problems(vault, FILES, tmp_path)) >= 2
 
 
+@pytest.mark.slow
 def test_correctly_sealed_wrong_rows_are_found_by_rebuilding(vault, tmp_path, history):
     from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
     from rewinddb.model.effect import Kind, encode
@@ -186,6 +188,7 @@ def test_lack_of_space_is_reported_before_writing(vault, tmp_path, monkeypatch):
         drill(vault, tmp_path / "scratch", nothing)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["kill", "killed", "before", "half", "full", "flip"])
 def test_image_is_complete_or_not_listed(tmp_path, history, kind):
     """After a fault at any operation, no success is reported and the next capture works."""
@@ -244,6 +247,7 @@ def test_failed_backup_frees_its_space(tmp_path, history, monkeypatch):
     assert not [file for file in (tmp_path / "vault").rglob("*") if file.is_file()]
 
 
+@pytest.mark.slow
 def test_synthetic_backup_from_an_image_and_the_log(vault, tmp_path, history):
     made = synthesise(vault, tmp_path / "scratch", image_name, "test", nothing)
     assert made.log_index == history.last_index
@@ -259,6 +263,7 @@ def test_synthetic_backup_from_an_image_and_the_log(vault, tmp_path, history):
         synthesise(vault, tmp_path / "scratch", image_name, "test", nothing)
 
 
+@pytest.mark.slow
 def test_copy_verifies_like_its_source(vault, tmp_path, keyring, history):
     copy_url = f"memory://{tmp_path}/copy"
     for number in (1, 2, 4):  # interrupted, again and again
@@ -290,6 +295,7 @@ class Moving(OfflineVault):
         return found
 
 
+@pytest.mark.slow
 def test_objects_removed_during_a_copy_are_skipped(vault, tmp_path, keyring):
     vault.put("marks/0000000000000001-000000000001", b"")
     hold(vault, list_contents(vault).images[0].image)
@@ -413,6 +419,7 @@ def test_table_hash_is_independent_of_row_order():
     assert sum_of_digests([b"a", b"a"], [b"1", b"bc"]) != known, "a key and its row are hashed separately"
 
 
+@pytest.mark.slow
 def test_first_format_is_read_and_verified(vault, tmp_path, history, keyring):
     """It has the first kind of trailing hash, and one hash per table instead of one per block."""
     newest = list_contents(vault).images[-1]
@@ -528,6 +535,7 @@ def test_single_rows_are_read_from_their_blocks_only(tmp_path, history, monkeypa
     assert found.find(table, list(rows)) == rows
 
 
+@pytest.mark.slow
 def test_leftovers_of_a_killed_verification_are_removed(vault, tmp_path):
     """Their rows are not encrypted."""
     scratch = tmp_path / "scratch"
@@ -603,6 +611,7 @@ def test_read_only_vault_can_be_verified(vault, tmp_path):
     assert "may still count: It may only be read." in note
 
 
+@pytest.mark.slow
 def test_drill_compares_the_newest_image_if_no_log_follows(tmp_path, history):
     """It also reports whether it could be compared with the log."""
     vault = OfflineVault(f"file://{tmp_path}/vault")

@@ -105,6 +105,7 @@ def test_damaged_object_is_reported_once_and_its_image_stops_counting(past: Scri
     assert report.damaged == set(find_damaged(past.vault, images, ignore_progress)) == {"image-2", "image-3"}
 
 
+@pytest.mark.slow
 def test_image_is_blamed_only_if_it_fails_on_its_own(past: ScriptedHistory, scratch: Path) -> None:
     """The log leads from the first to the second. The third is at the same entry, and the last follows a gap."""
     past.ship((3, 3))
@@ -123,6 +124,7 @@ def test_image_is_blamed_only_if_it_fails_on_its_own(past: ScriptedHistory, scra
     assert (report.damaged, list(scratch.parent.iterdir())) == ({"a", "d"}, [])
 
 
+@pytest.mark.slow
 def test_each_history_is_verified_separately_and_drills_are_refused(past: ScriptedHistory, scratch: Path) -> None:
     other = ScriptedHistory(past.folder).fill(2)
     other.vault, other.raft_term = past.vault, 2

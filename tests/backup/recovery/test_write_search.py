@@ -129,6 +129,7 @@ def test_single_writes_of_one_origin_are_grouped_until_pause(tmp_path: Path) -> 
     assert ask(tmp_path, server, readable=["t2"])["writes"] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_vault", [False, True])
 def test_origin_defined_before_time_range_is_known(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_vault: bool
@@ -156,6 +157,7 @@ def test_origin_defined_before_time_range_is_known(
         assert reported == {entry: (user, f"update by {user}", 1) for entry, user in users.items() if entry >= first}
 
 
+@pytest.mark.slow
 def test_groups_beyond_limit_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(write_groups, "MAX_ACTIVE", 10)
     server = Server(tmp_path)

@@ -64,6 +64,7 @@ def changes(zone):
     return [noons[day - 1] for day in range(1, len(noons)) if offsets[day] != offsets[day - 1]]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("zone", [BERLIN, "America/New_York", "America/Havana", "Australia/Lord_Howe"])
 @pytest.mark.parametrize(
     "cron", ["30 2 * * *", "0 0 * * *", "45 1 * * *", "*/20 * * * *", "15 * * * *", "0 */2 * * *", "*/10 1 * * 0"]
@@ -77,6 +78,7 @@ def test_due_times_do_not_depend_on_the_starting_point(cron, zone):
             assert next_due_ms(cron, zone, after) == times[bisect_right(times, after)]
 
 
+@pytest.mark.slow
 def test_daily_schedule_runs_once_on_every_day_of_a_year():
     for zone in (BERLIN, "America/Havana", "Australia/Lord_Howe"):
         for cron in ("30 2 * * *", "0 0 * * *", "59 23 * * *"):

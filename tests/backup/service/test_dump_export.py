@@ -77,6 +77,7 @@ def exported(world, tmp_path, *names, codec="gz", to="latest"):
     return summary, texts
 
 
+@pytest.mark.slow
 def test_full_export(source, tmp_path):
     summary, texts = exported(source, tmp_path)
     assert (summary.rows, summary.tables, summary.indexes, summary.hooks, summary.is_one_point) == (10, 3, 1, 1, True)
@@ -100,6 +101,7 @@ def test_full_export(source, tmp_path):
     assert any(row["user"] == "ann" and row["permissions"] == {"read": True} for row in manifest["permissions"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", ["gz", "none"])
 def test_partial_export_has_neither_other_tables_nor_users(source, tmp_path, codec):
     _, texts = exported(source, tmp_path, "test.u", codec=codec)
@@ -110,6 +112,7 @@ def test_partial_export_has_neither_other_tables_nor_users(source, tmp_path, cod
     assert set(texts) == {CONTENTS, MANIFEST, "shop/t.info", "shop/t.json"}
 
 
+@pytest.mark.slow
 def test_closed_output_fails_the_export(source, monkeypatch):
     """No compression threads are left behind."""
     planned = plan_from_vault(OfflineVault(source.url("main")), parse_recovery_target("latest", source.now_ms))

@@ -44,6 +44,7 @@ def test_history(source):
         source.ask(SYSTEM.table("history").get(["te.st", "t", "a"]))
 
 
+@pytest.mark.slow
 def test_differences(source):
     ends = [f"index:{source.then}", "latest"]
     whole = source.ask(SYSTEM.table("differences").get(ends))
@@ -107,6 +108,7 @@ def test_vault_contents(source):
     assert source.ask(SYSTEM.table("vault_contents").count()) == 0
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("table", "key"),
     [

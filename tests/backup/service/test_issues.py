@@ -100,6 +100,7 @@ def test_paused_vault_issue_names_the_resume_command(backed):
     assert "`rewinddb vault resume main`" in alarms(world)["backup_gap"]
 
 
+@pytest.mark.slow
 def test_unwritable_vault_is_reported(backed):
     world = backed
     (world.path / "main" / "vault.json").unlink()

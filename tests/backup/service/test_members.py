@@ -23,6 +23,7 @@ def members(tmp_path, monkeypatch):
     members.stop()
 
 
+@pytest.mark.slow
 def test_follower_takes_the_backup(members):
     leader = members.leader
     row = leader.do("backups")
@@ -33,6 +34,7 @@ def test_follower_takes_the_backup(members):
     assert not list((members.named("beta").folder.path / "backup").iterdir())
 
 
+@pytest.mark.slow
 def test_least_busy_member_takes_the_backup(tmp_path, monkeypatch):
     """Among equals, a learner is preferred."""
     members = FakeCluster(tmp_path, monkeypatch, "alpha", "beta", "gamma", learners=["gamma"])
@@ -55,6 +57,7 @@ def test_least_busy_member_takes_the_backup(tmp_path, monkeypatch):
     members.stop()
 
 
+@pytest.mark.slow
 def test_next_leader_takes_over_the_vault_at_once(members):
     """It has received the lease tokens, without which it would wait for 45 seconds."""
     alpha, beta = members.named("alpha"), members.named("beta")
@@ -91,6 +94,7 @@ def test_failure_to_store_a_token_is_harmless(members, caplog):
     leader.shipped()
 
 
+@pytest.mark.slow
 def test_member_without_access_is_reported_on_all_members(members):
     leader, beta = members.leader, members.named("beta")
     beta.launcher.hanging.add("check_access")
@@ -104,6 +108,7 @@ def test_member_without_access_is_reported_on_all_members(members):
         assert not issue.is_critical, "the log gets there now"
 
 
+@pytest.mark.slow
 def test_leaders_summary_is_known_on_all_members(members):
     leader, beta = members.leader, members.named("beta")
     leader.do("backups")
@@ -112,6 +117,7 @@ def test_leaders_summary_is_known_on_all_members(members):
     assert beta.service.summary().vaults[0].images == 1
 
 
+@pytest.mark.slow
 def test_leader_takes_the_backup_if_the_member_is_lost(members):
     leader, beta = members.leader, members.named("beta")
     beta.launcher.hanging.add("capture")

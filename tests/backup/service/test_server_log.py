@@ -23,6 +23,7 @@ def seen(server, applied_index=None):
     return ServerLog(SimpleNamespace(applied_index=applied_index or last, last_index=last), server.store)
 
 
+@pytest.mark.slow
 def test_time_of_the_next_change(server):
     """Raft entries are no changes, and released entries are skipped."""
     made_ms = {}
@@ -41,6 +42,7 @@ def test_time_of_the_next_change(server):
     assert seen(server, applied_index=first + 5).next_change_ms(first + 5) is None
 
 
+@pytest.mark.slow
 def test_elections_are_no_changes(server):
     """Otherwise a vault would seem to lag since the last one."""
     put, *_, elected = server.put(1), *(server.append(b"") for _ in range(2 * SCAN_BYTES // ENTRY_OVERHEAD_BYTES))
@@ -61,6 +63,7 @@ def test_only_applied_and_synced_entries_are_archivable(applied, synced, last):
     assert (log.archivable_index, log.is_idle) == (min(applied, synced), applied == synced == last)
 
 
+@pytest.mark.slow
 def test_log_size_from_an_entry(server):
     for number in range(300):
         server.put(number)

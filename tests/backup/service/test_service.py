@@ -40,6 +40,7 @@ def alarms(world):
     return {issue.kind: issue for issue in world.service.issues()}
 
 
+@pytest.mark.slow
 def test_backup_and_restore_of_later_writes(filled):
     world = filled
     row = world.do("backups", name="first")
@@ -60,6 +61,7 @@ def test_backup_and_restore_of_later_writes(filled):
     assert f"in main ({world.url('main')})" in reported["message"]
 
 
+@pytest.mark.slow
 def test_event_log_lists_previews_and_failures(filled):
     world = filled
     world.do("backups", name="first")
@@ -84,6 +86,7 @@ def test_event_log_lists_previews_and_failures(filled):
     )
 
 
+@pytest.mark.slow
 def test_restore_from_a_named_image(filled):
     world = filled
     assert world.do("backups")["state"] == "successful"
@@ -99,6 +102,7 @@ def test_restore_from_a_named_image(filled):
     assert len(world.rows("t")) == 5
 
 
+@pytest.mark.slow
 def test_retention_runs_after_each_backup(filled):
     world = filled
     world.ask(SYSTEM.table("vaults").update({"retention": {"keep_images": 2}}))
@@ -141,6 +145,7 @@ def test_unlistable_vault_does_not_block_others(world):
     assert world.vault("silent")["state"] == "starting"
 
 
+@pytest.mark.slow
 def test_reelected_leader_lists_its_vaults_at_once(filled):
     """Another leader has written to them meanwhile."""
     world = filled
@@ -215,6 +220,7 @@ def test_tables_without_a_backup_are_listed(filled):
     assert list(restorable_table(world.service.recovery_window, lambda: world.now_ms).rows(None, "name")) == []
 
 
+@pytest.mark.slow
 def test_each_vault_gets_the_same_image_and_failures_are_named(filled):
     world = filled
     world.add_vault("far")
@@ -251,6 +257,7 @@ def test_backup_of_one_database_holds_no_other(filled):
     ]
 
 
+@pytest.mark.slow
 def test_vault_tasks(filled):
     world = filled
     image = world.do("backups")["images"][0]["image"]
@@ -393,6 +400,7 @@ def metric_values(world):
     }
 
 
+@pytest.mark.slow
 def test_metrics_of_a_healthy_server(filled):
     world = filled
     world.do("backups")
@@ -410,6 +418,7 @@ def test_metrics_of_a_healthy_server(filled):
     assert found[("rewinddb_drill_restore_seconds",)] > 0 and 0 <= found[("rewinddb_backup_age_seconds",)] < 600
 
 
+@pytest.mark.slow
 def test_metrics_of_a_failing_server(filled):
     world = filled
     world.do("backups")
@@ -440,6 +449,7 @@ def test_removing_the_last_vault_stops_archiving_and_backups(filled):
     assert "`rewinddb vault add" in world.do("backups")
 
 
+@pytest.mark.slow
 def test_tables_of_a_running_restore_are_no_leftovers(filled, monkeypatch):
     world = filled
     world.ask(r.table("t").insert([{"id": 100 + at, "text": "x" * 2000} for at in range(3000)]))
@@ -467,6 +477,7 @@ def test_tables_of_a_running_restore_are_no_leftovers(filled, monkeypatch):
     assert scratch_databases(world.machine.catalog) == []
 
 
+@pytest.mark.slow
 def test_cancelled_restore_tries_no_other_vault(filled):
     world = filled
     world.add_vault("far")

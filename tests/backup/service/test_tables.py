@@ -31,6 +31,7 @@ def refusal(world, table, /, **row):
     return said["first_error"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("table", "row", "why"),
     [

@@ -24,6 +24,7 @@ def refusal(world, **row):
 SAME = ["vault", "vault/", "./vault", "data/../vault", "vault/log", "vault/deeper/down", "link", "link/images", "."]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["file", "local"])
 @pytest.mark.parametrize("name", SAME)
 def test_vaults_cannot_share_a_location(world, name, kind):
@@ -82,6 +83,7 @@ def test_same_location_by_another_url_is_detected_by_its_label(world, monkeypatc
     world.until(lambda: world.vault("other")["state"] == "refused" and world.vault()["state"] == "ok")
 
 
+@pytest.mark.slow
 def test_copy_without_its_label_is_a_separate_vault(world, monkeypatch):
     monkeypatch.setattr("rewinddb.backup.vaults.lease.LEASE_TIMEOUT_S", 0.0)
     monkeypatch.setattr(archive_job, "POLL_INTERVAL_S", 0.0)
@@ -118,6 +120,7 @@ def test_row_of_an_earlier_version_works_and_can_be_updated(world, monkeypatch):
     world.until(lambda: world.vault()["state"] == "ok")
 
 
+@pytest.mark.slow
 def test_unset_variable_does_not_disable_encryption(world):
     (world.path / "phrase").write_text("correct horse")
     world.add_vault("main", passphrase_file=str(world.path / "phrase"))

@@ -61,6 +61,7 @@ def test_document_versions_name_their_writer(written):
     assert [(one["change"], one["user"]) for one in versions] == [("created", "ann"), ("changed", "ann")]
 
 
+@pytest.mark.slow
 def test_vault_supplies_released_log(written):
     world = written
     world.add_vault()
@@ -116,6 +117,7 @@ def test_filter_by_user_table_and_key(written):
     assert [one["user"] for one in named["writes"]] == ["ann"]
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("key", "why"),
     [

@@ -235,6 +235,7 @@ def test_sftp_syncs_and_renames(far, sftp, tmp_path):
     assert files_in(tmp_path / "vault") == ["log/a", "log/b"]
 
 
+@pytest.mark.slow
 def test_reconnect_uses_the_current_credentials(sftp, options, tmp_path):
     asked = []
 

@@ -252,6 +252,7 @@ def test_crash_or_error_at_every_step_of_compaction(tmp_path, small, seed):
 # -- other writers and losses
 
 
+@pytest.mark.slow
 def test_late_segment_is_deleted_within_a_minute_for_an_hour_after_a_takeover(tmp_path):
     simulation = Simulation(tmp_path, lambda second: 100 * (second % 10 == 1))
     simulation.run(100)
@@ -358,6 +359,7 @@ def test_merged_and_large_segments_have_filters_and_others_have_none(tmp_path, s
     assert all(decode_filter(vault.get(filter_name(one)), one, "cluster") is not None for one in segments)
 
 
+@pytest.mark.slow
 def test_merged_segments_are_bounded_in_memory_and_fetched_rarely_after_a_restart(tmp_path, small, monkeypatch):
     """Entries that compress well are small in the vault, so their names do not show how large they are."""
     monkeypatch.setattr(compaction, "MAX_CONTENT_BYTES", 10 * compaction.ENTRY_BYTES + 500)

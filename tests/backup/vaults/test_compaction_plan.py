@@ -61,6 +61,7 @@ def test_segments_wait_while_one_of_their_run_has_parts():
     assert due([*waiting, sized(2, 2, 9)]) == [] and spans(due(waiting)) == [(1, 5)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_any_mix_of_sizes_is_written_at_most_four_times_and_leaves_few_segments(seed):
     rng = random.Random(seed)

@@ -138,6 +138,7 @@ def test_log_is_archived_and_resumed(url, log, encrypted):
     assert shipped_entries(vault) == 25
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["before", "after", "half", "full", "flip"])
 def test_any_single_fault_is_recovered_from(url, log, kind):
     """Each operation in turn fails once. Nothing is lost, duplicated or miscounted."""
@@ -157,6 +158,7 @@ def test_any_single_fault_is_recovered_from(url, log, kind):
         assert shipper.shipped_index == shipped_entries(OfflineVault(place)) == 20
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["kill", "killed"])
 def test_next_process_resumes_after_a_crash_at_any_point(url, log, kind):
     for number in operations(url, 60):

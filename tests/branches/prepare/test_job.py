@@ -86,6 +86,7 @@ def test_masked_values_are_gone_from_rows_indexes_and_files(rows):
     assert ask(rows, r.table("notes").count()) == 2000
 
 
+@pytest.mark.slow
 def test_statements_run_in_order(rows):
     done = prepare(
         rows,

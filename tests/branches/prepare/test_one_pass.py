@@ -4,6 +4,7 @@ import json
 import tempfile
 from pathlib import Path
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 from rethinkdb import r
@@ -104,6 +105,7 @@ def comparable(outcome):
     return counts, json.dumps(rows, sort_keys=True)  # as text, because True == 1
 
 
+@pytest.mark.slow
 @given(ROWS, st.lists(statements(), min_size=1, max_size=3))
 @example([{"id": 0}], [build(TABLE.update(lambda row: None))])
 @example([{"id": 0}], [build(TABLE.update(lambda row: row.merge({"a": row["a"].default(0) + 1})))])

@@ -87,6 +87,7 @@ def source_rows(source):
     return source.ask(USERS.order_by(index="id").coerce_to("array"), **RAW)
 
 
+@pytest.mark.slow
 @in_thread
 def test_rows_and_changes_are_replicated(source, follow):
     fill(source)
@@ -122,6 +123,7 @@ def test_tables_are_created_renamed_and_dropped(source, follow, monkeypatch):
     assert here.ask(SHOP.table_list()) == ["more", "people"]
 
 
+@pytest.mark.slow
 @in_thread
 def test_changes_during_outage_are_found_by_digest(source, follow, tmp_path, monkeypatch):
     fill(source)

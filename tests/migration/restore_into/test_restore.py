@@ -104,6 +104,7 @@ def test_only_differing_rows_are_written(target, vault):
     assert restore_into(target, vault) == {**differs, "inserted": 0, "changed": 0, "deleted": 0}
 
 
+@pytest.mark.slow
 @in_thread
 def test_plan_shows_whether_it_is_destructive(target, vault):
     restore_into(target, vault, name="present")
@@ -125,6 +126,7 @@ def test_plan_shows_whether_it_is_destructive(target, vault):
         restore.close()
 
 
+@pytest.mark.slow
 @in_thread
 def test_interrupted_run_is_resumed(target, vault):
     make_shop(target)
@@ -135,6 +137,7 @@ def test_interrupted_run_is_resumed(target, vault):
     assert rows(target, "half")[7] == {"id": 7, "n": 14}
 
 
+@pytest.mark.slow
 @in_thread
 def test_refused_delete_raises(target, vault):
     restore_into(target, vault, name="guarded")
@@ -151,6 +154,7 @@ def test_refused_delete_raises(target, vault):
         assert server_side.delete([primary_key_bytes("late"), primary_key_bytes("no")], ignores_hook=True) == 1
 
 
+@pytest.mark.slow
 @in_thread
 def test_broken_connection_is_reopened(target, vault):
     restore_into(target, vault, name="read")
@@ -182,6 +186,7 @@ def test_tables_are_described_as_of_recovery_target(target):
     assert table.side.rows(keys) == [b'{"key":3,"n":3}']
 
 
+@pytest.mark.slow
 @in_thread
 def test_incompatible_target_is_rejected(target, vault):
     make_shop(target)

@@ -45,6 +45,7 @@ def planned(world):
     return plan_from_vault(OfflineVault(world.url("main")), parse_recovery_target("latest", world.now_ms))
 
 
+@pytest.mark.slow
 def test_rows_by_key_and_in_order(source):
     moment = planned(source)
     with rebuilt_tables(moment, [TableName("test", "t")], nothing) as tables:

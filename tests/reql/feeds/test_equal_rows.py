@@ -35,6 +35,7 @@ WRITES: dict[str, Any] = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize("write", WRITES)
 def test_equal_value_in_another_representation_is_unchanged(form: str, write: str) -> None:

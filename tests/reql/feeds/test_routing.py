@@ -100,6 +100,7 @@ def feeds(draw):
     return (rows.limit(2) if kind == "limit" else rows).changes(include_initial=draw(st.booleans()))
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(200))
 @given(
     st.lists(feeds(), min_size=1, max_size=6),

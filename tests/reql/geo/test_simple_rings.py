@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 
+import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
@@ -21,6 +22,7 @@ def around(longitude: float, latitude: float, size: float, offset: tuple[float, 
     return unit_vector((max(-180.0, min(180.0, longitude + east)), max(-90.0, min(90.0, latitude + north))))
 
 
+@pytest.mark.slow
 @given(longitudes, latitudes, st.sampled_from([1e-5, 0.1, 3.0, 40.0]), offsets, st.booleans(), offsets)
 def test_validity_and_containment_match_s2(
     longitude: float,

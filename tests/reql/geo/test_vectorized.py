@@ -48,6 +48,7 @@ AREAS: list[Any] = [
 PLACE = r.point(3, 4)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("places", "measure"),
     [

@@ -244,6 +244,7 @@ def test_large_circle_yields(world, monkeypatch):
     assert points[0] == world.run(r.circle([5, 5], 1000, num_vertices=32).to_geojson()["coordinates"][0][0])
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "relate",
     [

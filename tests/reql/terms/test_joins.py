@@ -140,6 +140,7 @@ NAMES = st.sampled_from(["a", "b", "z", "é", 'x"y', "a\\b", "id2"])
 ROWS = st.lists(st.dictionaries(NAMES, st.one_of(VALUES, VALUES, ODD_VALUES), max_size=6), max_size=6)
 
 
+@pytest.mark.slow
 @given(ROWS, ROWS, st.lists(st.one_of(st.none(), st.integers(0, 6)), min_size=6, max_size=6))
 def test_join_of_texts_matches_join_of_decoded_rows(world_of_module, left_rows, right_rows, refs):
     world = world_of_module

@@ -88,6 +88,7 @@ def test_large_products_respect_the_array_limit(run):
         run(r.expr([1]) * 11, array_limit=10)
 
 
+@pytest.mark.slow
 def test_add_concatenates_many_strings_and_arrays(run):
     numbers = r.range(40_000).coerce_to("array")
     assert run(r.add(r.args(numbers.map(lambda number: [number, number]))).count()) == 80_000

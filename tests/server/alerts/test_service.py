@@ -104,6 +104,7 @@ def test_failing_target_is_reported_to_the_others(members, web, monkeypatch):
     assert {issue.kind for issue in on_beta} == {"backup_too_old", "alerts_undelivered"}
 
 
+@pytest.mark.slow
 def test_one_server_reports_a_missing_leader(members, web):
     """The one with the lowest member ID."""
     for world in members.worlds.values():
@@ -137,6 +138,7 @@ def test_open_alerts_are_repeated_to_alertmanager(members, web):
     assert members.leader.log.applied_index == entries, "nothing is written for that"
 
 
+@pytest.mark.slow
 def test_failed_log_write_causes_no_duplicate(members, web, monkeypatch):
     """As when the disk is full."""
     refused, documents = [], members.leader.documents
@@ -158,6 +160,7 @@ def test_failed_log_write_causes_no_duplicate(members, web, monkeypatch):
     assert record["told"] == {"hook": "began"}
 
 
+@pytest.mark.slow
 def test_recreated_target_gets_the_open_alerts(members, web):
     members.leader.add_vault()
     wait_for(members, web, ("backup_too_old", "firing"))

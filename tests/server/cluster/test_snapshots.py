@@ -183,6 +183,7 @@ def test_installed_snapshot_survives_a_restart(pair, tmp_path):
     assert not (again.directory.path / "rows").exists()
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("limit", [1, 2, 3, 5, 8])
 def test_transfer_completes_over_a_flaky_link(pair, limit):
     leader, follower = pair

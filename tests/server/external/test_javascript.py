@@ -90,6 +90,7 @@ async def test_cancellation_during_worker_startup(engines, monkeypatch):
     await deferToThread(engines._threads._threads.shutdown, wait=True)  # returns once the worker has exited
 
 
+@pytest.mark.slow
 async def test_one_user_cannot_occupy_all_workers(engines):
     greedy = [ask(engines, "while (true) {}", limit_ms=3_600_000, session=at, user="greedy") for at in range(20)]
     for user in ("other", "admin"):

@@ -114,6 +114,7 @@ def test_cached_documents_follow_the_catalog():
     assert first.documents.get(THINGS, "t").count == 3
 
 
+@pytest.mark.slow
 def test_event_log_is_bounded_and_drops_future_rows_first():
     log = LateLog()
     log.now_ms += 10**9

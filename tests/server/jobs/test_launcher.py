@@ -99,6 +99,7 @@ async def test_reported_failure_keeps_its_fields(workers):
     assert (error.kind, error.message, error.hint, error.is_of_source) == ("K", "m", "h", True)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("script", "named"),
     [
@@ -114,6 +115,7 @@ async def test_any_other_end_is_a_failure(workers, request_type, script, named):
     assert named in str(await failure_of(workers.start(request_type(script))))
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_missing_program_is_a_failure_and_leaks_nothing(request_type):
     workers, ended = WorkerLauncher(asyncio.get_event_loop(), time.monotonic, ("/nothing/there",)), weakref.WeakSet()

@@ -15,6 +15,7 @@ from rewinddb.server.jobs import process_pool
 from rewinddb.server.jobs.process_pool import ProcessPool
 
 
+@pytest.mark.slow
 def test_processes_ignore_sigint_and_are_killed_by_an_exception():
     """A worker that died holding the lock of the shared pipe would deadlock its parent."""
     resource_tracker._resource_tracker._stop()  # which the first process that is spawned starts, as in a new server

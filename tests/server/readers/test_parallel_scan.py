@@ -189,6 +189,7 @@ AT_THE_END = st.sampled_from(
 )
 
 
+@pytest.mark.slow
 @given(
     rows=st.dictionaries(KEYS.map(lambda key: repr(key)), st.tuples(KEYS, FIELDS), max_size=40),
     scan=SCANS,
@@ -213,6 +214,7 @@ def test_parallel_result_equals_sequential_result(rows, scan, before, at_the_end
         assert outcome(world.run, query, **options) == outcome(world.run_whole, query, **options)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "query",
     [

@@ -87,6 +87,7 @@ class TwoUserWorld(SmallWorld):
             self.user = "admin"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", WRITES)
 def test_write_needs_each_permission(name: str) -> None:
     query, grants = WRITES[name]

@@ -33,6 +33,7 @@ def names_in(folder):
     return {path.name for path in folder.iterdir()}
 
 
+@pytest.mark.slow
 def test_retained_files_are_synced(server, monkeypatch):
     """Each directory and small file is unchanged since its last sync."""
     synced, sync = {}, os_calls.sync_file
@@ -57,6 +58,7 @@ def test_retained_files_are_synced(server, monkeypatch):
         server.pass_time(3700)
 
 
+@pytest.mark.slow
 def test_segment_that_cannot_be_retained_is_deleted(server):
     (server.path / "checkpoints").mkdir()
     (server.path / "checkpoints" / "log").write_text("in the way")
@@ -69,6 +71,7 @@ def test_segment_that_cannot_be_retained_is_deleted(server):
     (server.path / "checkpoints" / "log").unlink()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ["", "[5]", "[[1, null]]"])
 def test_retained_log_is_unused_without_terms(server, text):
     """Its entries cannot be attributed to a history then, so the window starts with the live log."""

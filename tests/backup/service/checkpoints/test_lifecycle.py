@@ -48,6 +48,7 @@ def test_hourly_checkpoint_only_after_writes(server):
     assert len(server.kept) == 4
 
 
+@pytest.mark.slow
 def test_steady_writes_give_hourly_checkpoints(server):
     for minute in range(180):
         server.put(minute)
@@ -127,6 +128,7 @@ def test_shared_files_take_no_space(server):
     assert size > 100_000 > server.folder.measure(server.checkpoints.available).size
 
 
+@pytest.mark.slow
 def test_released_log_is_retained(server):
     for key in range(300):
         server.put(key)
@@ -138,6 +140,7 @@ def test_released_log_is_retained(server):
     assert server.kept == [0, 301]
 
 
+@pytest.mark.slow
 def test_expired_checkpoints_are_deleted_with_their_log(server):
     for hour in range(30):
         server.put(*range(50), value=hour)
@@ -161,6 +164,7 @@ def test_clock_jump_deletes_nothing(server):
     assert server.kept == before
 
 
+@pytest.mark.slow
 def test_full_disk_deletes_all_checkpoints(server):
     for hour in range(5):
         server.put(*range(300), value=hour)
@@ -196,6 +200,7 @@ def test_no_checkpoints_without_hard_links(server, monkeypatch, caplog):
     assert len(server.folder.checkpoints()) == 1
 
 
+@pytest.mark.slow
 def test_locked_checkpoint_is_not_deleted(server):
     """Nor is the log after it."""
     server.put(1)

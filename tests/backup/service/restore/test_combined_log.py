@@ -66,6 +66,7 @@ def test_newest_entries_are_read_locally(moments):
     moments.check()
 
 
+@pytest.mark.slow
 def test_lost_segment_is_read_locally(moments):
     world = moments.world
     found = segments(world)
@@ -75,6 +76,7 @@ def test_lost_segment_is_read_locally(moments):
     moments.check()
 
 
+@pytest.mark.slow
 def test_damaged_segment_is_read_locally(moments):
     world = moments.world
     world.ask(SYSTEM.table("vaults").update({"pause": True}))
@@ -83,6 +85,7 @@ def test_damaged_segment_is_read_locally(moments):
     moments.check()
 
 
+@pytest.mark.slow
 def test_diverged_histories_are_not_mixed(tmp_path, monkeypatch):
     """A clone has written to the vault, so the common prefix is not the latest state."""
     original = FakeServer(tmp_path, monkeypatch)

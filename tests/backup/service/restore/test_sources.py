@@ -72,6 +72,7 @@ def newest_image(world):
     return max((world.path / "main" / "images").iterdir(), key=lambda path: int(path.name.split("-")[1]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("vault", [None, "main", "url"])
 def test_local_log_supplements_paused_vault(world, vault):
     fill(world, "main")
@@ -85,6 +86,7 @@ def test_local_log_supplements_paused_vault(world, vault):
     assert restored(world, to="before-drop:test.t", **chosen) == [77]
 
 
+@pytest.mark.slow
 def test_restore_across_gap_is_rejected(world):
     fill(world, "main")
     pause(world)
@@ -97,12 +99,14 @@ def test_restore_across_gap_is_rejected(world):
     assert restored(world, to=f"index:{last}") == list(range(11))
 
 
+@pytest.mark.slow
 def test_damaged_segment_is_read_locally(world):
     fill(world, "main")
     damage(world, "main", "log/*")
     assert restored(world, vault="main") == list(range(11))
 
 
+@pytest.mark.slow
 def test_older_image_replaces_damaged_one(world):
     fill(world, "main")
     assert world.do("backups")["state"] == "successful"
@@ -115,6 +119,7 @@ def test_older_image_replaces_damaged_one(world):
     assert newest.name in row["warnings"][0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pattern", ["images/*/*/*", "vault.json", "images/*/manifest"])
 def test_second_vault_replaces_damaged_one(world, pattern):
     fill(world, "main", "second")
@@ -130,6 +135,7 @@ def test_second_vault_replaces_damaged_one(world, pattern):
     assert restored(world) == list(range(12))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pattern", ["images/*/*/*", "images/*/manifest"])
 def test_all_images_damaged_is_reported(world, pattern):
     """The error recommends no other backup."""
@@ -148,6 +154,7 @@ def test_all_images_damaged_is_reported(world, pattern):
         assert "damaged" in said.lower() and "--image" not in said and "rewinddb backup`" not in said
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_newest", [False, True])
 def test_history_and_diff_skip_damaged_image(world, is_newest):
     fill(world, "main")
@@ -178,6 +185,7 @@ def test_truncated_log_does_not_mask_damaged_vault(world):
         world.ask(SYSTEM.table("history").get(["test", "t", 5]))
 
 
+@pytest.mark.slow
 def test_gap_before_truncated_log_is_not_a_deletion(world):
     """Entries are missing between the vault and the local log, which does not know older tables."""
     fill(world, "main")
@@ -196,6 +204,7 @@ def test_gap_before_truncated_log_is_not_a_deletion(world):
     assert versions_of(5)[2:] == [("deleted", None, False)]
 
 
+@pytest.mark.slow
 def test_history_uses_local_log_between_images(world):
     """Entries were lost while the vault was paused, and it has none of the later ones."""
     fill(world, "main")
@@ -214,6 +223,7 @@ def test_history_uses_local_log_between_images(world):
     ]
 
 
+@pytest.mark.slow
 def test_history_follows_renames_and_drops_across_gap(world):
     """Neither a rename nor a dropped table is reported as a deletion."""
     fill(world, "main")
@@ -251,6 +261,7 @@ def test_history_follows_renames_and_drops_across_gap(world):
     assert versions_of("t", 6) == [("stood", "test.t", {"id": 6}, False), ("stood", "test.t", {"id": 6, "n": 1}, True)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_new_image", [False, True])
 def test_drop_before_gap_is_not_assumed_to_be_last(world, has_new_image):
     fill(world, "main")
@@ -341,6 +352,7 @@ def test_undo_by_user_needs_complete_history(world):
     assert f"before {begin}" in world.do("undos", user="admin", since=since)
 
 
+@pytest.mark.slow
 def test_history_prefers_oldest_vault(world):
     """A newer vault has more of the recent log, but nothing from before it was added."""
     fill(world, "main")
@@ -366,6 +378,7 @@ def test_history_prefers_oldest_vault(world):
     assert changes("old", 1) == ["created", "table dropped"]
 
 
+@pytest.mark.slow
 def test_vault_of_another_cluster_is_not_used(world):
     """Another volume was mounted at the vault's location. It can still be read by URL."""
     fill(world, "main")
@@ -379,6 +392,7 @@ def test_vault_of_another_cluster_is_not_used(world):
     assert "belongs to the cluster other" in world.do("backup_tasks", task="verify", vaults=["main"])
 
 
+@pytest.mark.slow
 def test_history_queries_read_damaged_segment_locally(world):
     """The local log lacks the older entries, so both sources are needed."""
     world.data._now_ms = lambda: world.now_ms
@@ -398,6 +412,7 @@ def test_history_queries_read_damaged_segment_locally(world):
     assert world.do("undos", queries=[name])["changed"] == 1
 
 
+@pytest.mark.slow
 def test_document_known_only_from_local_log_is_not_new(world):
     """Its table was renamed in the missing entries."""
     fill(world, "main")
@@ -437,6 +452,7 @@ def test_drop_after_gap_uses_name_from_vault(world):
     assert [drop["table"] for drop in world.ask(SYSTEM.table("activity").get([since, "latest"]))["drops"]] == ["test.t"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_both", [False, True])
 def test_entries_written_by_clone_are_ignored(world, has_both):
     """A server that was started from a copy of the data directory has archived its own entries."""
@@ -462,6 +478,7 @@ def test_entries_written_by_clone_are_ignored(world, has_both):
     assert row["state"] == "successful" and world.rows("then")[5] == {"id": 5}
 
 
+@pytest.mark.slow
 def test_writes_are_found_after_image_with_early_time(world, monkeypatch):
     """The clock was an hour behind for this base backup and the next, and was then corrected."""
     monkeypatch.setattr(write_search, "WINDOW_ENTRIES", 1)

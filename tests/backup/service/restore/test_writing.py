@@ -261,6 +261,7 @@ def test_tables_are_invisible_before_last_entry(data: DirectData) -> None:
     assert sorted(data.catalog.databases["shop"].tables) == ["orders"]
 
 
+@pytest.mark.slow
 def test_failure_at_any_commit_changes_nothing(data: DirectData, tmp_path: Path) -> None:
     before = data.catalog.databases["shop"], sorted(data.catalog.databases), sorted(data.catalog.tables)
     tables = [target(7, "shop.orders"), target(9, "gone.notes")]

@@ -189,6 +189,7 @@ def test_least_recently_read_point_is_evicted(bench):
     assert opened[0].get(7, b"a") == b"1"
 
 
+@pytest.mark.slow
 def test_finished_query_does_not_prevent_eviction(bench):
     first = bench.data("index:0")
     for number in range(1, 3 * OF_ONE_USER):
@@ -267,6 +268,7 @@ def test_idle_point_is_closed(bench):
         data.get(7, b"a")
 
 
+@pytest.mark.slow
 def test_closed_points_free_their_slots(bench):
     for _ in range(2):
         opened = [bench.data(f"index:{number}") for number in range(OF_ONE_USER)]

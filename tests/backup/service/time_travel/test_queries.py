@@ -35,6 +35,7 @@ def source(world):
     assert not list((world.folder.path / "backup").glob("past-*"))
 
 
+@pytest.mark.slow
 def test_query_reads_past_rows_and_indexes(source):
     by_price = T.get_all(3, index="price").count()
     assert (source.ask(by_price), source.ask(by_price, at=source.then)) == (0, 129)
@@ -45,6 +46,7 @@ def test_query_reads_past_rows_and_indexes(source):
         source.ask(T.count(), at="index:1")
 
 
+@pytest.mark.slow
 def test_past_is_read_only(source):
     with pytest.raises(ReqlOpFailedError, match="read-only"):
         source.ask(T.delete(), at=source.then)

@@ -149,6 +149,7 @@ def test_write_while_the_undo_decides_is_a_conflict(bank, monkeypatch):
     assert (books(bank), done["kept"], done["rows"]) == (([90, 1, 100, 100], 1), [query], 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_balances_match_the_ledger_after_any_undos(bank, seed):
     rng, queries = Random(seed), []

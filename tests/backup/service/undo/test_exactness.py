@@ -52,6 +52,7 @@ def test_writes_while_the_undo_runs_are_conflicts(world):
     assert [row["price"] for row in world.rows("items")[-3:]] == [LAST - 1, 0, 0]
 
 
+@pytest.mark.slow
 def test_the_log_is_read_again_if_it_was_released_while_the_undo_ran(world, monkeypatch):
     begin(world, world.wrong, rows=1)
     change_and_change_back(world, LAST)
@@ -65,6 +66,7 @@ def test_the_log_is_read_again_if_it_was_released_while_the_undo_ran(world, monk
 # --- repetition
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("interruption", ["cancel", "crash", "failover"])
 def test_counters_and_arrays_are_reverted_once_whatever_interrupts(world, interruption):
     world.ask(ITEMS.update({"tags": ["a", "b"], "n": 10}))
@@ -98,6 +100,7 @@ def test_a_repeated_undo_by_user_does_not_undo_its_first_run(world):
 # --- restores and renames
 
 
+@pytest.mark.slow
 def test_queries_on_both_sides_of_a_restore_are_undone_newest_first(world):
     double = ITEMS.update({"stock": r.row["stock"] * 2})
     rows, first = world.rows("items"), written(world, double)
@@ -108,6 +111,7 @@ def test_queries_on_both_sides_of_a_restore_are_undone_newest_first(world):
     assert (done["changed"], done["in_conflict"], world.rows("items")) == (ROWS, {}, rows)
 
 
+@pytest.mark.slow
 def test_writes_to_a_restored_table_and_what_the_restore_changed_are_later_writes(world):
     before = f"index:{world.log.applied_index}"
     world.ask(ITEMS.get(8).update({"price": 3}), "bob")

@@ -60,6 +60,7 @@ def undo(world, *queries, asker="admin", **fields):
     return said["first_error"] if said["errors"] else said["changes"][0]["new_val"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"atomic": True}, {"dry_run": True}])
 def test_field_that_the_query_did_not_change_gets_a_warning(shop, options):
     done = undo(shop, shop.wrong, overwrite=["price", "pri", "*"], delta=["stock"], **options)
@@ -88,6 +89,7 @@ def test_only_the_query_is_reverted(shop):
     assert (reported["undo"], reported["query"], reported["changed"]) == (done["id"], done["undo"], ROWS - 1)
 
 
+@pytest.mark.slow
 def test_undo_can_be_undone(shop):
     wrong = shop.rows("items")
     done = undo(shop, shop.wrong)
@@ -122,6 +124,7 @@ def test_dry_run_shows_restored_values(shop):
     assert planned["returned"][1]["then"] == {"id": 9, "price": 0, "stock": 9} and "now" not in planned["returned"][1]
 
 
+@pytest.mark.slow
 def test_into_leaves_original_unchanged(shop):
     rows = shop.rows("items")
     undo(shop, shop.wrong, into="test.copy")
@@ -134,6 +137,7 @@ def test_into_leaves_original_unchanged(shop):
     assert "the queries wrote to test.items, test.more" in undo(shop, shop.wrong, other, into="test.copies")
 
 
+@pytest.mark.slow
 def test_into_accepts_existing_empty_table(shop):
     """A user who may read and write it does not need `config`."""
     shop.ask(r.table_create("empty"))
@@ -214,6 +218,7 @@ def states(world):
     return [row["state"] for row in world.ask(SYSTEM.table("undos").coerce_to("array"))]
 
 
+@pytest.mark.slow
 def test_undo_resumes_after_crash(shop):
     begin(shop, shop.wrong)
     half = shop.ask(ITEMS.filter({"price": 0}).count())
@@ -233,6 +238,7 @@ def test_undo_resumes_after_crash(shop):
     assert {item["price"] for item in world.rows("items")} == {0, 7}
 
 
+@pytest.mark.slow
 def test_undo_resumes_after_failover(shop):
     begin(shop, shop.wrong)
     shop.log.can_serve = False
@@ -242,6 +248,7 @@ def test_undo_resumes_after_failover(shop):
     assert shop.rows("items") == right(shop)
 
 
+@pytest.mark.slow
 def test_repeated_undo_finishes_cancelled_one(shop):
     begin(shop, shop.wrong)
     assert shop.ask(SYSTEM.table("undos").get("u").delete())["deleted"] == 1

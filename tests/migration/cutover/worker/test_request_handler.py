@@ -129,6 +129,7 @@ def test_salt_of_admin_is_that_of_its_password(source):
     assert requester(source)(ReadAdmin()) == SourceAdmin(salt, "")
 
 
+@pytest.mark.slow
 @in_thread
 def test_refused_fence_is_an_error(source):
     create_tables(source)

@@ -139,6 +139,7 @@ def make_changes(here: FakeServer) -> None:
         here.ask(query)
 
 
+@pytest.mark.slow
 @in_thread
 def test_every_kind_of_change_is_applied(there, here):
     make_changes(here)
@@ -180,6 +181,7 @@ def test_table_with_other_primary_key_is_not_written(there, here):
     assert there.ask(SHOP.table("notes").count()) == 0
 
 
+@pytest.mark.slow
 @in_thread
 def test_restored_table_is_replicated(there, here):
     here.add_vault()
@@ -224,6 +226,7 @@ def test_rejected_rows_do_not_advance_position(there, here, monkeypatch):
     assert events[-1].index < here.log.applied_index
 
 
+@pytest.mark.slow
 @in_thread
 def test_empty_entries_are_skipped(there, here):
     """Every new leader appends one."""
