@@ -6,6 +6,7 @@ Usage: python -m integration.altered_server MODE serve ...
     by-readers     readers get every connection
     hasty          takes a checkpoint in every second with writes
     impatient      replication waits seconds, not a minute, for unlisted objects and after persistent errors
+    jumping        on SIGUSR1, the clock that times worker processes advances by an hour
     killing FILE   sends SIGKILL at a cutover step. FILE names the step and the victim: `server`, `children` or a PID
 """
 
@@ -21,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 BLIND, BY_READERS, READER, HASTY, KILLING = "blind", "by-readers", "reader", "hasty", "killing"
-IMPATIENT = "impatient"
+IMPATIENT, JUMPING = "impatient", "jumping"
 
 
 def make_blind() -> None:
@@ -100,6 +101,18 @@ def make_impatient() -> None:
     ReplicationService.delays = Delays(absence_s=2.0, persistent_error_s=2.0)
 
 
+def make_worker_clock_jump() -> None:
+    from rewinddb.server.jobs.launcher import WorkerLauncher
+
+    initialize, jumps_s = WorkerLauncher.__init__, []
+
+    def with_jumps(self: WorkerLauncher, loop: Any, seconds: Callable[[], float]) -> None:
+        initialize(self, loop, lambda: seconds() + sum(jumps_s))
+
+    WorkerLauncher.__init__ = with_jumps  # type: ignore[method-assign]
+    signal.signal(signal.SIGUSR1, lambda *_: jumps_s.append(3600))
+
+
 def kill_at(order: Path) -> None:
     """Kills processes at the cutover phase or `ownership` state named in the file `order`, which is then deleted."""
     import psutil
@@ -160,6 +173,8 @@ if __name__ == "__main__":
             reader_handle.COMMAND[:] = [sys.executable, "-m", "integration.altered_server", READER]
         elif how == HASTY:
             make_hasty()
+        elif how == JUMPING:
+            make_worker_clock_jump()
         elif how == IMPATIENT:
             make_impatient()
         elif sys.argv[1] == "serve":

@@ -247,17 +247,18 @@ def children_of(server, word):
 
 
 def test_hanging_vault_times_out_and_blocks_no_other(start, tmp_path):
-    config = tmp_path / "impatient.yaml"
-    config.write_text("backup: {stall_timeout_ms: 20_000}\n")
-    server = start("--config", str(config))
+    server = start(command=[sys.executable, "-m", "integration.altered_server", "jumping"], cwd=ROOT)
     conn = server.connect()
     for name in ("hanging", "good"):
         add_vault(conn, f"file://{tmp_path}/{name}", name)
     r.table_create("t").run(conn)
     r.table("t").insert([{"text": os.urandom(300).hex()} for _ in range(300)]).run(conn)
     SYSTEM.table("backups").insert({"id": "b", "max_bytes_per_s": 60_000}).run(conn)
-    [first, *_] = until(lambda: children_of(server, "/backup/checkpoint-"))
+    first, second = until(lambda: len(workers := children_of(server, "/backup/checkpoint-")) == 2 and workers)
     os.kill(first, signal.SIGSTOP)
+    until(lambda: not psutil.pid_exists(second))
+    assert SYSTEM.table("backups").get("b")["state"].run(conn) == "running"
+    os.kill(server.pid, signal.SIGUSR1)
     row = until(lambda: SYSTEM.table("backups").filter({"state": "failed"}).nth(0).default(None).run(conn))
     assert "seems to hang" in row["error"]
     whole, hanging = ("good", "hanging") if row["error"].startswith("in vault hanging") else ("hanging", "good")
