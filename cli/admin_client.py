@@ -180,4 +180,8 @@ def times_to_iso(value: Any) -> Any:
     if value.get("$reql_type$") != "TIME":
         return {name: times_to_iso(item) for name, item in value.items()}
     zone = datetime.fromisoformat(f"1970-01-01T00:00{value.get('timezone', 'Z')}").tzinfo
-    return datetime.fromtimestamp(value["epoch_time"], zone).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    try:
+        timestamp = datetime.fromtimestamp(value["epoch_time"], zone)
+    except (ValueError, OverflowError, OSError):  # outside the years 1 to 9999
+        return f"r.epoch_time({value['epoch_time']})"
+    return timestamp.isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -6,13 +6,13 @@ JSON document, on failure too.
 
 from __future__ import annotations
 
-import io
 import json
 import shlex
 import shutil
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import zip_longest
 from typing import Any, Final, NoReturn
 
 import click
@@ -27,7 +27,7 @@ EXIT_OK: Final = 0
 EXIT_FAILED: Final = 1
 EXIT_USAGE: Final = 2
 EXIT_CODES: Final = "Exit codes: 0 success, 1 failure, 2 usage error."
-_UNLIMITED_WIDTH: Final = 1 << 30
+_MAX_ALIGNED_WIDTH: Final = 200
 
 
 class Output:
@@ -120,16 +120,20 @@ class RestoreProgressBar:
 
 
 def format_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
-    """Aligns cells in columns, one line per row. Cells are plain text, and are neither wrapped nor truncated."""
-    from rich.console import Console  # slow to import
-    from rich.table import Table
-    from rich.text import Text
+    """Aligns cells in columns, one line per row. Cells are plain text, and are neither wrapped nor truncated.
 
-    table = Table(*header, box=None, pad_edge=False, padding=(0, 2, 0, 0))
-    for row in rows:
-        table.add_row(*(Text(escape_line(cell)) for cell in row))
-    console = Console(file=io.StringIO(), width=_UNLIMITED_WIDTH, height=1, legacy_windows=False)
-    return ["".join(segment.text for segment in line).rstrip() for line in console.render_lines(table, pad=False)]
+    A very wide cell shifts the rest of its own line, so that the other lines are not padded to its width.
+    """
+    from rich.cells import cell_len  # slow to import
+
+    lines = [[(cell, cell_len(cell)) for cell in map(escape_line, row)] for row in (header, *rows)]
+    widths = [
+        max((width for _, width in column if width <= _MAX_ALIGNED_WIDTH), default=0)
+        for column in zip_longest(*lines, fillvalue=("", 0))
+    ]
+    return [
+        "  ".join(cell + " " * (widths[at] - width) for at, (cell, width) in enumerate(line)).rstrip() for line in lines
+    ]
 
 
 def terminal_width() -> int | None:

@@ -5,9 +5,11 @@ from __future__ import annotations
 import sys
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import click
+from rethinkdb.errors import ReqlAuthError
 
 from rewinddb.cli.admin_client import AdminClient
 from rewinddb.cli.branch_run import local_client
@@ -16,9 +18,10 @@ from rewinddb.cli.options import client_options, combine, pop_connection_params,
 from rewinddb.cli.output import EXIT_CODES, Output
 from rewinddb.cli.query_output import FORMATS, print_result
 from rewinddb.cli.query_session import QuerySession
+from rewinddb.cli.scripts.runner import run_script
 from rewinddb.cli.shell import Shell
 from rewinddb.dump.driver_client import ConnectionParams, r
-from rewinddb.model.errors import BadSetting
+from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import parse_duration_ms
 
 query_options = combine(
@@ -50,10 +53,9 @@ def query(text: str, spreadsheet: bool, **flags: Any) -> None:
         form = flags.pop("form") or ("csv" if spreadsheet else "json" if output.as_json else "table")
         if spreadsheet and form != "csv":
             raise BadSetting("--spreadsheet needs --format csv.")
-        with closing(_open_session(flags)) as session, session.errors():
-            result = session.evaluate(sys.stdin.read() if text == "-" else text)
-            if result is not None:
-                print_result(result, None if output.quiet else form, for_spreadsheet=spreadsheet)
+        with closing(_open_session(flags)) as session:
+            show = partial(print_result, form=None if output.quiet else form, for_spreadsheet=spreadsheet)
+            run_script(sys.stdin.read() if text == "-" else text, session, show)
 
 
 @click.command("shell", cls=SectionedCommand, epilog=EXIT_CODES)
@@ -78,7 +80,14 @@ def _open_session(flags: dict[str, Any]) -> QuerySession:
         server = _branch_address(server, flags["branch"], flags["branch_password_file"])
     elif flags["branch_password_file"] is not None:
         raise BadSetting("--branch-password-file needs --branch.")
-    return QuerySession(server, flags["db"], {} if flags["at"] is None else {"at": _pin_target(server, flags["at"])})
+    try:
+        options = {} if flags["at"] is None else {"at": _pin_target(server, flags["at"])}
+        return QuerySession(server, flags["db"], options)
+    except ToolFailed as error:
+        if flags["branch"] is None or not isinstance(error.__cause__, ReqlAuthError):
+            raise
+        hint = f"Give the password of the branch `{flags['branch']}` with --branch-password-file."
+        raise ToolFailed(error.message, hint) from error
 
 
 def _branch_address(server: ConnectionParams, name: str, password_file: str | None) -> ConnectionParams:

@@ -1,5 +1,6 @@
-"""Prints the result of a query as a table, JSON or CSV. A stream of any length takes constant memory.
+"""Prints the result of a query as a table, JSON or CSV.
 
+A stream of any length takes constant memory, unless it is part of another value, as with `profile`.
 Times are printed in ISO 8601 and binary values in base64. A grouped result has one row for each group.
 """
 
@@ -19,25 +20,24 @@ from rethinkdb.net import Cursor
 
 from rewinddb.cli.admin_client import times_to_iso
 from rewinddb.cli.output import format_table
-from rewinddb.cli.query_session import QueryResult
+from rewinddb.cli.scripts.driver_hooks import is_feed
 from rewinddb.dump.exports import encode_rows
 from rewinddb.dump.projection import Projection
-from rewinddb.model.errors import BadSetting, ToolFailed
+from rewinddb.model.errors import BadSetting
 from rewinddb.model.escaping import escape_line
 from rewinddb.model.formatting import plural
 
 FORMATS: Final = ("table", "json", "ndjson", "csv")
 PAGE_ROWS: Final = 200  # a table's columns are chosen and aligned for this many rows at a time
+MAX_LISTED_KEYS: Final = 3  # generated keys in a table
 VALUE_COLUMN: Final = "value"  # for rows that are not objects
 
 
-def print_result(result: QueryResult, form: str | None, *, for_spreadsheet: bool = False) -> None:
-    """Prints a result to standard output, or without `form` only reads it.
-
-    Raises ToolFailed afterwards if it reports failed writes.
-    """
-    value = result.value
-    if result.is_feed and isinstance(value, Cursor):
+def print_result(value: Any, form: str | None, *, for_spreadsheet: bool = False) -> None:
+    """Prints a result to standard output, or without `form` only reads it."""
+    if isinstance(value, dict) and value.keys() == {"profile", "value"} and is_feed(value["value"]):
+        value = value["value"]
+    if is_feed(value):
         if form == "csv":
             raise BadSetting("A changefeed cannot be printed as CSV.", "Use --format ndjson.")
         form = "ndjson"
@@ -58,19 +58,24 @@ def print_result(result: QueryResult, form: str | None, *, for_spreadsheet: bool
     else:
         for row in rows:
             click.echo(_json(row))
-    if isinstance(value, dict) and value.keys() >= {"errors", "first_error", "inserted"}:
-        raise ToolFailed(f"{plural(value['errors'], 'write')} failed. The first error: {value['first_error']}")
 
 
 def _print_table(rows: Iterator[Any], has_footer: bool) -> None:
     count = 0
-    while page := [_as_object(row) for row in islice(rows, PAGE_ROWS)]:
+    while page := [_summarize_keys(_as_object(row)) for row in islice(rows, PAGE_ROWS)]:
         fields = _field_names(page)
         cells = ([_cell(row[field]) if field in row else "" for field in fields] for row in page)
         click.echo("\n" * bool(count) + "\n".join(format_table(fields, cells)))
         count += len(page)
     if has_footer:
         click.echo(f"({plural(count, 'row')})")
+
+
+def _summarize_keys(row: dict[str, Any]) -> dict[str, Any]:
+    keys = row.get("generated_keys")
+    if isinstance(keys, list) and len(keys) > MAX_LISTED_KEYS and row.keys() >= {"inserted", "errors"}:
+        return {**row, "generated_keys": f"({plural(len(keys), 'key')}; the other formats list them)"}
+    return row
 
 
 def _print_array(rows: Iterator[Any]) -> None:
@@ -120,7 +125,9 @@ def _plain(value: Any) -> Any:
         return value.isoformat(timespec="milliseconds").replace("+00:00", "Z")
     if isinstance(value, bytes):
         return b64encode(value).decode()
-    if isinstance(value, list | tuple):
+    if is_feed(value):
+        raise BadSetting("A changefeed cannot be printed within another value.", "Make it a statement of its own.")
+    if isinstance(value, list | tuple | Cursor):
         return list(map(_plain, value))
     if not isinstance(value, dict):
         return value

@@ -17,13 +17,13 @@ from rewinddb.cli.main import main
 HANDLED_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 
 
-def run_cli(*arguments, expect=0, cwd="."):
+def run_cli(*arguments, expect=0, cwd=".", stdin=None):
     """Runs a command, checks its exit code, and returns click's `Result`. expect: a code, or a tuple of codes."""
     words = list(map(str, arguments))
     handlers = {number: signal.getsignal(number) for number in HANDLED_SIGNALS}
     try:
         with mock.patch.dict(os.environ), mock.patch.object(sys, "argv", ["rewinddb", *words]), chdir(cwd):
-            result = CliRunner().invoke(main, words, prog_name="rewinddb", catch_exceptions=False)
+            result = CliRunner().invoke(main, words, stdin, prog_name="rewinddb", catch_exceptions=False)
     finally:
         for number, handler in handlers.items():
             signal.signal(number, handler)

@@ -66,6 +66,27 @@ def test_formats(server, shop):
     assert groups == [{"group": 1, "reduction": 1}, {"group": 2, "reduction": 1}]
 
 
+def test_field_names_are_plain_text(server, shop):
+    assert query(server, r'{"[b]x[/b]": 1, "[/s]\x1b": 2}').split() == [r"[/s]\u001b", "[b]x[/b]", "2", "1"]
+
+
+@pytest.mark.parametrize("suffix", ["", ".run()"])
+def test_time_outside_the_calendar_is_printed(server, shop, suffix):
+    text = f"r.expr([r.epoch_time(0), r.epoch_time(2e12)]){suffix}"
+    assert json.loads(query(server, "--json", text)) == ["1970-01-01T00:00:00.000Z", "r.epoch_time(2000000000000)"]
+
+
+def test_stream_within_a_value_is_printed_whole(server, shop):
+    assert json.loads(query(server, "--json", "r.range(50).run(profile=True)"))["value"] == list(range(50))
+    assert "changefeed" in query(server, '[r.table("people").changes().run()]', expect=2)
+
+
+def test_table_counts_generated_keys(server, shop):
+    text = 'r.table("people").insert([{}] * 300)'
+    assert "300 keys" in (table := query(server, text)) and len(table) < 300
+    assert len(json.loads(query(server, "--json", text))["generated_keys"]) == 300
+
+
 def test_csv_has_the_fields_of_late_rows(server, shop):
     text = 'r.range(1000).map(lambda n: r.branch(n == 999, {"b": n}, {"a": n}))'
     lines = query(server, "--format", "csv", text).splitlines()
@@ -79,7 +100,7 @@ def test_csv_has_the_fields_of_late_rows(server, shop):
         ('r.table("people").insert({"id": 1})', 1, "Duplicate primary key"),
         ('r.table("people").get_all(1, {index: "a"})', 1, "Python driver's syntax"),
         ('r.table("people").filter(x => x)', 2, "not valid Python"),
-        ('r.table("people").delete(); 1', 2, "would not run"),
+        ('done = r.table("people").delete(); 1', 2, "would not run"),
         ('r.range(100000).map(lambda n: r.branch(n < 90000, n, r.error("late")))', 1, "late"),
     ],
 )
@@ -133,10 +154,16 @@ def test_script_stops_at_its_first_error(server, shop):
 class Terminal:
     def __init__(self, command, home):
         self._fd, child = pty.openpty()
-        environment = {**os.environ, "HOME": str(home), "TERM": "dumb"}
+        environment = {**os.environ, "HOME": str(home), "TERM": "xterm", "PROMPT_TOOLKIT_NO_CPR": "1"}
         self.process = subprocess.Popen(command, stdin=child, stdout=child, stderr=child, env=environment)
         os.close(child)
         self._unread = ""
+        self.enter("")
+
+    def enter(self, keys, expected=""):
+        """Sends keys, and waits for `expected` and then for a new prompt, which enables bracketed paste."""
+        self.type(keys, expected)
+        self.type("", "\x1b[?2004h")
 
     def type(self, keys, expected):
         """Sends keys, and reads the output up to `expected`."""
@@ -145,7 +172,7 @@ class Terminal:
         while expected not in self._unread:
             assert select.select([self._fd], [], [], max(deadline - time.monotonic(), 0))[0], self._unread
             self._unread += os.read(self._fd, 4096).decode()
-        self._unread = self._unread.partition(expected)[2]
+        self._unread = self._unread[self._unread.index(expected) + len(expected) :]
 
     def quit(self):
         os.write(self._fd, b"\\q\n")
@@ -155,20 +182,47 @@ class Terminal:
 
 def test_shell_completes_cancels_and_remembers(server, shop, tmp_path):
     terminal = Terminal([*COMMAND, *words(server, "shell")], tmp_path)
-    terminal.type("", "shell> ")
-    terminal.type('r.table("peo\t).cou\t()\n', "\n2\r\nshell> ")  # readline adds the closing quote
-    terminal.type(f"{ENDLESS}\n", "count()")
+    terminal.type('r.table("peo\t', 'ple"')
+    terminal.type(").cou\t", "nt")
+    terminal.enter("()\r", "2\r\n")
+    terminal.type(f"{ENDLESS}\r", "count()")
     until(lambda: endless_jobs(shop))
     terminal.process.send_signal(signal.SIGINT)
-    terminal.type("", "Cancelled.\r\nshell> ")
+    terminal.enter("", "Cancelled.")
     until(lambda: not endless_jobs(shop))
-    terminal.type('r.expr({"password": "hunter"}).count()\n', "\n1\r\nshell> ")
+    terminal.enter('r.expr({"password": "hunter"}).count()\r', "1\r\n")
+    terminal.enter("(40 +\r2)\r", "42\r\n")
     terminal.quit()
     history = tmp_path / ".rewinddb_history"
-    assert history.read_text().splitlines() == ['r.table("people").count()', ENDLESS, "\\q"]
+    assert history.read_text().splitlines() == ['r.table("people").count()', ENDLESS, "(40 +", "\t2)", "\\q"]
     assert history.stat().st_mode & 0o077 == 0
 
     terminal = Terminal([*COMMAND, *words(server, "shell")], tmp_path)
-    terminal.type("", "shell> ")
-    terminal.type("\x10\x10\x10\n", "\n2\r\nshell> ")  # Ctrl-P recalls a line
+    terminal.type("1234", "4")  # the history has loaded by then
+    terminal.type("\x10\x10", "2)")  # Ctrl-P recalls an input
+    terminal.enter("\r", "42\r\n")
     terminal.quit()
+
+
+@pytest.mark.parametrize("paste", ["\x1b[200~{}\x1b[201~\r", "{}\r"], ids=["bracketed", "unmarked"])
+def test_paste_is_parsed_whole(server, shop, tmp_path, paste):
+    terminal = Terminal([*COMMAND, *words(server, "shell")], tmp_path)
+    terminal.enter(paste.format('if False:\r\tpass\r\r\tr.table("people").delete()\r6 * 7'), "42\r\n")
+    terminal.enter(paste.format('r.table("people").delete()\r)'), "Nothing was run")
+    terminal.enter(paste.format('    r.table("people").delete()'), "unexpected indent")
+    terminal.enter('wipe = r.table("people").delete()\r', "has not run")
+    assert r.table("people").count().run(shop) == 2
+    terminal.enter("wipe\r", "deleted")
+    assert r.table("people").count().run(shop) == 0
+    terminal.quit()
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_sigterm_ends_the_shell(server, shop, tmp_path, is_busy):
+    terminal = Terminal([*COMMAND, *words(server, "shell")], tmp_path)
+    if is_busy:
+        terminal.type(f"{ENDLESS}\r", "count()")
+        until(lambda: endless_jobs(shop))
+    terminal.process.terminate()
+    assert terminal.process.wait(DEADLINE_S) == 1
+    until(lambda: not endless_jobs(shop))

@@ -47,9 +47,10 @@ def test_servers_are_separate_and_removed_after_an_error(monkeypatch):
             server.connect()
 
 
-def test_fixtures(tmp_path):
+@pytest.mark.parametrize("loop_type", [None, "asyncio"])
+def test_fixtures(tmp_path, loop_type):
     (tmp_path / "conftest.py").write_text('pytest_plugins = ["rewinddb.testing"]\n')
-    (tmp_path / "test_app.py").write_text(TESTS)
+    (tmp_path / "test_app.py").write_text(f"{TESTS}r.set_loop_type({loop_type!r})\n")
     (scratch := tmp_path / "scratch").mkdir()
     environment = {**os.environ, "TMPDIR": str(scratch), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     command = [sys.executable, "-m", "pytest", "-q"]

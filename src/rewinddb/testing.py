@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, Final
 from uuid import uuid4
 
-from rethinkdb import r
+from rethinkdb import RethinkDB, r
 
 from rewinddb.app.server_process import ServerProcess
 
@@ -52,7 +52,7 @@ class TemporaryServer:
         return self._process.output
 
     def connect(self, **options: Any) -> Any:
-        """Opens a connection. `options` are those of `r.connect`."""
+        """Opens a connection. `options` and the loop type are those of `r.connect`."""
         return r.connect(host=self.host, port=self.port, **options)
 
 
@@ -86,10 +86,11 @@ if find_spec("pytest") is not None:
 
     @pytest.fixture
     def rewinddb_conn(rewinddb_server: TemporaryServer) -> Iterator[Any]:
-        """A connection whose default database, `conn.db`, is empty and is dropped after the test."""
+        """A blocking connection whose default database, `conn.db`, is empty and is dropped after the test."""
         db = f"test_{uuid4().hex}"
-        with rewinddb_server.connect() as admin:
+        driver = RethinkDB()  # the application may have changed the loop type of `r`
+        with driver.connect(rewinddb_server.host, rewinddb_server.port) as admin:
             r.db_create(db).run(admin)
-            with rewinddb_server.connect(db=db) as conn:
+            with driver.connect(rewinddb_server.host, rewinddb_server.port, db=db) as conn:
                 yield conn
             r.branch(r.db_list().contains(db), r.db_drop(db), None).run(admin)
