@@ -14,7 +14,7 @@ from rewinddb.app.server_process import COMMAND
 
 IGNORING_SERVER = """
 from rewinddb.server.data import constraint_audit, unique
-constraint_audit.ConstraintAudit.tick = unique.UniqueIndexes.guard = lambda *arguments: None
+constraint_audit.ConstraintAudit.tick = unique.UniqueIndexes.row_check = lambda *arguments: None
 from rewinddb.cli.main import main
 main()"""
 

@@ -93,7 +93,7 @@ def catch_up_effects(catalog: Catalog) -> list[Effect]:
     for name in [name for name in records if _table_named(catalog, name) is None][:-MAX_DROPPED]:
         del records[name]
     for table in catalog.tables.values():
-        if table.indexes and (present := Expected.of(TableDefinition.of(table), table.uuid)).names:
+        if (present := Expected.of(TableDefinition.of(table), table.uuid)).names:
             name = catalog.name_of(table)
             records[name] = records.get(name, NOTHING).plus(present)
     return EXPECTED.changes(catalog, records)

@@ -10,7 +10,7 @@ from rewinddb.model.users import HISTORY, USERS
 
 
 def features_in_use(catalog: Catalog) -> list[str]:
-    used = {one for table in catalog.tables.values() if table.indexes for one in TableDefinition.of(table).features}
+    used = {one for table in catalog.tables.values() for one in TableDefinition.of(table).features}
     if catalog.documents(ERASURE_LIST.name):
         used.add(ERASURE)
     if any(user.permissions.denies_anywhere(HISTORY) for user in USERS.all(catalog).values()):

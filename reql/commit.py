@@ -13,7 +13,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.reql.responses import DoneCallback
-from rewinddb.reql.unique import DuplicateKey, UniqueGuard
+from rewinddb.reql.row_check import RowCheck
 
 Subscribe = Callable[[DoneCallback], object]
 """Arranges for `done` to be called once the writes are applied, or with the error."""
@@ -42,20 +42,20 @@ class RowBatch(ABC):
         new: The number of rows that did not exist before.
     """
 
-    __slots__ = ("_guard", "_table_id", "effects", "new", "rows", "size")
+    __slots__ = ("_check", "_table_id", "effects", "new", "rows", "size")
 
-    def __init__(self, table_id: int, guard: UniqueGuard | None) -> None:
+    def __init__(self, table_id: int, check: RowCheck | None) -> None:
         self._table_id = table_id
-        self._guard = guard
+        self._check = check
         self.effects: list[Effect] = []
         self.rows: dict[bytes, bytes | None] = {}
         self.size = 0
         self.new = 0
 
     def put(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
-        """Replaces the newest version of a row. None means no row. Raises DuplicateKey, and then adds nothing."""
-        if self._guard is not None and (duplicate := self._guard.claim(key, old, new)) is not None:
-            raise DuplicateKey.of(duplicate)
+        """Replaces the newest version of a row. None means no row. Adds nothing if it raises ConstraintViolation."""
+        if self._check is not None and (violation := self._check.claim(key, old, new)) is not None:
+            raise violation
         if new is None:
             self.effects.append((DELETE_ROW, self._table_id, key))
         else:

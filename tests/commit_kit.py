@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, packed_contents
 from rewinddb.server.data.commit import CommitGate
+from rewinddb.server.data.constraints import EnforcedConstraints
 
 
 def batch_of(data, effects, query=None, new=0):
@@ -55,7 +56,7 @@ def gate_before(log):
         SimpleNamespace(dropped=(), catalog=log.catalog),
         SimpleNamespace(wait_for=wait_for),
         SimpleNamespace(reserved_tables=()),
-        SimpleNamespace(wait_until_ready=lambda table_id: None, guard=lambda table_id: None),
+        EnforcedConstraints(),
         submit=lambda effects, durability, query, new, is_last: submit_alone(effects, query, None),
         submit_alone=submit_alone,
     )

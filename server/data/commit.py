@@ -1,10 +1,10 @@
 """The commit gate: the only way by which a row write enters the log.
 
     batch = data.writing(table_id, query)    waits for unique indexes and reservations, and checks that the table exists
-    batch.put(key, old, new)                 checks unique indexes
+    batch.put(key, old, new)                 checks the table's constraints
     batch.commit()                           proposes the entry, with the state of a job if one is given
 
-Invariant: a row effect is proposed only for a table that exists at the end of the log, within its unique indexes, and
+Invariant: a row effect is proposed only for a table that exists at the end of the log, within its constraints, and
 with no other write between those checks and the proposal. An atomic query buffers its batches, and `transactions` makes
 the same checks for all of them at its end.
 
@@ -16,16 +16,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final, Protocol
 
-from rewinddb.model.constraints import UNIQUE
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, with_rows
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.commit import TABLE_DROPPED, JobEffects, RowBatch, Subscribe, TableDropped, WriteDeclined
 from rewinddb.reql.responses import DoneCallback
-from rewinddb.reql.unique import DuplicateKey, UniqueGuard
+from rewinddb.reql.row_check import Refusals, RowCheck
+from rewinddb.server.data.constraints import EnforcedConstraints
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
 from rewinddb.server.data.transactions import Transactions
-from rewinddb.server.data.unique import UniqueIndexes
 
 _ROW_KINDS: Final = frozenset((PUT_ROW, DELETE_ROW, PUT_ROWS))
 
@@ -54,7 +53,7 @@ class CommitGate:
         pending: PendingRows,
         fibers: FiberWaiter,
         transactions: Transactions,
-        unique: UniqueIndexes,
+        constraints: EnforcedConstraints,
         *,
         submit: Submit,
         submit_alone: SubmitAlone,
@@ -65,7 +64,9 @@ class CommitGate:
         self._fibers = fibers
         self._transactions = transactions
         self._reserved = transactions.reserved_tables
-        self._unique = unique
+        self._constraints = constraints
+        self._is_unconstrained = constraints.options.isdisjoint
+        self._changing = constraints.changing
         self._submit = submit
         self._submit_alone = submit_alone
         self._open: GatedBatch | None = None  # the only batch whose checks still hold
@@ -73,13 +74,13 @@ class CommitGate:
     def writing(self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None) -> GatedBatch:
         """See `Data.writing`."""
         table = self._catalog.tables.get(table_id)
-        if prepare is not None or self._reserved or (table is not None and UNIQUE in table.options):
+        if prepare is not None or self._reserved or (table is not None and not self._is_unconstrained(table.options)):
             self._wait(table_id, prepare)
-        self._open = batch = GatedBatch(self, table_id, self._guard(table_id), query)
+        self._open = batch = GatedBatch(self, table_id, self._row_check(table_id), query)
         return batch
 
     def _wait(self, table_id: int, prepare: Callable[[], object] | None) -> None:
-        self._unique.wait_until_ready(table_id)
+        self._constraints.wait_until_ready(table_id)
         while True:
             if table_id in self._reserved:
                 self._transactions.wait_until_writable(table_id)
@@ -91,14 +92,16 @@ class CommitGate:
 
     def previewing(self, table_id: int) -> PreviewBatch:
         """Returns a batch for a dry run. Raises what `writing` would."""
-        self._unique.wait_until_ready(table_id)
-        return PreviewBatch(table_id, self._guard(table_id))
+        self._constraints.wait_until_ready(table_id)
+        return PreviewBatch(table_id, self._row_check(table_id))
 
-    def _guard(self, table_id: int) -> UniqueGuard | None:
+    def _row_check(self, table_id: int) -> RowCheck | None:
         table = self._catalog.tables.get(table_id)
         if table is None or table_id in self._dropped:
             raise TableDropped(TABLE_DROPPED)
-        return self._unique.guard(table_id) if UNIQUE in table.options else None
+        if self._is_unconstrained(table.options) and table_id not in self._changing:
+            return None
+        return self._constraints.row_check(table_id)
 
     def write_row(
         self,
@@ -112,10 +115,10 @@ class CommitGate:
     ) -> Subscribe | None:
         """See `Data.write_row`."""
         try:
-            guard = self._guard(table_id)
+            check = self._row_check(table_id)
         except ReqlOpFailedError:
             raise WriteDeclined from None
-        if table_id in self._reserved or (guard is not None and guard.claim(key, old, new) is not None):
+        if table_id in self._reserved or (check is not None and check.claim(key, old, new) is not None):
             raise WriteDeclined
         self._open = None
         effect = (DELETE_ROW, table_id, key) if new is None else (PUT_ROW, table_id, key, new)
@@ -166,16 +169,16 @@ class GatedBatch(RowBatch):
 
     __slots__ = ("_gate", "_query", "_unpacked")
 
-    def __init__(self, gate: CommitGate, table_id: int, guard: UniqueGuard | None, query: WritingQuery) -> None:
-        super().__init__(table_id, guard)
+    def __init__(self, gate: CommitGate, table_id: int, check: RowCheck | None, query: WritingQuery) -> None:
+        super().__init__(table_id, check)
         self._gate = gate
         self._query = query
         self._unpacked: list[Effect] | None = None
 
     def put_all(self, rows: Mapping[bytes, bytes | None]) -> None:
-        """Fills an empty batch with rows that may swap their unique keys. Raises DuplicateKey."""
+        """Fills an empty batch with rows that may swap their unique keys. Raises ConstraintViolation."""
         assert not self.effects
-        _check_together(self._guard, rows)
+        _check_together(self._check, rows)
         table_id = self._table_id
         self.effects += [
             (DELETE_ROW, table_id, key) if row is None else (PUT_ROW, table_id, key, row) for key, row in rows.items()
@@ -184,8 +187,8 @@ class GatedBatch(RowBatch):
     def put_packed(self, packed: bytes, keys: list[bytes], rows: list[bytes]) -> None:
         """Like `put_all`, for rows that are also given in the form of `model/packed_rows`. Use `commit_later`."""
         assert not self.effects
-        if self._guard is not None:
-            _check_together(self._guard, dict(zip(keys, rows, strict=True)))
+        if self._check is not None:
+            _check_together(self._check, dict(zip(keys, rows, strict=True)))
         effect = (PUT_ROWS, self._table_id, packed)
         self.effects.append(effect)
         self._unpacked = [with_rows(effect, keys, rows)]
@@ -221,32 +224,29 @@ class PreviewBatch(RowBatch):
     @property
     def memory_bytes(self) -> int:
         """The size of the unique keys that it remembers."""
-        return 0 if self._guard is None else self._guard.size
+        return 0 if self._check is None else self._check.size
 
     def put_all(self, rows: Mapping[bytes, bytes | None]) -> None:
         """See `GatedBatch.put_all`."""
-        _check_together(self._guard, rows)
+        _check_together(self._check, rows)
 
-    def refusals(
-        self, rows: Mapping[bytes, bytes | None], maybe_yield: Callable[[], object]
-    ) -> dict[bytes, DuplicateKey]:
+    def refusals(self, rows: Mapping[bytes, bytes | None], maybe_yield: Callable[[], object]) -> Refusals:
         """Returns the rows without which `put_all` would succeed. Must be the only call on this batch."""
-        refused = {} if self._guard is None else self._guard.claim_together(rows, maybe_yield)
-        return {key: DuplicateKey.of(duplicate) for key, duplicate in refused.items()}
+        return {} if self._check is None else self._check.claim_together(rows, maybe_yield)
 
     def commit(self, durability: str = "hard", job: JobEffects | None = None) -> None:
         self.effects.clear()
         self.rows.clear()
-        if self._guard is not None:
-            self._guard.forget_rows()
+        if self._check is not None:
+            self._check.forget_rows()
 
     def promise(self, durability: str) -> None:
         self.commit()
 
 
-def _check_together(guard: UniqueGuard | None, rows: Mapping[bytes, bytes | None]) -> None:
-    if guard is not None and (refused := guard.claim_together(rows, lambda: None)):
-        raise DuplicateKey.of(next(iter(refused.values())))
+def _check_together(check: RowCheck | None, rows: Mapping[bytes, bytes | None]) -> None:
+    if check is not None and (refused := check.claim_together(rows, lambda: None)):
+        raise next(iter(refused.values()))
 
 
 class _CommitOutcome:

@@ -31,6 +31,7 @@ from rewinddb.reql.responses import DoneCallback
 from rewinddb.server.data.attempt import DEFAULT_LIMITS, AtomicLimits
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.commit import CommitGate, PreviewBatch, refuse_row_effects
+from rewinddb.server.data.constraints import EnforcedConstraints
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows, ReplicatedLog, RetainedEntries, SnapshotRows
 from rewinddb.server.data.transactions import Transactions, attempt_seconds
 from rewinddb.server.data.unique import UniqueIndexes
@@ -199,10 +200,16 @@ class Replica:
         self.is_leaving = False  # a leadership transfer is imminent, so no query may start writing
         self.require_feature = require_feature
         self.transactions = Transactions(self, rows, pending, fibers, atomic_limits, seconds)
-        self._unique = UniqueIndexes(rows, pending, fibers)
-        self.transactions.commit_checks.append(self._unique.check_attempt)
+        self._constraints = EnforcedConstraints(UniqueIndexes(rows, pending, fibers))
+        self.transactions.commit_checks.append(self._constraints.check_attempt)
         self._gate = gate = CommitGate(
-            rows, pending, fibers, self.transactions, self._unique, submit=self._submit, submit_alone=self._submit_alone
+            rows,
+            pending,
+            fibers,
+            self.transactions,
+            self._constraints,
+            submit=self._submit,
+            submit_alone=self._submit_alone,
         )
         self.unique_builds = UniqueBuilds(self, fibers)
         self.finish_unique = self.unique_builds.finish
@@ -438,7 +445,7 @@ class Replica:
         self._unapplied_bytes = 0
         self._shared.clear()
         self._pending.drop()
-        self._unique.forget()
+        self._constraints.forget()
         batch, self._batch = self._batch, None
         if batch is not None:
             self._refuse(batch, _not_leader_error())

@@ -19,7 +19,7 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.keys import after_prefix
 from rewinddb.reql.index_functions import index_function
-from rewinddb.reql.unique import Duplicate, DuplicateKey
+from rewinddb.reql.row_check import ConstraintViolation, Refusals, shown_key
 from rewinddb.reql.waiting import pause
 from rewinddb.server.data.attempt import Attempt, Conflict
 from rewinddb.server.data.overlay import Span
@@ -27,8 +27,8 @@ from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
 
 BUILD_WAIT_S: Final = 60  # how long a write waits for a new leader to build a unique index
 POLL_S: Final = 0.05
-ITEM_BYTES: Final = 250  # the memory of a key in a guard, excluding its bytes
-MAX_CACHED_KEYS: Final = 1 << 17  # of the stored rows that a guard has decoded, besides the newest
+ITEM_BYTES: Final = 250  # the memory of a key in a check, excluding its bytes
+MAX_CACHED_KEYS: Final = 1 << 17  # of the stored rows that a check has decoded, besides the newest
 SPARE_HINTS: Final = 256  # outdated hints that `_PendingKeys` may have beyond the number of current ones
 
 IndexKey = tuple[int, bytes]
@@ -55,8 +55,18 @@ class EnforcedIndexes:
             return set()
         return {(index_id, key) for index_id, decode, keys_of in self._functions for key in keys_of(decode([row]))[0]}
 
-    def duplicate(self, index_key: IndexKey, holder: bytes, refused: bytes) -> Duplicate:
-        return Duplicate(self.indexes[index_key[0]].name, index_key[1], holder, refused)
+    def duplicate(self, index_key: IndexKey, holder: bytes, refused: bytes) -> ConstraintViolation:
+        """The message shows no field of the other row, which the user may not read."""
+        name = self.indexes[index_key[0]].name
+        return ConstraintViolation(
+            f"Duplicate key in unique index `{name}`: {shown_key(index_key[1])} belongs to the row with primary key "
+            f"{shown_key(holder)}.",
+            key=refused,
+            constraint=f"unique index {name}",
+            reason=f"{shown_key(holder)} has the same key in the unique index `{name}`",
+            remedy="Change or delete that one first, or restore both.",
+            holder=holder,
+        )
 
 
 class _PendingKeys:
@@ -104,8 +114,8 @@ class _PendingKeys:
             self._room -= 1
 
 
-class Guard:
-    """Implements `reql.unique.UniqueGuard`."""
+class UniqueCheck:
+    """Implements `reql.row_check.RowCheck`."""
 
     def __init__(self, pending_keys: _PendingKeys, rows: LiveRows, pending: PendingRows) -> None:
         self._pending_keys = pending_keys
@@ -130,7 +140,7 @@ class Guard:
             self._stored_count += 1 + len(index_keys)
         return index_keys
 
-    def claim(self, key: bytes, old: bytes | None, new: bytes | None) -> Duplicate | None:
+    def claim(self, key: bytes, old: bytes | None, new: bytes | None) -> ConstraintViolation | None:
         before, after = self._enforced.keys_of(old), self._enforced.keys_of(new)
         if before == after:
             return None
@@ -139,9 +149,7 @@ class Guard:
             self._set(key, after)
         return duplicate
 
-    def claim_together(
-        self, rows: Mapping[bytes, bytes | None], maybe_yield: Callable[[], object]
-    ) -> dict[bytes, Duplicate]:
+    def claim_together(self, rows: Mapping[bytes, bytes | None], maybe_yield: Callable[[], object]) -> Refusals:
         changes: dict[bytes, tuple[set[IndexKey], set[IndexKey]]] = {}
         for key, new in rows.items():
             before, after = self._enforced.keys_of(self._get(key)), self._enforced.keys_of(new)
@@ -149,7 +157,7 @@ class Guard:
                 changes[key] = before, after
                 self._set(key, before & after)
             maybe_yield()
-        refused: dict[bytes, Duplicate] = {}
+        refused: Refusals = {}
         for key, (before, after) in changes.items():
             duplicate = self._first_duplicate(after - before, key)
             if duplicate is None:
@@ -177,10 +185,10 @@ class Guard:
         self._holders.update(dict.fromkeys(index_keys, key))
         self.size += ITEM_BYTES + len(key) + sum(ITEM_BYTES + len(encoded) for _, encoded in index_keys)
 
-    def _first_duplicate(self, index_keys: set[IndexKey], key: bytes) -> Duplicate | None:
+    def _first_duplicate(self, index_keys: set[IndexKey], key: bytes) -> ConstraintViolation | None:
         return next(filter(None, (self._duplicate(index_key, key) for index_key in sorted(index_keys))), None)
 
-    def _duplicate(self, index_key: IndexKey, key: bytes) -> Duplicate | None:
+    def _duplicate(self, index_key: IndexKey, key: bytes) -> ConstraintViolation | None:
         holder = self._holders.get(index_key)
         if holder is None:
             index_id, encoded = index_key
@@ -202,7 +210,9 @@ def _holders(first_in: Callable[[bytes, bytes], Sequence[bytes]], encoded: bytes
 
 
 class UniqueIndexes:
-    """The unique indexes of a server. After a restore or a failover, it may have to build them first."""
+    """A `ConstraintKind`. After a restore or a failover, the server may have to build its indexes first."""
+
+    option = UNIQUE
 
     def __init__(self, rows: LiveRows, pending: PendingRows, fibers: FiberWaiter) -> None:
         self._rows = rows
@@ -235,7 +245,7 @@ class UniqueIndexes:
                 return
             pause(self._fibers, POLL_S)
 
-    def guard(self, table_id: int) -> Guard | None:
+    def row_check(self, table_id: int) -> UniqueCheck | None:
         """None if there is nothing to check. Raises ReqlOpFailedError if an index is not built yet."""
         known = self._of(table_id)
         if known is None:
@@ -245,7 +255,7 @@ class UniqueIndexes:
                 f"Table `{known.enforced.table.name}` cannot be written until this server has built its unique "
                 "indexes.  `index_wait` waits for that."
             )
-        return Guard(known, self._rows, self._pending)
+        return UniqueCheck(known, self._rows, self._pending)
 
     def check_attempt(self, attempt: Attempt, effects: list[Effect]) -> None:
         """A `CommitCheck`. It sees only the final rows of an atomic query, which may therefore swap their keys."""
@@ -254,7 +264,7 @@ class UniqueIndexes:
                 continue
             if not all(map(attempt.index_ready, known.enforced.indexes)):
                 self.wait_until_ready(table_id)
-                self.guard(table_id)  # raises if the wait was in vain
+                self.row_check(table_id)  # raises if the wait was in vain
                 raise Conflict  # the attempt's snapshot lacks the index
             for effect in effects:
                 if effect[0] == PUT_ROW and effect[1] == table_id:
@@ -271,5 +281,5 @@ def _check_row(attempt: Attempt, enforced: EnforcedIndexes, key: bytes, row: byt
     for index_id, encoded in sorted(enforced.keys_of(row) - enforced.keys_of(attempt.snapshot.get(table_id, key))):
         for holder in _holders(partial(first_in, index_id), encoded):
             if holder != key:
-                raise DuplicateKey.of(enforced.duplicate((index_id, encoded), holder, key))
+                raise enforced.duplicate((index_id, encoded), holder, key)
         attempt.maybe_yield()

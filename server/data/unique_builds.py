@@ -29,7 +29,7 @@ from rewinddb.model.keys import key_end
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql import waiting
 from rewinddb.reql.env import Data, RowReader
-from rewinddb.reql.unique import shown_key
+from rewinddb.reql.row_check import shown_key
 
 log = logging.getLogger("rewinddb.server")
 

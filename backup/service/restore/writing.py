@@ -24,14 +24,14 @@ from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import BadSetting, Overloaded, ReqlError, RewindError
 from rewinddb.model.expected_constraints import Expected, expect_effects
-from rewinddb.model.features import UNIQUE_INDEXES
+from rewinddb.model.features import ROW_EXPIRY
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.model.table_definition import TableDefinition, expiring_notice, lifted_notice, paused_notice
 from rewinddb.reql.env import Data
 from rewinddb.reql.historical_permissions import HistoricalTable
 from rewinddb.reql.responses import Fibers
-from rewinddb.reql.unique import DuplicateKey, shown_key
+from rewinddb.reql.row_check import ConstraintViolation, shown_key
 from rewinddb.reql.waiting import pause
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.commit import GatedBatch, PreviewBatch
@@ -253,13 +253,13 @@ def place_tables(catalog: Catalog, targets: Sequence[TableToRestore], uuids: Seq
 
 
 def require_features(data: Data, targets: Sequence[TableToRestore]) -> None:
-    """Raises BadSetting if a table has unique indexes and this cluster may not use them."""
+    """Raises BadSetting if a table has a constraint that this cluster may not use. A restored expiry is paused."""
     for target in targets:
-        if target.source.definition.unique_indexes:
+        for feature in sorted(set(target.source.definition.features) - {ROW_EXPIRY}):
             try:
-                data.require_feature(UNIQUE_INDEXES)
+                data.require_feature(feature)
             except ReqlError as error:
-                raise BadSetting(f"{target.source.name} has a unique index. {error.message}") from error
+                raise BadSetting(f"{target.source.name} depends on {feature}. {error.message}") from error
 
 
 def constraint_warnings(catalog: Catalog, targets: Sequence[TableToRestore], are_keys: bool) -> Iterator[str]:
@@ -276,15 +276,13 @@ def constraint_warnings(catalog: Catalog, targets: Sequence[TableToRestore], are
 
 
 def fill_batch(batch: GatedBatch | PreviewBatch, rows: Sequence[tuple[bytes, bytes]]) -> None:
-    """Adds restored documents to a batch. Raises BadSetting if they would violate a unique index."""
+    """Adds restored documents to a batch. Raises BadSetting if they would violate a constraint."""
     try:
         batch.put_all(dict(rows))
-    except DuplicateKey as error:
-        duplicate = error.duplicate
+    except ConstraintViolation as error:
         raise BadSetting(
-            f"The document {shown_key(duplicate.refused)} cannot be restored: {shown_key(duplicate.holder)} has the "
-            f"same key in the unique index `{duplicate.index_name}`. Nothing was written.",
-            "Change or delete that one first, or restore both.",
+            f"The document {shown_key(error.key)} cannot be restored: {error.reason}. Nothing was written.",
+            error.remedy,
         ) from error
 
 

@@ -13,7 +13,7 @@ from typing import Final
 from rewinddb.backup.recovery.row_histories import decode_history
 from rewinddb.backup.recovery.undo_targets import TooLarge, too_large_for_one_entry
 from rewinddb.backup.service.restore.writing import POLL_S, ReceivedChunk
-from rewinddb.backup.service.undo.totals import duplicate_sample
+from rewinddb.backup.service.undo.totals import violation_sample
 from rewinddb.backup.service.undo.writing import RowUndo, UndoBatch, UndoneTable
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
@@ -95,7 +95,7 @@ class AtomicUndo(RowUndo):
                     rows.append((table, key, now))
                     histories.append(self._history(table, key, encoded, now))
                 self._fibers.maybe_yield()
-        refuse = partial(self._find_duplicates, rows, batch)
+        refuse = partial(self._find_violations, rows, batch)
         results, kept = undo_units(histories, job.overwrite, job.delta, incomplete, self._fibers.maybe_yield, refuse)
         self._check_size(rows, results)
         # The record of what was reverted is in the order of the entry, which begins with the new rows.
@@ -116,10 +116,10 @@ class AtomicUndo(RowUndo):
         self._job.disable_cancel()
         return effects
 
-    def _find_duplicates(
+    def _find_violations(
         self, rows: list[tuple[UndoneTable, bytes, bytes | None]], batch: UndoBatch, results: list[UndoResult]
     ) -> list[int]:
-        """Returns the positions of the results that unique indexes refuse, and records them as conflicts."""
+        """Returns the positions of the results that constraints refuse, and records them as conflicts."""
         changed: dict[int, dict[bytes, int]] = {}  # positions by table ID and key
         for at, (table, key, now) in enumerate(rows):
             if results[at].row != now and self._job.row.into is None:
@@ -129,8 +129,8 @@ class AtomicUndo(RowUndo):
             new_rows = {key: results[at].row for key, at in positions.items()}
             for key, error in self._data.previewing(table_id).refusals(new_rows, self._fibers.maybe_yield).items():
                 table, row = rows[positions[key]][0], new_rows[key]
-                assert row is not None  # a deletion gains no key
-                batch.add_conflict(table, duplicate_sample(table.name, key, row, error.duplicate))
+                assert row is not None  # a deletion violates nothing
+                batch.add_conflict(table, violation_sample(table.name, row, error))
                 refused.append(positions[key])
         return refused
 

@@ -20,7 +20,7 @@ from rewinddb.model.documents import replace
 from rewinddb.model.field_changes import MISSING
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.undo_rules import FieldConflict
-from rewinddb.reql.unique import Duplicate
+from rewinddb.reql.row_check import ConstraintViolation
 
 MAX_RETURNED: Final = 100  # values that a dry run lists; all are counted
 MAX_CONFLICTS: Final = 50  # conflicts listed; all are counted
@@ -97,9 +97,9 @@ def conflict_sample(table: str, key: bytes, conflict: FieldConflict) -> FieldSam
     return FieldSample(table=table, key=key_from_bytes(key), field=conflict.field, before=before, after=after, now=now)
 
 
-def duplicate_sample(table: str, key: bytes, row: bytes, duplicate: Duplicate) -> FieldSample:
-    field, holder = f"(unique index {duplicate.index_name})", key_from_bytes(duplicate.holder)
-    return FieldSample(table=table, key=key_from_bytes(key), field=field, before=d.loads(row), holder=holder)
+def violation_sample(table: str, row: bytes, violation: ConstraintViolation) -> FieldSample:
+    key, holder = key_from_bytes(violation.key), UNSET if violation.holder is None else key_from_bytes(violation.holder)
+    return FieldSample(table=table, key=key, field=f"({violation.constraint})", before=d.loads(row), holder=holder)
 
 
 def _value_at(row: Any, path: Sequence[str]) -> Any:

@@ -24,7 +24,7 @@ from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites
 from rewinddb.backup.service.undo.conflict_files import ConflictFile
 from rewinddb.backup.service.undo.into_table import create_into_table, get_into_table
 from rewinddb.backup.service.undo.request import FieldSample, UndoJob
-from rewinddb.backup.service.undo.totals import UndoTotals, conflict_sample, duplicate_sample
+from rewinddb.backup.service.undo.totals import UndoTotals, conflict_sample, violation_sample
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
@@ -36,7 +36,7 @@ from rewinddb.model.undo_rules import EVERYTHING, Reverted, RowHistory, UndoResu
 from rewinddb.reql.commit import RowBatch, TableDropped
 from rewinddb.reql.env import Data
 from rewinddb.reql.responses import Fibers
-from rewinddb.reql.unique import DuplicateKey
+from rewinddb.reql.row_check import ConstraintViolation
 from rewinddb.reql.waiting import pause
 from rewinddb.server.data.commit import PreviewBatch
 from rewinddb.server.jobs.queue import Job
@@ -108,7 +108,7 @@ class UndoBatch:
     def add(
         self, data: Data, rows: RowBatch, table: UndoneTable, key: bytes, now: bytes | None, undone: UndoResult
     ) -> None:
-        """Puts a row into `rows`. One that a unique index refuses stays as it is, and counts as a conflict."""
+        """Puts a row into `rows`. One that a constraint refuses stays as it is, and counts as a conflict."""
         row = undone.row
         if table.into is not None and row is not None:
             if data.get_pending(table.into.table_id, key) is not None:
@@ -117,9 +117,9 @@ class UndoBatch:
         elif table.into is None and row != now:
             try:
                 rows.put(key, now, row)
-            except DuplicateKey as error:
-                assert row is not None  # a deletion gains no key
-                self.add_conflict(table, duplicate_sample(table.name, key, row, error.duplicate))
+            except ConstraintViolation as error:
+                assert row is not None  # a deletion violates nothing
+                self.add_conflict(table, violation_sample(table.name, row, error))
                 row = now
             else:
                 self.reverted.append(undone.reverted)
@@ -288,7 +288,7 @@ class RowUndo:
         """Returns the batch of a dry run. It knows the unique keys of the earlier ones, since they were not written."""
         job, table_id = self._job.row, table.live.table_id
         if job.into is not None:
-            return PreviewBatch(table_id, None)  # the new table has no unique index
+            return PreviewBatch(table_id, None)  # the new table has no constraint
         if self._preview is not None and self._preview[0] == table_id:
             if self._preview[1].memory_bytes < MAX_PREVIEW_BYTES:
                 return self._preview[1]

@@ -12,7 +12,7 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.reql.commit import TableDropped
-from rewinddb.reql.unique import DuplicateKey
+from rewinddb.reql.row_check import ConstraintViolation
 from tests.server.data.test_transactions import Server
 
 T = r.table("t")
@@ -72,9 +72,9 @@ def test_every_writer_observes_unique_indexes(write):
     server = Server([{"id": 0, "n": 0}])
     server.world.pause = lambda env, seconds: (server.world.machine.build_step(0), env.fibers.maybe_yield())
     server.run(T.index_create("u", r.row["n"], unique=True))
-    with pytest.raises(DuplicateKey) as caught:
+    with pytest.raises(ConstraintViolation) as caught:
         server.finish(start(server, lambda: write(server.data, table_id(server))))
-    assert (caught.value.duplicate.refused, server.run(T.count())) == (KEY, 1)
+    assert (caught.value.key, server.run(T.count())) == (KEY, 1)
 
 
 @pytest.mark.parametrize("is_applied", [False, True])

@@ -1,0 +1,86 @@
+"""The constraints that a leader enforces, behind one interface for the commit gate, dry runs and atomic queries."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Mapping
+from typing import Protocol
+
+from rewinddb.model.effect import Effect
+from rewinddb.reql.row_check import ConstraintViolation, Refusals, RowCheck
+from rewinddb.server.data.attempt import Attempt
+
+
+class ConstraintKind(Protocol):
+    """Enforces one kind of constraint on all tables. `option` is the table option that stores it."""
+
+    option: str
+
+    def wait_until_ready(self, table_id: int) -> None:
+        """Waits, for a limited time, until `row_check` would not raise."""
+
+    def row_check(self, table_id: int) -> RowCheck | None:
+        """None if there is nothing to check. Raises ReqlOpFailedError if rows cannot be checked."""
+
+    def check_attempt(self, attempt: Attempt, effects: list[Effect]) -> None:
+        """A `CommitCheck` that raises ConstraintViolation. It sees only the final rows of an atomic query."""
+
+    def forget(self) -> None:
+        """Must be called when the pending writes are discarded."""
+
+
+class EnforcedConstraints:
+    """All kinds of constraints, in the order of their checks. Only the last may remember the rows that it accepts.
+
+    Attributes:
+        options: A table without any of these options needs no check, unless it is `changing`.
+        changing: The IDs of the tables that are about to get a constraint.
+    """
+
+    def __init__(self, *kinds: ConstraintKind, changing: Container[int] = ()) -> None:
+        self._kinds = kinds
+        self.options = frozenset(kind.option for kind in kinds)
+        self.changing = changing
+
+    def wait_until_ready(self, table_id: int) -> None:
+        for kind in self._kinds:
+            kind.wait_until_ready(table_id)
+
+    def row_check(self, table_id: int) -> RowCheck | None:
+        found = None
+        for kind in self._kinds:
+            if (check := kind.row_check(table_id)) is not None:
+                found = check if found is None else _Both(found, check)
+        return found
+
+    def check_attempt(self, attempt: Attempt, effects: list[Effect]) -> None:
+        for kind in self._kinds:
+            kind.check_attempt(attempt, effects)
+
+    def forget(self) -> None:
+        for kind in self._kinds:
+            kind.forget()
+
+
+class _Both:
+    """A `RowCheck` of two others. The second sees only what the first accepts."""
+
+    def __init__(self, first: RowCheck, second: RowCheck) -> None:
+        self._first = first
+        self._second = second
+
+    @property
+    def size(self) -> int:
+        return self._first.size + self._second.size
+
+    def claim(self, key: bytes, old: bytes | None, new: bytes | None) -> ConstraintViolation | None:
+        return self._first.claim(key, old, new) or self._second.claim(key, old, new)
+
+    def claim_together(self, rows: Mapping[bytes, bytes | None], maybe_yield: Callable[[], object]) -> Refusals:
+        refused = self._first.claim_together(rows, maybe_yield)
+        return refused | self._second.claim_together(
+            {key: rows[key] for key in rows if key not in refused}, maybe_yield
+        )
+
+    def forget_rows(self) -> None:
+        self._first.forget_rows()
+        self._second.forget_rows()
