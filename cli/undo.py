@@ -190,9 +190,14 @@ def _format_value(value: Any) -> str:
 
 def _conflict_hints(row: Row) -> Iterator[str]:
     conflicts = row["conflicts"]
-    if any(conflict["field"] and conflict.get("after") == conflict.get("now") for conflict in conflicts):
+    refused = {name for name in row["in_conflict"] if name.startswith("(") and name.endswith(")")}
+    if refused:
+        yield "A constraint, shown in parentheses, refuses the old row. `--into` writes such rows to a new table."
+        if refused == row["in_conflict"].keys():
+            return
+    if any(one["field"] not in ("", *refused) and one.get("after") == one.get("now") for one in conflicts):
         yield "Where NOW equals QUERY, later writes changed the value and changed it back."
-    field = next((name for name in row["in_conflict"] if name not in ("", "...")), "*")
+    field = next((name for name in row["in_conflict"] if name not in ("", "...", *refused)), "*")
     yield f"`--overwrite {shlex.quote(field)}` reverts it anyway."
     for conflict in conflicts:
         if all(type(conflict.get(side)) in (int, float) for side in SIDES):

@@ -45,8 +45,8 @@ class FieldSample(Document, frozen=True, kw_only=True):
     """A field of a row, or the whole row if `field` is "". A value that did not exist is unset.
 
     A conflict has the values `before` and `after` the query, and `now`. A preview has `now` and the future `then`.
-    A conflict with a unique index has the field "(unique index NAME)", the row that it would get as `before`, and the
-    primary key of the row that is in its way as `holder`.
+    A conflict with a constraint has that in parentheses as its field, the row that it would get as `before`, and the
+    primary key of any row that is in its way as `holder`.
     """
 
     table: str
