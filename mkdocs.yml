@@ -35,6 +35,7 @@ nav:
       - Atomic queries: docs/atomic-queries.md
       - Live queries: docs/live-queries.md
       - Filters and indexes: docs/filters.md
+      - Schemas: docs/schemas.md
       - Unique indexes: docs/unique-indexes.md
       - Row expiry: docs/row-expiry.md
       - Clocks: docs/clocks.md

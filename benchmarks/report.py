@@ -71,6 +71,7 @@ PARTS: Final = {
     "disk": Part(QUERIES, "scale disk --rounds 5 --seconds 1.5", f"--data-mb 80 --cache-mb 8 {BRIEFLY}"),
     "feeds": Part(QUERIES, "scale feeds --seconds 1", f"--feeds 100 --kind get_all {BRIEFLY}"),
     "live_queries": Part(QUERIES, "live_queries", "--rows 2000 --queries 200 --rounds 1 --seconds 1"),
+    "schemas": Part(QUERIES, "schemas", "--rows 1000 --rounds 1"),
     "followers": Part(QUERIES, "scale cluster --seconds 2 --clients 64", f"--rows 1000 {BRIEFLY}"),
     "mixed_load": Part(QUERIES, "mixed_load", "--rows 2000 --seconds 0.5"),
     "memory": Part(QUERIES, "start_and_memory", "--rows 10000"),

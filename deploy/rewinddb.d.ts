@@ -62,6 +62,8 @@ declare module 'rethinkdb-ts/lib/types' {
 
   interface TableConfig {
     unique_indexes?: string[];
+    /** A JSON Schema that every row must match. It is returned as JSON text. null removes it. */
+    schema?: string | object | null;
     /** Deletes each row when its time in the index has passed. null ends that. */
     expiry?: { index: string; paused?: boolean } | null;
   }

@@ -33,8 +33,8 @@ from rewinddb.dump.schema import (
     prepare_tables,
     report_skipped_constraints,
     restore_expiry,
-    restore_hooks,
     restore_indexes,
+    restore_write_rules,
 )
 from rewinddb.dump.table_files import TableFile, describe_file, scan_export_directory
 from rewinddb.dump.text_decoder import TextDecoder
@@ -102,7 +102,7 @@ def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Ca
                 restore_expiry(session, plans, notify, warn)
             else:
                 report_skipped_constraints(plans, notify)
-            summary.hooks = len(restore_hooks(session, plans, version, warn))
+            summary.hooks = len(restore_write_rules(session, plans, version, warn))
     finally:
         session.close()
     summary.seconds = time.monotonic() - started_s

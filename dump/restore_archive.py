@@ -52,8 +52,8 @@ from rewinddb.dump.schema import (
     prepare_tables,
     report_skipped_constraints,
     restore_expiry,
-    restore_hooks,
     restore_indexes,
+    restore_write_rules,
 )
 from rewinddb.dump.tar_reader import TarMember, TarReader
 from rewinddb.dump.text_decoder import TextDecoder
@@ -212,7 +212,7 @@ class _ArchiveRestore:
             restore_expiry(self._session, plans, self._notify, self._warn)
         else:
             report_skipped_constraints(plans, self._notify)
-        summary.hooks = len(restore_hooks(self._session, plans, self._version, self._warn))
+        summary.hooks = len(restore_write_rules(self._session, plans, self._version, self._warn))
         manifest = self._manifest
         if manifest is not None and self._options.with_users and self._options.selection.is_everything:
             summary.users = restore_accounts(

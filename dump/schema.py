@@ -24,6 +24,7 @@ from rewinddb.model.selection import SYSTEM_DATABASE, TableName
 from rewinddb.model.table_definition import (
     DEFAULT_SETTINGS,
     EXPIRY,
+    SCHEMA,
     UNIQUE,
     constraint_names,
     expiring_notice,
@@ -235,12 +236,14 @@ def _wait_for_indexes(session: DriverSession, created: dict[TableName, list[str]
             time.sleep(backoff.next_delay_s())
 
 
-def restore_hooks(
+def restore_write_rules(
     session: DriverSession, plans: Sequence[TableLoadPlan], version: ServerVersion, warn: Callable[[str], None]
 ) -> list[TableName]:
-    """Sets the write hooks and returns the tables for which that succeeded."""
+    """Sets the schemas and write hooks. Returns the tables that got a hook."""
     done = []
     for plan in plans:
+        if problem := _restore_schema(session, plan):
+            warn(f"The schema of {plan.target} was not restored: {problem}")
         if plan.info.hook is None:
             continue
         if not has_write_hooks(version):
@@ -253,6 +256,17 @@ def restore_hooks(
         except ToolFailed as error:
             warn(f"The write hook of {plan.target} was not restored: {error}")
     return done
+
+
+def _restore_schema(session: DriverSession, plan: TableLoadPlan) -> str:
+    """Returns the reason if the table does not get the schema of the archive."""
+    schema, name = plan.info.settings.get(SCHEMA), plan.target
+    if schema is None:
+        return ""
+    present = session.run(f"configuration of {name}", r.db(name.database).table(name.table).config().pluck(SCHEMA))
+    if not present:
+        return _reconfigure(session, name, {SCHEMA: schema})
+    return "" if present[SCHEMA] == schema else "the table keeps its own, which is different."
 
 
 def check_counts(session: DriverSession, tables: Sequence[LoadedTable]) -> None:

@@ -47,10 +47,11 @@ def test_examples_of_the_manual_compile_and_print_what_their_comments_say(start,
     (programs / "bank.mts").write_text(code_in("typescript"))
     (programs / "bank_official.mjs").write_text(code_in("javascript"))
     (programs / "live.mts").write_text(code_in("typescript", "live-queries"))
+    (programs / "schemas.mts").write_text(code_in("typescript", "schemas"))
     [compiler] = re.findall(r"^npx (tsc .*)", code_in("sh"), re.MULTILINE)
     compiler = compiler.replace("--skipLibCheck", "")  # which would also skip rewinddb.d.ts
-    output_of(["npx", "--no", "--", *shlex.split(compiler), "options.mts", "live.mts"], programs)
-    for file in ("bank.mjs", "bank_official.mjs", "live.mjs"):
+    output_of(["npx", "--no", "--", *shlex.split(compiler), "options.mts", "live.mts", "schemas.mts"], programs)
+    for file in ("bank.mjs", "bank_official.mjs", "live.mjs", "schemas.mjs"):
         expected = re.findall(r"^console\.log\(.*; // (.*)", (programs / file).read_text(), re.MULTILINE)
         assert output_of(["node", file], programs).splitlines() == expected != []
 

@@ -22,7 +22,7 @@ def next_result(feed):
     return feed.next(wait=DEADLINE_S)["new_val"]
 
 
-def run_job(conn, table, **request):
+def run_job(conn, table, /, **request):
     result = SYSTEM.table(table).insert({**request, "wait": True}, return_changes=True).run(conn)
     assert result.get("first_error") is None
     return result["changes"][0]["new_val"]
@@ -41,7 +41,7 @@ def test_recovery_expiry_and_erasure_give_new_results(start):
 
     ORDERS.get(4).delete().run(conn)
     assert next_result(feed) == 3
-    run_job(conn, "undos", query=SYSTEM.table("writes").get([target, "latest"])["writes"][0]["query"].run(conn))
+    run_job(conn, "undos", query=SYSTEM.table("writes").get(["-1h", "latest"])["writes"][0]["query"].run(conn))
     assert next_result(feed) == 7
     for _ in range(2):
         ORDERS.config().update({"expiry": {"index": "expires"}}).run(conn)
@@ -49,7 +49,7 @@ def test_recovery_expiry_and_erasure_give_new_results(start):
         assert next_result(feed) == 5
         run_job(conn, "restores", to=target, tables=["test.orders"], replace=True)
         assert next_result(feed) == 7
-    run_job(conn, "erasures", db="test", table="orders", keys=[1])
+    run_job(conn, "erasures", table="test.orders", keys=[1])
     assert next_result(feed) == 6
 
     with r.connect("127.0.0.1", run_job(conn, "branches", name="copy")["port"]) as branch:

@@ -72,7 +72,7 @@ def test_restore_into_and_its_dry_run_refuse_duplicates_before_writing(conn, res
 
 def test_every_copy_has_the_whole_definition(conn, cli, restore_into, tmp_path):  # noqa: F811
     create(conn)
-    T.config().update({"durability": "soft", "write_acks": "single"}).run(conn)
+    T.config().update({"durability": "soft", "write_acks": "single", "schema": {"required": ["u"]}}).run(conn)
     T.set_write_hook(lambda context, old, new: new).run(conn)
     expected, target = T.config().without("id", "name").run(conn) | PAUSED, moment(conn)
     cli("dump", "-e", "test.t", "-f", tmp_path / "dump.tar.gz")
@@ -90,6 +90,8 @@ def test_every_copy_has_the_whole_definition(conn, cli, restore_into, tmp_path):
         assert constraints(conn, r.table(name)) == RUNNING
     skipped = cli("restore", tmp_path / "dump.tar.gz", "--as", "test.t=test.plain", "--no-secondary-indexes")
     assert "does not get the unique constraint on `u` and the row expiry by `at`" in skipped.output
+    assert r.table("plain").config()["schema"].run(conn) == expected["schema"]
+    SYSTEM.table("table_config").update({"schema": None}).run(conn)  # or later tests would find them lost
 
 
 def test_forced_load_keeps_the_indexes_that_constraints_depend_on(conn, cli, tmp_path):  # noqa: F811

@@ -12,7 +12,7 @@ from rewinddb.model.documents import is_job
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.origin import external_change, is_catalog_mark
 from rewinddb.model.scratch_databases import is_scratch
-from rewinddb.model.table_definition import IndexDefinition, TableDefinition
+from rewinddb.model.table_definition import SCHEMA, IndexDefinition, TableDefinition
 
 CREATED: Final = "created"
 CHANGED: Final = "changed"
@@ -25,7 +25,15 @@ TABLE: Final = "table"
 INDEX: Final = "index"
 WRITE_HOOK: Final = "write hook"
 DERIVED_COLLECTIONS: Final = frozenset(
-    {"backup_log", "dropped_rights", "table_lineage", "lineage_derivation", "expected_constraints", "unique_audit"}
+    {
+        "backup_log",
+        "dropped_rights",
+        "table_lineage",
+        "lineage_derivation",
+        "expected_constraints",
+        "expected_schemas",
+        "unique_audit",
+    }
 )
 """The collections whose changes are not reported."""
 
@@ -34,7 +42,7 @@ class CatalogChange(NamedTuple):
     """A description of one catalog change.
 
     Attributes:
-        what: DATABASE, TABLE, INDEX, WRITE_HOOK, or the system table in which a row changed.
+        what: DATABASE, TABLE, INDEX, WRITE_HOOK, SCHEMA, or the system table in which a row changed.
         name: The object's name; the new one after a rename.
         definition: That of a dropped index, if it can be created again. Only `ChangeDescriber` sets it.
     """
@@ -115,6 +123,9 @@ def _describe_table(catalog: Catalog, table: Table, effect: Effect) -> CatalogCh
     name = f"{home.name}.{table.name}"
     if kind == Kind.ALTER_TABLE:
         changes = effect[2]
+        if SCHEMA in changes:
+            change = DROPPED if changes[SCHEMA] is None else CHANGED if table.options.get(SCHEMA) else CREATED
+            return CatalogChange(change, SCHEMA, name)
         if "name" not in changes and "database" not in changes:
             return CatalogChange(CHANGED, TABLE, name)
         new_home = catalog.databases_by_uuid.get(changes.get("database", table.database), home)

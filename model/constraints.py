@@ -1,7 +1,7 @@
-"""Unique indexes and row expiry, as they are stored in a table's options.
+"""Unique indexes, row expiry and schemas, as they are stored in a table's options.
 
-Both refer to indexes by ID, so they follow a rename and never pass to a new index of the same name. An option that is
-not in use is absent or None.
+The first two refer to indexes by ID, so they follow a rename and never pass to a new index of the same name. An option
+that is not in use is absent or None.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from rewinddb.model.effect import Effect, Kind
 
 UNIQUE: Final = "unique_indexes"  # the name of the option, and of the field of `table_config`
 EXPIRY: Final = "expiry"  # likewise
+SCHEMA: Final = "schema"  # likewise; it holds JSON text
 
 
 class Unique(msgspec.Struct, frozen=True):
@@ -42,7 +43,7 @@ class Expiry(msgspec.Struct, frozen=True):
 
 
 class Constraints(msgspec.Struct, frozen=True):
-    """Those of one table. The fields are its options."""
+    """Those of one table that depend on its indexes. The fields are its options."""
 
     unique_indexes: tuple[Unique, ...] | None = None
     expiry: Expiry | None = None
@@ -92,6 +93,17 @@ def constraints_of(table: Table) -> Constraints:
     """Omits those of an index that an earlier release has dropped."""
     stored = Constraints.of(table.options)
     return stored if stored is NO_CONSTRAINTS else stored.moved({one: one for one in indexes_by_id(table)})
+
+
+def schema_of(table: Table) -> str | None:
+    """Raises msgspec.ValidationError for an option that no server wrote."""
+    stored = table.options.get(SCHEMA)
+    return None if stored is None else msgspec.convert(stored, str)
+
+
+def schema_effects(table: Table, text: str | None) -> list[Effect]:
+    """The effects that give `table` this schema; none if it has it."""
+    return [] if text == schema_of(table) else [(int(Kind.ALTER_TABLE), table.table_id, {SCHEMA: text})]
 
 
 def indexes_by_id(table: Table) -> dict[int, Index]:

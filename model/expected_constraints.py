@@ -2,7 +2,7 @@
 
 Earlier releases restore a table without its constraints, and RethinkDB's tools drop an index and create it again
 without them. Neither touches this record, which is kept by table name. A constraint is lost if the record has it, and
-the table has the index but not the constraint.
+the table has not, although it has the index that the constraint needs.
 
 Invariant: a request that lifts a constraint updates the record in the same log entry. Additions may follow later.
 """
@@ -26,40 +26,62 @@ class Expected(Document, frozen=True, kw_only=True):
     uuid: str = ""
     unique: tuple[str, ...] = ()
     expiry: str | None = None
+    has_schema: bool = False
 
     @classmethod
     def of(cls, definition: TableDefinition, uuid: str) -> Expected:
         """Omits unique indexes that are still being built, since that may fail."""
         ready = (name for name, index in definition.indexes.items() if index.unique and index.unique.state == "ready")
-        return cls(uuid=uuid, unique=tuple(sorted(ready)), expiry=definition.expiry_index)
+        return cls(
+            uuid=uuid, unique=tuple(sorted(ready)), expiry=definition.expiry_index, has_schema=bool(definition.schema)
+        )
 
     @property
     def names(self) -> list[str]:
-        return constraint_names(self.unique, self.expiry)
+        return constraint_names(self.unique, self.expiry, self.has_schema)
 
     def plus(self, other: Expected) -> Expected:
         unique = tuple(sorted({*self.unique, *other.unique}))
-        return Expected(uuid=other.uuid, unique=unique, expiry=other.expiry or self.expiry)
+        return Expected(
+            uuid=other.uuid,
+            unique=unique,
+            expiry=other.expiry or self.expiry,
+            has_schema=other.has_schema or self.has_schema,
+        )
 
     def minus(self, other: Expected) -> Expected:
         unique = tuple(name for name in self.unique if name not in other.unique)
-        return replace(self, unique=unique, expiry=None if self.expiry == other.expiry else self.expiry)
+        expiry = None if self.expiry == other.expiry else self.expiry
+        return replace(self, unique=unique, expiry=expiry, has_schema=self.has_schema and not other.has_schema)
 
 
 NOTHING: Final = Expected()
 EXPECTED: Final = Collection("expected_constraints", Expected)
+EXPECTED_SCHEMAS: Final = Collection("expected_schemas", Expected)  # apart, since version 0.3 rewrites the other
 
 
 def expected_of(catalog: Catalog, table_name: str) -> Expected:
-    return EXPECTED.get(catalog, table_name) or NOTHING
+    others, schema = EXPECTED.get(catalog, table_name), EXPECTED_SCHEMAS.get(catalog, table_name)
+    return schema.plus(others) if schema and others else schema or others or NOTHING
+
+
+def _records(catalog: Catalog) -> dict[str, Expected]:
+    return {name: expected_of(catalog, name) for name in (*EXPECTED.all(catalog), *EXPECTED_SCHEMAS.all(catalog))}
 
 
 def expect_effects(catalog: Catalog, table_name: str, expected: Expected) -> list[Effect]:
     """Replaces the record of a table; no effects if it stays the same."""
-    before = EXPECTED.get(catalog, table_name)
-    if not expected.names:
-        return [] if before is None else [EXPECTED.delete(table_name)]
-    return [] if expected == before else [EXPECTED.put(catalog, table_name, expected)]
+    effects = []
+    for collection, part in (
+        (EXPECTED, replace(expected, has_schema=False)),
+        (EXPECTED_SCHEMAS, Expected(uuid=expected.uuid, has_schema=expected.has_schema)),
+    ):
+        before = collection.get(catalog, table_name)
+        if part.names and part != before:
+            effects.append(collection.put(catalog, table_name, part))
+        elif not part.names and before is not None:
+            effects.append(collection.delete(table_name))
+    return effects
 
 
 def change_effects(
@@ -78,25 +100,31 @@ def lost_constraints(catalog: Catalog, table: Table) -> Expected:
     plain = definition.indexes.keys() - definition.unique_indexes
     has_lost_expiry = expected.expiry in definition.indexes and definition.expiry_index is None
     unique = tuple(name for name in expected.unique if name in plain)
-    return replace(expected, unique=unique, expiry=expected.expiry if has_lost_expiry else None)
+    return replace(
+        expected,
+        unique=unique,
+        expiry=expected.expiry if has_lost_expiry else None,
+        has_schema=expected.has_schema and not definition.schema,
+    )
 
 
 def tables_with_losses(catalog: Catalog) -> Iterator[tuple[str, Expected]]:
-    for name in EXPECTED.all(catalog):
+    for name in _records(catalog):
         if (table := _table_named(catalog, name)) is not None and (lost := lost_constraints(catalog, table)).names:
             yield name, lost
 
 
 def catch_up_effects(catalog: Catalog) -> list[Effect]:
     """Adds the constraints that the records lack, as after an upgrade or a rename, and prunes the records."""
-    records = {name: one for name, one in EXPECTED.all(catalog).items() if not _is_renamed(catalog, name, one)}
+    records = {name: one for name, one in _records(catalog).items() if not _is_renamed(catalog, name, one)}
     for name in [name for name in records if _table_named(catalog, name) is None][:-MAX_DROPPED]:
         del records[name]
     for table in catalog.tables.values():
         if (present := Expected.of(TableDefinition.of(table), table.uuid)).names:
             name = catalog.name_of(table)
             records[name] = records.get(name, NOTHING).plus(present)
-    return EXPECTED.changes(catalog, records)
+    records = dict.fromkeys(_records(catalog), NOTHING) | records
+    return [effect for name, expected in records.items() for effect in expect_effects(catalog, name, expected)]
 
 
 def _is_renamed(catalog: Catalog, name: str, expected: Expected) -> bool:

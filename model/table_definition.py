@@ -15,10 +15,11 @@ from msgspec.structs import replace
 
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.constraints import EXPIRY as EXPIRY
+from rewinddb.model.constraints import SCHEMA as SCHEMA
 from rewinddb.model.constraints import UNIQUE as UNIQUE
-from rewinddb.model.constraints import Constraints, Expiry, Unique, constraints_of
+from rewinddb.model.constraints import Constraints, Expiry, Unique, constraints_of, schema_effects, schema_of
 from rewinddb.model.effect import Effect, Kind
-from rewinddb.model.features import ROW_EXPIRY, UNIQUE_INDEXES
+from rewinddb.model.features import ROW_EXPIRY, SCHEMAS, UNIQUE_INDEXES
 from rewinddb.model.rethinkdb.function_blob import encode_index_function, from_func_term, normalized
 
 MAX_SHARDS: Final = 64
@@ -28,7 +29,7 @@ SETTINGS: Final[Mapping[str, tuple[Any, ...]]] = {
 }
 """The options that are also fields of `table_config`, with their values, the default first."""
 DEFAULT_SETTINGS: Final = {name: values[0] for name, values in SETTINGS.items()}
-DUMPED_FIELDS: Final = (*SETTINGS, EXPIRY)
+DUMPED_FIELDS: Final = (*SETTINGS, EXPIRY, SCHEMA)
 """The fields of `table_config` that a dump stores. It records uniqueness with each index."""
 
 
@@ -69,6 +70,7 @@ class TableDefinition(Struct, frozen=True, kw_only=True):
     shards: int = 1
     indexes: dict[str, IndexDefinition] = {}
     write_hook: Any = None
+    schema: str | None = None
 
     @classmethod
     def of(cls, table: Table) -> TableDefinition:
@@ -88,6 +90,7 @@ class TableDefinition(Struct, frozen=True, kw_only=True):
                 for name, index in table.indexes.items()
             },
             write_hook=table.write_hook,
+            schema=schema_of(table),
         )
 
     # -- describing it
@@ -107,13 +110,17 @@ class TableDefinition(Struct, frozen=True, kw_only=True):
     @property
     def features(self) -> list[str]:
         """The gated features that the table depends on."""
-        uses = {UNIQUE_INDEXES: bool(self.unique_indexes), ROW_EXPIRY: self.expiry_index is not None}
+        uses = {
+            UNIQUE_INDEXES: bool(self.unique_indexes),
+            ROW_EXPIRY: self.expiry_index is not None,
+            SCHEMAS: bool(self.schema),
+        }
         return [feature for feature, is_used in uses.items() if is_used]
 
     @property
     def constraints(self) -> list[str]:
         """Its constraints, in words."""
-        return constraint_names(self.unique_indexes, self.expiry_index)
+        return constraint_names(self.unique_indexes, self.expiry_index, bool(self.schema))
 
     def config_fields(self) -> dict[str, Any]:
         """Its settings, and the constraints in use, as fields of `table_config`."""
@@ -123,12 +130,13 @@ class TableDefinition(Struct, frozen=True, kw_only=True):
         for name, index in self.indexes.items():
             if index.expiry is not None:
                 fields[EXPIRY] = ExpiryConfig(index=name, paused=index.expiry.paused)
-        return fields
+        return fields | ({SCHEMA: self.schema} if self.schema else {})
 
     def lifted_by(self, successor: TableDefinition) -> list[str]:
         """Names the constraints that end if `successor` takes the table's place.
 
-        A constraint lasts while an index with the same function has it, under any name.
+        A constraint lasts while an index with the same function has it, under any name. A schema ends if the
+        successor's is different.
         """
         unique, expiry = [], None
         for name, index in sorted(self.indexes.items()):
@@ -139,7 +147,9 @@ class TableDefinition(Struct, frozen=True, kw_only=True):
                 unique.append(name)
             if index.expiry is not None and all(one.expiry is None for one in copies):
                 expiry = name
-        return constraint_names(unique, expiry)
+        if self.schema and successor.schema not in (None, self.schema):
+            return [*constraint_names(unique, expiry), "its present schema"]
+        return constraint_names(unique, expiry, bool(self.schema and not successor.schema))
 
     # -- copying it
 
@@ -168,7 +178,7 @@ class TableDefinition(Struct, frozen=True, kw_only=True):
         effects: list[Effect] = [(int(Kind.ALTER_TABLE), copy.table_id, {"database": database, "name": name} | options)]
         if self.write_hook is not None:
             effects.append((int(Kind.SET_WRITE_HOOK), copy.table_id, self.write_hook))
-        return effects
+        return effects + schema_effects(copy, self.schema)
 
 
 def encoded_function(stored: Mapping[str, Any]) -> bytes:
@@ -193,15 +203,16 @@ def pause_effects(tables: Iterable[Table]) -> list[Effect]:
 
 def lift_effects(table: Table) -> list[Effect]:
     """Removes all constraints of a table."""
-    return Constraints().effects(table)
+    return Constraints().effects(table) + schema_effects(table, None)
 
 
 # -- what users are told
 
 
-def constraint_names(unique_indexes: Iterable[str], expiry_index: str | None) -> list[str]:
+def constraint_names(unique_indexes: Iterable[str], expiry_index: str | None, has_schema: bool = False) -> list[str]:
     names = [f"the unique constraint on `{name}`" for name in unique_indexes]
-    return names if expiry_index is None else [*names, f"the row expiry by `{expiry_index}`"]
+    names += [] if expiry_index is None else [f"the row expiry by `{expiry_index}`"]
+    return [*names, "its schema"] if has_schema else names
 
 
 def lifted_notice(table_name: str, lifted: Iterable[str]) -> str:
@@ -212,11 +223,17 @@ def lifted_warnings(catalog: Catalog, effects: Iterable[Effect]) -> list[str]:
     """Describes the constraints that these effects would lift from tables that remain."""
     changes: dict[int, dict[str, Any]] = {}
     for effect in effects:
-        if effect[0] == Kind.ALTER_TABLE and effect[1] in catalog.tables and {UNIQUE, EXPIRY} & effect[2].keys():
+        if (
+            effect[0] == Kind.ALTER_TABLE
+            and effect[1] in catalog.tables
+            and {UNIQUE, EXPIRY, SCHEMA} & effect[2].keys()
+        ):
             changes.setdefault(effect[1], {}).update(effect[2])
     warnings = []
     for table_id, options in changes.items():
         table = catalog.tables[table_id]
+        if options.get(SCHEMA):  # a request for another schema lifts nothing unexpectedly
+            del options[SCHEMA]
         changed = dataclasses.replace(table, options=table.options | options)
         if lifted := TableDefinition.of(table).lifted_by(TableDefinition.of(changed)):
             warnings.append(f"Table `{catalog.name_of(table)}` no longer has {' and '.join(lifted)}.")

@@ -6,7 +6,7 @@ Terms use nothing else. `app/assembly` provides the implementations; tests use f
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 
 from rewinddb.model.catalog import Catalog
@@ -87,6 +87,13 @@ class Data(RowReader, Protocol):
         """Completes the request to make an index unique, or withdraws it and raises ReqlOpFailedError.
 
         The error names duplicates if the user `may_read` them.
+        """
+
+    def verifying_schema(self, table_id: int, text: str) -> AbstractContextManager[Callable[[], list[Effect]]]:
+        """Checks a table's rows against a schema, and follows its writes until the context ends. May take long.
+
+        Its value returns the effects that set the schema, to be proposed at once. Both steps raise ReqlOpFailedError
+        with the keys of some rows that do not match.
         """
 
     def require_feature(self, feature: str, /) -> None:

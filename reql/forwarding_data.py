@@ -44,6 +44,7 @@ class ForwardingData:
         self.run_atomically = data.run_atomically
         self.change_catalog = data.change_catalog
         self.finish_unique = data.finish_unique
+        self.verifying_schema = data.verifying_schema
         self.note = data.note
         self.require_feature = data.require_feature
 

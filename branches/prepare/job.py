@@ -29,10 +29,12 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import encode
 from rewinddb.model.errors import FolderInUse, ReqlError
 from rewinddb.model.lineage import forget_keys_effects
+from rewinddb.model.row_schema import compile_schema
 from rewinddb.model.table_definition import TableDefinition
 from rewinddb.reql.ids import Term
 from rewinddb.reql.index_functions import index_function
 from rewinddb.server.data.disk_space import spare_bytes
+from rewinddb.server.data.schemas import find_mismatches, mismatches_text
 from rewinddb.server.data.unique_builds import duplicates_message, find_duplicates
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.server.jobs.pipe import SimplePipe
@@ -111,10 +113,21 @@ class BranchPreparer:
             changing = [one for one in of_table if one.counts["replaced"]]
             if changing and TableDefinition.of(table).unique_indexes:
                 self._check_unique(table, changing[-1].statement.place)
+            if changing and (schema := TableDefinition.of(table).schema):
+                self._check_schema(table, schema, changing[-1].statement.place)
         for statement, change in zip(statements, changes, strict=True):
             counts = dict(change.counts) or {"deleted" if statement.kind == Term.DELETE else "replaced": 0}
             warning = no_change_warning(statement.kind, (statement.database, statement.table), counts)
             self._report(statement.place, counts, change.counts, [warning] if warning else [])
+
+    def _check_schema(self, table: Table, schema: str, place: str) -> None:
+        """Checks a table that was rewritten past the commit gate. Raises PrepareFailed."""
+        _release_iterators()
+        with self.opened() as machine:
+            if found := find_mismatches(machine.store, table.table_id, compile_schema(schema), lambda: None):
+                raise PrepareFailed(
+                    f"{place}: Schema violation in rows of table `{table.name}`:{mismatches_text(found)}"
+                )
 
     def _check_unique(self, table: Table, place: str) -> None:
         """Checks a table that was rewritten without its indexes. Raises PrepareFailed."""

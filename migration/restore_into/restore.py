@@ -16,7 +16,7 @@ from rewinddb.dump.cleanup import CreatedObjects
 from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r, server_version
 from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
-from rewinddb.dump.schema import TableLoadPlan, prepare_tables, restore_expiry, restore_hooks, restore_indexes
+from rewinddb.dump.schema import TableLoadPlan, prepare_tables, restore_expiry, restore_indexes, restore_write_rules
 from rewinddb.dump.stored_functions import is_same_index
 from rewinddb.migration.restore_into.remote_table import RemoteTable
 from rewinddb.migration.restore_into.table_diff import RangeDiff, diff_keys, diff_ranges
@@ -159,7 +159,7 @@ class RemoteRestore:
         if self._keys is None:
             incomplete = [lacking for plan in planned.values() for lacking in self._lacking(plan, tables[plan.source])]
             restore_indexes(self._session, incomplete, version, warn)
-            hooked = restore_hooks(self._session, incomplete, version, warn)
+            hooked = restore_write_rules(self._session, incomplete, version, warn)
             for plan in incomplete:
                 tables[plan.source].has_hook |= plan.target in hooked
             restore_expiry(self._session, incomplete, lambda _: None, warn)

@@ -81,7 +81,7 @@ class LiveFeed(FeedStream):
     def is_streaming_changes(self) -> bool:
         return self._begun and self._initial is None
 
-    has_texts = is_streaming_changes  # type: ignore[assignment]
+    has_texts = is_streaming_changes
 
     def initial_chunks(self, env: Env) -> Iterator[Rows]:
         if (error := self._known.denial(self._permissions)) is not None:

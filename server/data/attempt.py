@@ -111,7 +111,7 @@ class AttemptData:
         self.reject()
 
     # The compiler refuses the terms that need these.
-    finish_unique = log_first_index = note = reject
+    finish_unique = verifying_schema = log_first_index = note = reject
     change_catalog = read_log = replaced = require_feature = run_atomically = sync = view = reject
 
 

@@ -1,8 +1,8 @@
-"""Reports constraints that were lost, and duplicates that got into a unique index, on the leader.
+"""Reports constraints that were lost, and rows that violate a unique index or a schema, on the leader.
 
-Only a leader of an earlier release lets duplicates in. Every leader that has unique indexes therefore records its
-`raft_term` once it knows that they have none. A new leader scans the indexes unless its predecessor did so, and scans
-those of each restored table.
+Only a leader of an earlier release lets such rows in. Every leader therefore records its `raft_term` for each kind of
+constraint, once it knows that none is violated. A new leader scans the indexes and tables unless its predecessor did
+so, and scans those of each restored table.
 """
 
 from __future__ import annotations
@@ -13,26 +13,27 @@ from contextlib import closing
 from typing import Final
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.constraints import constraints_of, indexes_by_id
+from rewinddb.model.constraints import constraints_of, indexes_by_id, schema_of
 from rewinddb.model.documents import Collection, Document
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.expected_constraints import catch_up_effects, tables_with_losses
 from rewinddb.model.issue import Issue
 from rewinddb.model.origin import WritingQuery
+from rewinddb.model.row_schema import compile_schema
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.server.data.replica import Replica
+from rewinddb.server.data.schemas import find_mismatches
 from rewinddb.server.data.unique_builds import find_duplicates
 
 log = logging.getLogger("rewinddb.server")
 
-ENTRIES_PER_TICK: Final = 10_000  # an index with duplicates is scanned again at about this average rate
-KEY: Final = "leader"
+ENTRIES_PER_TICK: Final = 10_000  # a violated constraint is scanned again at about this average rate
 QUERY: Final = "audit of constraints"  # the query text in the log
 
 
 class CleanTerm(Document, frozen=True, kw_only=True):
-    """No unique index had duplicates under the leader of this `raft_term`."""
+    """No constraint of one kind was violated under the leader of this `raft_term`."""
 
     raft_term: int
 
@@ -49,8 +50,8 @@ class ConstraintAudit:
         self._current_term = raft_term
         self._raft_term = -1  # in which the following were found
         self._revision = -1
-        self._clean: set[int] = set()  # index IDs
-        self._duplicated: dict[int, int] = {}  # index ID -> ticks until its next scan
+        self._clean: set[int] = set()  # IDs of unique indexes, and of tables with a schema
+        self._violated: dict[int, int] = {}  # such an ID -> ticks until its next scan
         self._is_running = False
 
     def tick(self) -> None:
@@ -59,12 +60,11 @@ class ConstraintAudit:
             return
         catalog = self._data.catalog
         if self._raft_term != (raft_term := self._current_term()):
-            recorded = CLEAN_TERM.get(catalog, KEY)
-            is_clean = recorded is not None and recorded.raft_term == raft_term - 1
-            self._raft_term, self._revision, self._duplicated = raft_term, -1, {}
-            self._clean = set(_unique_indexes(catalog)) if is_clean else set()
-        self._duplicated = {index_id: ticks - 1 for index_id, ticks in self._duplicated.items()}
-        if self._revision != catalog.revision or any(ticks <= 0 for ticks in self._duplicated.values()):
+            kinds = [kind for kind in _KINDS if CLEAN_TERM.get(catalog, kind) == CleanTerm(raft_term=raft_term - 1)]
+            self._raft_term, self._revision, self._violated = raft_term, -1, {}
+            self._clean = {one for kind in kinds for one in _KINDS[kind](catalog)}
+        self._violated = {one: ticks - 1 for one, ticks in self._violated.items()}
+        if self._revision != catalog.revision or any(ticks <= 0 for ticks in self._violated.values()):
             self._is_running = True
             self._fibers.run_task(self._run).addErrback(
                 lambda failure: log.error("the audit of constraints failed", exc_info=failure.value)
@@ -75,7 +75,7 @@ class ConstraintAudit:
         try:
             self._revision = data.catalog.revision
             self._commit(catch_up_effects)
-            if self._scan_indexes():
+            if self._scan():
                 self._commit(self._term_effects)
             else:
                 self._revision = -1
@@ -85,29 +85,34 @@ class ConstraintAudit:
         finally:
             self._is_running = False
 
-    def _scan_indexes(self) -> bool:
-        """Scans the unique indexes that are due. Returns False if one is still being built."""
-        data, indexes = self._data, _unique_indexes(self._data.catalog)
-        self._clean &= indexes.keys()
-        self._duplicated = {index_id: ticks for index_id, ticks in self._duplicated.items() if index_id in indexes}
-        for index_id in indexes.keys() - self._clean:
-            if self._duplicated.get(index_id, 0) > 0:
+    def _scan(self) -> bool:
+        """Scans the indexes and tables that are due. Returns False if an index is still being built."""
+        data, maybe_yield = self._data, self._fibers.maybe_yield
+        table_ids = _unique_indexes(data.catalog) | _schema_tables(data.catalog)
+        self._clean &= table_ids.keys()
+        self._violated = {one: ticks for one, ticks in self._violated.items() if one in table_ids}
+        for one in table_ids.keys() - self._clean:
+            if self._violated.get(one, 0) > 0:
                 continue
-            if not data.index_ready(index_id):
-                return False
             with closing(data.view()) as view:
-                rows = view.count(indexes[index_id])
-                has_duplicates = bool(find_duplicates(view, index_id, self._fibers.maybe_yield))
-            if has_duplicates:
-                self._duplicated[index_id] = 1 + rows // ENTRIES_PER_TICK
+                rows = view.count(table_ids[one])
+                if one == table_ids[one]:
+                    schema = schema_of(view.catalog.tables[one])
+                    is_violated = bool(schema and find_mismatches(view, one, compile_schema(schema), maybe_yield))
+                elif view.index_ready(one):
+                    is_violated = bool(find_duplicates(view, one, maybe_yield))
+                else:
+                    return False
+            if is_violated:
+                self._violated[one] = 1 + rows // ENTRIES_PER_TICK
             else:
-                self._duplicated.pop(index_id, None)
-                self._clean.add(index_id)
+                self._violated.pop(one, None)
+                self._clean.add(one)
         return True
 
     def _term_effects(self, catalog: Catalog) -> list[Effect]:
-        is_clean = self._clean and not self._duplicated
-        return CLEAN_TERM.changes(catalog, {KEY: CleanTerm(raft_term=self._raft_term)} if is_clean else {})
+        kinds = [kind for kind, find in _KINDS.items() if (ids := find(catalog).keys()) and ids <= self._clean]
+        return CLEAN_TERM.changes(catalog, dict.fromkeys(kinds, CleanTerm(raft_term=self._raft_term)))
 
     def _commit(self, effects: Callable[[Catalog], list[Effect]]) -> None:
         if effects(self._data.catalog):
@@ -117,13 +122,15 @@ class ConstraintAudit:
         for name, lost in tables_with_losses(catalog):
             text = (
                 f"{name} has lost {' and '.join(lost.names)}, as when an earlier release or RethinkDB's tools restore "
-                "it. In `table_config`, set `unique_indexes` or `expiry` again, or `lost_constraints` to null."
+                "it. In `table_config`, set that again, or `lost_constraints` to null."
             )
-            info = {"table": name, "unique_indexes": list(lost.unique), "expiry": lost.expiry}
+            info = {"table": name, "unique_indexes": list(lost.unique), "expiry": lost.expiry} | (
+                {"schema": True} if lost.has_schema else {}
+            )
             yield Issue("constraint_lost", name, False, text, info)
-        is_current = self._duplicated and self._raft_term == self._current_term()
+        is_current = self._violated and self._raft_term == self._current_term()
         for index_id, table_id in _unique_indexes(catalog).items() if is_current else ():
-            if index_id in self._duplicated:
+            if index_id in self._violated:
                 table = catalog.tables[table_id]
                 name, index = catalog.name_of(table), indexes_by_id(table)[index_id].name
                 text = (
@@ -131,6 +138,13 @@ class ConstraintAudit:
                     "release wrote them. Change or delete them."
                 )
                 yield Issue("unique_violated", f"{name} {index}", True, text, {"table": name, "index": index})
+        for table_id in _schema_tables(catalog).keys() & self._violated if is_current else ():
+            name = catalog.name_of(catalog.tables[table_id])
+            text = (
+                f"Rows of {name} do not match its schema, because an earlier release wrote them. Change or delete "
+                "them. Setting the schema with any change, such as a `$comment`, lists some of their keys."
+            )
+            yield Issue("schema_violated", name, True, text, {"table": name})
 
 
 def _unique_indexes(catalog: Catalog) -> dict[int, int]:
@@ -141,3 +155,11 @@ def _unique_indexes(catalog: Catalog) -> dict[int, int]:
         for index_id, unique in constraints_of(table).unique.items()
         if unique.state == "ready"
     }
+
+
+def _schema_tables(catalog: Catalog) -> dict[int, int]:
+    """Like `_unique_indexes`. Tables and indexes take their IDs from one sequence."""
+    return {table.table_id: table.table_id for table in catalog.tables.values() if schema_of(table)}
+
+
+_KINDS: Final = {"leader": _unique_indexes, "schemas": _schema_tables}  # by their keys in CLEAN_TERM

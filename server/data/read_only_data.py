@@ -42,4 +42,4 @@ class ReadOnlyData(ABC):
         raise self.unsupported_error()
 
     read_log = replaced = writing = write_row = change_catalog = note = reject
-    finish_unique = require_feature = run_atomically = reject
+    finish_unique = verifying_schema = require_feature = run_atomically = reject

@@ -33,6 +33,7 @@ from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.commit import CommitGate, PreviewBatch, refuse_row_effects
 from rewinddb.server.data.constraints import EnforcedConstraints
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows, ReplicatedLog, RetainedEntries, SnapshotRows
+from rewinddb.server.data.schemas import Schemas
 from rewinddb.server.data.transactions import Transactions, attempt_seconds
 from rewinddb.server.data.unique import UniqueIndexes
 from rewinddb.server.data.unique_builds import UniqueBuilds
@@ -200,7 +201,9 @@ class Replica:
         self.is_leaving = False  # a leadership transfer is imminent, so no query may start writing
         self.require_feature = require_feature
         self.transactions = Transactions(self, rows, pending, fibers, atomic_limits, seconds)
-        self._constraints = EnforcedConstraints(UniqueIndexes(rows, pending, fibers))
+        schemas, unique = Schemas(self, rows, pending, fibers, self.transactions), UniqueIndexes(rows, pending, fibers)
+        self.verifying_schema = schemas.verifying
+        self._constraints = EnforcedConstraints(schemas, unique, changing=schemas.candidates)
         self.transactions.commit_checks.append(self._constraints.check_attempt)
         self._gate = gate = CommitGate(
             rows,

@@ -8,10 +8,11 @@ stored table, so every ReQL term works on it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, Final, TypeVar, cast
 from uuid import UUID, uuid5
 
 from rewinddb.model import datum as d
@@ -28,6 +29,17 @@ from rewinddb.reql.stored_tables import SystemTableRows
 TABLE_UUID_NAMESPACE: Final = UUID("0eabef01-6deb-4069-9a2d-448db057ab1e")
 
 
+_T = TypeVar("_T")
+
+
+@dataclass
+class NeedsPreparation(Exception):
+    """See `RowChange.prepare`."""
+
+    key: Hashable
+    context: Callable[[], AbstractContextManager[object]]
+
+
 @dataclass(slots=True)
 class RowChange:
     """A write to one row of a system table.
@@ -41,6 +53,7 @@ class RowChange:
         effects: The table's `write` appends its catalog effects here.
         after: Optionally set by `write`. Called once the effects are applied, and may wait. Returns the row to show; an
             exception becomes the write's error.
+        prepared: The values of `prepare`, by key.
     """
 
     env: Env
@@ -53,6 +66,16 @@ class RowChange:
     unused: Callable[[], int]
     effects: list[Effect] = field(default_factory=list)
     after: Callable[[], Row | None] | None = None
+    prepared: Mapping[Hashable, Any] = field(default_factory=dict)
+
+    def prepare(self, key: Hashable, context: Callable[[], AbstractContextManager[_T]]) -> _T:
+        """Returns the value of a context that takes long to enter, and lasts until the effects are applied.
+
+        At first it abandons the write, which starts again once the context was entered outside the catalog lock.
+        """
+        if key not in self.prepared:
+            raise NeedsPreparation(key, context)
+        return cast(_T, self.prepared[key])
 
     def document(self, collection: str) -> Row | None:
         """The system document under the row's key, or None if there is none or the key is not a string."""

@@ -49,6 +49,7 @@ class TableConfigRow(TableLayout):
     durability: str
     write_acks: str
     expiry: NotRequired[ExpiryConfig]
+    schema: NotRequired[str]
 
 
 def table_config_row(registry: ServerRegistry, catalog: Catalog, table: Table, identifier_format: str = "name") -> Row:

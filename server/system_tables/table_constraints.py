@@ -1,20 +1,33 @@
-"""The fields `unique_indexes`, `expiry` and `lost_constraints` of `table_config`, which RethinkDB lacks.
+"""The fields `unique_indexes`, `expiry`, `schema` and `lost_constraints` of `table_config`, which RethinkDB lacks.
 
 A row has them only while they are in use. A field that is missing or null removes its constraint, or accepts the loss.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Index, Table
-from rewinddb.model.constraints import EXPIRY, UNIQUE, Constraints, Expiry, Unique, constraints_of, indexes_by_id
+from rewinddb.model.constraints import (
+    EXPIRY,
+    SCHEMA,
+    UNIQUE,
+    Constraints,
+    Expiry,
+    Unique,
+    constraints_of,
+    indexes_by_id,
+    schema_effects,
+    schema_of,
+)
 from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.expected_constraints import NOTHING, Expected, change_effects, lost_constraints
-from rewinddb.model.features import ROW_EXPIRY, UNIQUE_INDEXES
+from rewinddb.model.features import ROW_EXPIRY, SCHEMAS, UNIQUE_INDEXES
+from rewinddb.model.row_schema import compile_schema
 from rewinddb.model.table_definition import TableDefinition
 from rewinddb.reql.terms.indexes import finish_unique
 from rewinddb.server.system_tables import fields
@@ -30,10 +43,13 @@ def definition_fields(catalog: Catalog, table: Table) -> Row:
 
 
 def parse_constraints(change: RowChange, row: fields.FieldReader, table: Table | None) -> Constraints:
-    """`table` is None if the row creates it."""
+    """`table` is None if the row creates it. A schema is left in `change.new`, as text."""
     current = {} if table is None else constraints_of(table).unique
     if LOST in row:
         row.require(LOST)
+    if SCHEMA in row and (given := row.require(SCHEMA)) is not None:
+        with fields.error_prefix(f"In `{SCHEMA}`: "):
+            change.new = {**(change.new or {}), SCHEMA: _schema(given, table)}
     unique = []
     if UNIQUE in row and (given := row.require(UNIQUE)) is not None:
         with fields.error_prefix(f"In `{UNIQUE}`: "):
@@ -45,6 +61,27 @@ def parse_constraints(change: RowChange, row: fields.FieldReader, table: Table |
         with fields.error_prefix(f"In `{EXPIRY}`: "):
             expiry = _expiry(fields.FieldReader(given), table)
     return Constraints(expiry=expiry).with_unique(unique)
+
+
+def _schema(given: Any, table: Table | None) -> str:
+    if table is None:
+        raise ReqlOpFailedError("Create the table first, and then set its schema.")
+    if d.type_name(given) not in ("STRING", "OBJECT"):
+        raise ReqlOpFailedError(f"Expected an object, JSON text or null; got {d.type_name(given)}.")
+    text = given if isinstance(given, str) else d.dumps(given).decode()
+    if text != schema_of(table) and compile_schema(text).forbids_field(table.primary_key):
+        raise ReqlOpFailedError(f"The schema forbids the primary key `{table.primary_key}`.  Add it to `properties`.")
+    return text
+
+
+def _schema_effects(change: RowChange, table: Table, text: str | None) -> list[Effect]:
+    env = change.env
+    if text is None or text == schema_of(table):
+        return schema_effects(table, text)
+    if env.permissions is not None:  # the outcome reveals something about the rows
+        env.permissions.require("read", table.database, table.uuid)
+    env.data.require_feature(SCHEMAS)
+    return change.prepare((table.table_id, text), partial(env.data.verifying_schema, table.table_id, text))()
 
 
 def _expiry(row: fields.FieldReader, table: Table | None) -> Expiry:
@@ -78,8 +115,9 @@ def change_constraints(change: RowChange, table: Table, requested: Constraints) 
         if env.permissions is not None:
             env.permissions.require("write", table.database, table.uuid)
         env.data.require_feature(ROW_EXPIRY)
-    change.effects += requested.effects(table)
-    change.effects += _expectation_effects(change, table, requested)
+    schema = (change.new or {}).get(SCHEMA)
+    change.effects += requested.effects(table) + _schema_effects(change, table, schema)
+    change.effects += _expectation_effects(change, table, requested, schema is not None)
     unfinished = [one.index_id for one in requested.unique.values() if one.state != "ready"]
 
     def finish() -> Row | None:
@@ -97,14 +135,17 @@ def change_constraints(change: RowChange, table: Table, requested: Constraints) 
         change.after = finish
 
 
-def _expectation_effects(change: RowChange, table: Table, requested: Constraints) -> list[Effect]:
+def _expectation_effects(change: RowChange, table: Table, requested: Constraints, has_schema: bool) -> list[Effect]:
     """Records that the constraints which the row leaves out are no longer expected."""
     indexes, current = indexes_by_id(table), TableDefinition.of(table)
     lifted = Expected(
         unique=tuple(name for name in current.unique_indexes if table.indexes[name].index_id not in requested.unique),
         expiry=current.expiry_index,
+        has_schema=current.schema is not None,
     )
     is_accepted = change.new is not None and not change.new.get(LOST)
     accepted = lost_constraints(change.catalog, table) if is_accepted else NOTHING
-    added = Expected(expiry=None if requested.expiry is None else indexes[requested.expiry.index_id].name)
+    added = Expected(
+        expiry=None if requested.expiry is None else indexes[requested.expiry.index_id].name, has_schema=has_schema
+    )
     return change_effects(change.catalog, table, lifted.plus(accepted), added)

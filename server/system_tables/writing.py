@@ -7,7 +7,8 @@ as an error in the write result, with RethinkDB's message.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
+from contextlib import ExitStack
 from typing import Any, Final
 
 from rewinddb.model import order
@@ -15,14 +16,16 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog_changes import CHANGED, CREATED, DROPPED
 from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect
-from rewinddb.model.errors import ReqlError, ReqlPermissionError, ReqlRuntimeError, RewindError
+from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlPermissionError, ReqlRuntimeError, RewindError
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.table_definition import lifted_warnings
 from rewinddb.reql.env import Env
 from rewinddb.reql.row_writer import ALWAYS_CHANGES, WriteStats, check_row
-from rewinddb.server.system_tables.table import RowChange, SystemTableSource, refuse_writes
+from rewinddb.server.system_tables.table import NeedsPreparation, RowChange, SystemTableSource, refuse_writes
 
 log = logging.getLogger("rewinddb.server")
+
+MAX_PREPARATIONS: Final = 3
 
 ComputeRow = Callable[[Any], Any]
 _CHANGES: Final = {"inserted": CREATED, "replaced": CHANGED, "deleted": DROPPED}
@@ -53,7 +56,7 @@ class SystemTableWriter:
         attempt = _RowWrite(self, key_from_bytes(key), key, decide, is_key_generated)
         try:
             if self._source.definition.changes_catalog:
-                stats.warnings += self._env.change_catalog(attempt.make)
+                stats.warnings += self._change_catalog(attempt)
             else:
                 attempt.make(self._env.data.catalog, None)
             if attempt.change is not None and attempt.change.after is not None:
@@ -74,6 +77,17 @@ class SystemTableWriter:
             self._audit(_CHANGES[outcome], key_from_bytes(key))
         if stats.return_changes == ALWAYS_CHANGES or (stats.return_changes and not order.equal(old, new)):
             stats.add_change({"old_val": old, "new_val": result})
+
+    def _change_catalog(self, attempt: _RowWrite) -> list[str]:
+        """Commits the row's effects, and returns the warnings."""
+        with ExitStack() as contexts:
+            for _ in range(MAX_PREPARATIONS):
+                try:
+                    return list(self._env.change_catalog(attempt.make))
+                except NeedsPreparation as needed:
+                    key, context = needed.key, needed.context
+                attempt.prepared[key] = contexts.enter_context(context())
+        raise ReqlOpFailedError("The row kept changing while the write was prepared.  Nothing was changed; try again.")
 
     def _audit(self, change: str, name: Any) -> None:
         """Records the change in the log. A failure is only logged, since the change is already done."""
@@ -107,6 +121,7 @@ class _RowWrite:
         self.new: Row | None = None
         self.result: Row | None = None
         self.change: RowChange | None = None
+        self.prepared: dict[Hashable, object] = {}
 
     def make(self, catalog: Catalog, unused: Any) -> tuple[list[Effect], list[str]]:
         """Returns the effects, and warnings about them."""
@@ -117,9 +132,18 @@ class _RowWrite:
         if new is not None:
             check_row(source.primary_key, self._key, old, new)
         self.change = change = RowChange(
-            env, self._datum, old, new, self._key_is_made, writer._identifier_format, catalog, unused
+            env,
+            self._datum,
+            old,
+            new,
+            self._key_is_made,
+            writer._identifier_format,
+            catalog,
+            unused,
+            prepared=self.prepared,
         )
         self.result = writer._write(change)
+        self.new = change.new  # in its stored form
         return change.effects, lifted_warnings(catalog, change.effects)
 
 

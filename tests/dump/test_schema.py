@@ -9,7 +9,7 @@ from rewinddb.dump.cleanup import CreatedObjects
 from rewinddb.dump.driver_client import DriverSession, r
 from rewinddb.dump.loader import LoadedTable
 from rewinddb.dump.progress import ProgressBar
-from rewinddb.dump.schema import TableLoadPlan, check_counts, prepare_tables, restore_hooks, restore_indexes
+from rewinddb.dump.schema import TableLoadPlan, check_counts, prepare_tables, restore_indexes, restore_write_rules
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import TableName
 from tests.dump.fake_server import ORDERS, FakeServer, populated_server
@@ -116,8 +116,8 @@ def test_each_hook_is_set_or_reported():
     info = TableInfo(hook=server.run(ORDERS.get_write_hook()["function"]))
     server.make_table("t", [])
     plans = [TableLoadPlan(T, T, TableInfo()), TableLoadPlan(U, U, info), TableLoadPlan(T, T, info)]
-    assert restore_hooks(DriverSession(server.target), plans, OLD, warnings.append) == []
-    assert restore_hooks(DriverSession(server.target), plans, NEW, warnings.append) == [T]
+    assert restore_write_rules(DriverSession(server.target), plans, OLD, warnings.append) == []
+    assert restore_write_rules(DriverSession(server.target), plans, NEW, warnings.append) == [T]
     assert [line.partition(" was not restored")[0] for line in warnings] == [
         f"The write hook of {name}" for name in (U, T, U)
     ]

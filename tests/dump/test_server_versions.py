@@ -6,7 +6,7 @@ from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.dump.archive_format import IndexInfo, TableInfo
 from rewinddb.dump.driver_client import RAW_FORMATS, r
-from rewinddb.dump.schema import TableLoadPlan, restore_hooks, restore_indexes
+from rewinddb.dump.schema import TableLoadPlan, restore_indexes, restore_write_rules
 from rewinddb.dump.server_versions import has_write_hooks
 from rewinddb.dump.stored_functions import is_same_index
 from rewinddb.model.errors import ReqlError, ToolFailed
@@ -75,9 +75,9 @@ def test_differing_index_is_recreated(info):
 
 def test_hooks_are_skipped_where_unsupported(info):
     plans, warnings = [TableLoadPlan(NAME, NAME, info)], []
-    assert restore_hooks(WorldSession(NEW), plans, NEW, pytest.fail) == [NAME]
+    assert restore_write_rules(WorldSession(NEW), plans, NEW, pytest.fail) == [NAME]
     session = WorldSession(OLD)
-    assert restore_hooks(session, plans, OLD, warnings.append) == []
+    assert restore_write_rules(session, plans, OLD, warnings.append) == []
     assert "2.4" in warnings[0]
     assert session.run("", USERS.get_write_hook()) is None
 

@@ -72,7 +72,7 @@ issues:
   certificate_unusable: A reloaded certificate is unusable, so the previous one remains in use
   clock_leap: "The system clock jumped away from [log time](clocks.md)"
   cluster_unavailable: "There is no leader, so writes fail. See [Failover](cluster.md#failover)"
-  constraint_lost: "A table has [lost a unique index or its row expiry](unique-indexes.md#lost-constraints-and-duplicates)"
+  constraint_lost: "A table has [lost a unique index, its row expiry or its schema](unique-indexes.md#lost-constraints-and-duplicates)"
   disk_full: "Writes are refused until [space is freed](troubleshooting.md#the-disk-is-full)"
   disk_nearly_full: A server's disk is nearly full
   expiry_paused: "[Row expiry](row-expiry.md#pausing) is paused for some tables, as after a restore"
@@ -88,6 +88,7 @@ issues:
   source_unfenced: Tables at the source briefly accepted direct writes after a cutover. Those writes are not in RewindDB
   source_users: The source's users and permissions are not being replicated
   table_availability: A member that holds the table is unreachable. Critical if there is no leader
+  schema_violated: "An earlier release wrote rows that [do not match their table's schema](schemas.md#other-versions-and-tools)"
   unique_violated: "An earlier release let [duplicates into a unique index](unique-indexes.md#lost-constraints-and-duplicates)"
 
 python:

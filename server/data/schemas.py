@@ -1,0 +1,187 @@
+"""Checks writes against the schemas of their tables, and a table's rows against a schema that it is to get.
+
+Invariant: a schema is proposed only if all rows at the end of the log match it, and every later write is checked
+against it. Until then it is a candidate, which refuses nothing, but notes the writes that do not match.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import islice
+from typing import Final
+
+from rewinddb.model import datum as d
+from rewinddb.model.constraints import SCHEMA, schema_effects
+from rewinddb.model.effect import PUT_ROW, Effect, Kind
+from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.row_schema import RowSchema, compile_schema
+from rewinddb.reql.env import RowReader
+from rewinddb.reql.row_check import ConstraintViolation, Refusals, shown_key
+from rewinddb.server.data.attempt import Attempt
+from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
+from rewinddb.server.data.transactions import Leader, Transactions
+
+MAX_EXAMPLES: Final = 5
+MAX_NOTED: Final = 1000  # rows that did not match a candidate when they were written; with more, it fails
+SCAN_ROWS: Final = 64
+SCAN_BYTES: Final = 256 << 10
+
+Mismatches = dict[bytes, str]
+"""`RowSchema.problem` by primary key."""
+
+
+@dataclass(slots=True, eq=False)
+class _Candidate:
+    schema: RowSchema
+    noted: Mismatches = field(default_factory=dict)
+
+
+class _SchemaCheck:
+    """Implements `RowCheck`. A row is decided by itself, so nothing is remembered."""
+
+    size = 0
+
+    def __init__(self, schema: RowSchema | None, candidates: Sequence[_Candidate] = ()) -> None:
+        self.schema = schema
+        self._candidates = candidates
+
+    def claim(self, key: bytes, old: bytes | None, new: bytes | None) -> ConstraintViolation | None:
+        if new is None:
+            return None
+        if self.schema is not None and (problem := self.schema.problem(new)) is not None:
+            return ConstraintViolation(
+                f"Schema violation in the row with primary key {shown_key(key)}, {problem}.",
+                key=key,
+                constraint="schema",
+                reason=f"it violates the table's schema {problem}",
+                remedy="Widen the schema first, or restore the table under another name.",
+            )
+        for candidate in self._candidates:
+            if len(candidate.noted) <= MAX_NOTED and (problem := candidate.schema.problem(new)) is not None:
+                candidate.noted[key] = problem
+        return None
+
+    def claim_together(self, rows: Mapping[bytes, bytes | None], maybe_yield: Callable[[], object]) -> Refusals:
+        refused = {}
+        for key, row in rows.items():
+            if (violation := self.claim(key, None, row)) is not None:
+                refused[key] = violation
+            maybe_yield()
+        return refused
+
+    def forget_rows(self) -> None:
+        """It has none."""
+
+
+class Schemas:
+    """A `ConstraintKind`.
+
+    Attributes:
+        candidates: By table ID. A table stays here until a schema that was proposed for it is applied.
+    """
+
+    option = SCHEMA
+
+    def __init__(
+        self, leader: Leader, rows: LiveRows, pending: PendingRows, fibers: FiberWaiter, transactions: Transactions
+    ) -> None:
+        self.candidates: dict[int, list[_Candidate]] = {}
+        self._leader = leader
+        self._rows = rows
+        self._pending = pending
+        self._fibers = fibers
+        self._transactions = transactions
+        self._checks: dict[int, tuple[object, _SchemaCheck]] = {}  # with the option that each was compiled from
+
+    def wait_until_ready(self, table_id: int) -> None:
+        """A schema needs nothing that has to be built."""
+
+    def forget(self) -> None:
+        self.candidates.clear()
+
+    def row_check(self, table_id: int) -> _SchemaCheck | None:
+        table = self._rows.catalog.tables.get(table_id)
+        if table_id not in self.candidates:
+            return self._compiled(table_id, table and table.options.get(SCHEMA))
+        newest = self._pending.catalog.tables.get(table_id)
+        check, candidates = self._compiled(table_id, newest and newest.options.get(SCHEMA)), self.candidates[table_id]
+        if not candidates and newest is table:
+            del self.candidates[table_id]
+        return _SchemaCheck(None if check is None else check.schema, candidates)
+
+    def _compiled(self, table_id: int, text: object) -> _SchemaCheck | None:
+        if not text:
+            return None
+        known = self._checks.get(table_id)
+        if known is None or known[0] is not text:
+            tables = self._rows.catalog.tables
+            self._checks = {one: kept for one, kept in self._checks.items() if one in tables}
+            known = self._checks[table_id] = text, _SchemaCheck(compile_schema(str(text)))
+        return known[1]
+
+    def check_attempt(self, attempt: Attempt, effects: list[Effect]) -> None:
+        for table_id in attempt.reads.tables:  # a row is read before it is written
+            if (check := self.row_check(table_id)) is None:
+                continue
+            for effect in effects:
+                if effect[0] == PUT_ROW and effect[1] == table_id:
+                    if (violation := check.claim(effect[2], None, effect[3])) is not None:
+                        raise violation
+                    attempt.maybe_yield()
+
+    @contextmanager
+    def verifying(self, table_id: int, text: str) -> Iterator[Callable[[], list[Effect]]]:
+        """See `Data.verifying_schema`."""
+        candidate, candidates = _Candidate(compile_schema(text)), self.candidates.setdefault(table_id, [])
+        candidates.append(candidate)
+        try:
+            # An atomic query may be past its checks already. This makes it start again.
+            self._transactions.before_write([(int(Kind.ALTER_TABLE), table_id, {})])
+            self._leader.confirm()
+            with closing(self._rows.view()) as view:
+                _refuse(find_mismatches(view, table_id, candidate.schema, self._fibers.maybe_yield))
+            yield partial(self._effects, table_id, candidate)
+        finally:
+            candidates.remove(candidate)
+
+    def _effects(self, table_id: int, candidate: _Candidate) -> list[Effect]:
+        if candidate not in self.candidates.get(table_id, ()):
+            raise ReqlOpFailedError(
+                "The schema was not set: the leader changed while its rows were checked.  Try again."
+            )
+        if len(candidate.noted) > MAX_NOTED:
+            _refuse(candidate.noted)
+        newest = ((key, self._pending.get(table_id, key)) for key in candidate.noted)  # a write may have been abandoned
+        _refuse({key: problem for key, row in newest if row and (problem := candidate.schema.problem(row))})
+        return schema_effects(self._rows.catalog.tables[table_id], candidate.schema.text)
+
+
+def find_mismatches(rows: RowReader, table_id: int, schema: RowSchema, maybe_yield: Callable[[], object]) -> Mismatches:
+    """Returns the first few rows of a table that do not match."""
+    found: Mismatches = {}
+    low, limit = b"", 1
+    while True:
+        chunk, last = rows.scan_rows(table_id, low, None, limit)
+        for row in chunk:
+            if (problem := schema.problem(row)) is not None:
+                found[primary_key_bytes(d.loads(row)[rows.catalog.tables[table_id].primary_key])] = problem
+            maybe_yield()
+        if not last or len(found) >= MAX_EXAMPLES:
+            return found
+        low, limit = last + b"\0", max(1, min(SCAN_ROWS, SCAN_BYTES // max(map(len, chunk))))
+
+
+def mismatches_text(found: Mismatches) -> str:
+    return "".join(f"\n{shown_key(key)}, {problem}." for key, problem in islice(found.items(), MAX_EXAMPLES))
+
+
+def _refuse(found: Mismatches) -> None:
+    if found:
+        raise ReqlOpFailedError(
+            "Schema violation in existing rows, so the schema was not set.  Change or delete them first.  Some of "
+            f"their primary keys:{mismatches_text(found)}"
+        )
