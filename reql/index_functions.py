@@ -8,8 +8,16 @@ from __future__ import annotations
 from typing import Any, Final
 
 from rewinddb.model.catalog import Index, Table
-from rewinddb.model.errors import ReqlError, ReqlResourceLimitError
-from rewinddb.model.index_function import Decode, Fields, IndexFunction
+from rewinddb.model.errors import ReqlError, ReqlNonExistenceError, ReqlResourceLimitError
+from rewinddb.model.index_function import (
+    OMITTED_MISSING,
+    OMITTED_NULL,
+    OMITTED_OTHER,
+    Decode,
+    Fields,
+    IndexFunction,
+    lists_omitted_rows,
+)
 from rewinddb.model.keys import index_key_bytes
 from rewinddb.model.keys import index_keys as keys_of_value
 from rewinddb.reql.compiler import Compiler
@@ -102,6 +110,8 @@ _SCALAR_KEY_TYPES: Final = frozenset({str, int, float, bool})
 FAILED: Final = object()
 """Stands for the value of an index function that failed."""
 
+_MISSING: Final = object()
+
 
 def index_function(table: Table, index: Index) -> IndexFunction:
     """Builds the key function that the state machine uses for an index. Invalid keys are skipped."""
@@ -132,7 +142,25 @@ def index_function(table: Table, index: Index) -> IndexFunction:
         except RecursionError:  # the function built a value that is nested too deeply
             return [keys_or_none([row])[0] for row in rows] if len(rows) > 1 else [[]]
 
-    return IndexFunction(keys_or_none, fields_read(function), row_decoder)
+    def keys_or_omitted(rows: list[Any]) -> list[list[bytes]]:
+        try:
+            return list(map(_stored_keys, _values(function, rows, _MISSING)))
+        except RecursionError:
+            return [keys_or_omitted([row])[0] for row in rows] if len(rows) > 1 else [[OMITTED_OTHER]]
+
+    stored = keys_or_omitted if lists_omitted_rows(definition) else None
+    return IndexFunction(keys_or_none, fields_read(function), row_decoder, stored)
+
+
+def _stored_keys(value: Any) -> list[bytes]:
+    if value is _MISSING:
+        return [OMITTED_MISSING]
+    if value is None:
+        return [OMITTED_NULL]
+    try:
+        return [OMITTED_OTHER if value is FAILED else index_key_bytes(value)]
+    except ReqlError:
+        return [OMITTED_OTHER]
 
 
 def row_decoder(fields: Fields | None) -> Decode:
@@ -140,18 +168,20 @@ def row_decoder(fields: Fields | None) -> Decode:
     return decode_all if fields is None else decoder(fields)
 
 
-def _values(function: Func, rows: list[Any]) -> list[Any]:
-    """Evaluates an index function on each row."""
+def _values(function: Func, rows: list[Any], on_missing: Any = FAILED) -> list[Any]:
+    """Evaluates an index function on each row. A non-existence error gives `on_missing`, and any other FAILED."""
 
     def value_of(row: Any) -> Any:
         begin_row(function)
         try:
             return function.datum(row)
+        except ReqlNonExistenceError:
+            return on_missing
         except ReqlError:
             return FAILED
 
     code = function.row_code(MIN_ROWS)  # always worthwhile: it runs for every row written
     if code is None or code.needs_yields:  # the step limit is counted per row
         return [value_of(row) for row in rows]
-    values: list[Any] = code.each(rows, function.env, value_of, FAILED)[0]
+    values: list[Any] = code.each(rows, function.env, value_of, on_missing)[0]
     return values

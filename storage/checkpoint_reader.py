@@ -19,6 +19,7 @@ from rewinddb.storage.layout import (
     COUNTS_LOW,
     PREFIX_BYTES,
     id_in_key,
+    omitted_key,
     prefix_end,
     ready_key,
     table_prefix,
@@ -60,6 +61,10 @@ class CheckpointReader:
     def index_ready(self, index_id: int) -> bool:
         """Whether a secondary index is complete."""
         return self._reader.get(ready_key(index_id)) is not None
+
+    def knows_omitted_rows(self, index_id: int) -> bool:
+        """Whether the entries of a complete index include those of the rows that it omits."""
+        return self._reader.get(omitted_key(index_id)) is not None
 
     def get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
         """The rows in the order of `keys`, with None for missing rows."""

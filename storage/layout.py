@@ -6,8 +6,10 @@
     c4 collection 0 key          catalog: a system document
     c9                           catalog: the next free ID
     i index_id  key pk tag       secondary index entry -> primary key bytes
+    i index_id  FF kind pk       a row that the index omits -> 01
     m ...                        engine metadata: applied index, format
     n table_id                   row count, 8 bytes
+    o index_id                   present when the index's list of omitted rows is complete
     r table_id  pk               row: the JSON text
     x index_id                   from an earlier build: an index whose entries had the tag before the primary key
     y index_id                   present when the secondary index is complete on this replica
@@ -24,6 +26,8 @@ CATALOG_LOW: Final = b"c"
 CATALOG_HIGH: Final = b"d"
 COUNTS_LOW: Final = b"n"
 COUNTS_HIGH: Final = b"o"
+OMITTED_LOW: Final = b"o"
+OMITTED_HIGH: Final = b"p"
 READY_LOW: Final = b"y"
 READY_HIGH: Final = b"z"
 UNUSED_PREFIX: Final = b"~"  # no value is stored from here on
@@ -49,6 +53,10 @@ def count_key(table_id: int) -> bytes:
 
 def ready_key(index_id: int) -> bytes:
     return b"y" + index_id.to_bytes(4, "big")
+
+
+def omitted_key(index_id: int) -> bytes:
+    return b"o" + index_id.to_bytes(4, "big")
 
 
 def id_in_key(key: bytes) -> int:

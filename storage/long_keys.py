@@ -37,6 +37,11 @@ def long_entries(whole_keys: Iterable[bytes], primary_key: bytes) -> Iterator[tu
             yield beginning + primary_key + (tag.to_bytes(2, "big") if tag else b""), head + whole_key
 
 
+def primary_key_in(value: bytes) -> bytes:
+    """The primary key in the stored value of an entry, whether its key is long or not."""
+    return value[3 : 3 + int.from_bytes(value[1:3], "big")] if value[0] == _IS_LONG else value
+
+
 def entries(
     chunk: Chunk, low: bytes | None, high: bytes | None, reverse: bool = False
 ) -> Iterator[tuple[bytes, bytes]]:

@@ -38,7 +38,7 @@ from rewinddb.model.effect import (
     packed_contents,
 )
 from rewinddb.model.errors import Corrupt, Overloaded, Unfinished
-from rewinddb.model.index_function import IndexFunction
+from rewinddb.model.index_function import IndexFunction, lists_omitted_rows
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.storage import catalog_documents
 from rewinddb.storage.engine import Engine, WriteSet, scan
@@ -49,6 +49,7 @@ from rewinddb.storage.layout import (
     READY_LOW,
     count_key,
     id_in_key,
+    omitted_key,
     prefix_end,
     ready_key,
     sindex_prefix,
@@ -56,7 +57,7 @@ from rewinddb.storage.layout import (
 )
 from rewinddb.storage.replaced_rows import ReplacedRowHistory
 from rewinddb.storage.rows import LiveStore
-from rewinddb.storage.sindex import IndexedTable, Sindex, SindexBuilder
+from rewinddb.storage.sindex import IndexedTable, OmittedRows, Sindex, SindexBuilder
 
 PART_ROWS: Final = 900  # engine keys per write; a write of more than 1000 would hold the GIL too long
 PART_BYTES: Final = 4 << 20
@@ -155,6 +156,7 @@ class Machine:
         self._tables.clear()
         self._sindexes.clear()
         self._builder = SindexBuilder(engine, self._clock, self._index_is_ready)
+        self._omitted_builder = SindexBuilder(engine, self._clock, self._omitted_rows_are_listed)
         marks = {id_in_key(key): mark for key, mark in scan(engine, READY_LOW, READY_HIGH)}
         for table in self.catalog.tables.values():
             self._tables[table.table_id] = IndexedTable(table.table_id)
@@ -413,6 +415,7 @@ class Machine:
                 sindex.is_ready = False
                 sindex.restart()
                 self._builder.add(sindex)
+                self._omitted_builder.forget(sindex.index_id)
                 self._staged.delete(ready_key(sindex.index_id))
 
     def _seal(self, applied_index: int, has_packed_rows: bool = False) -> None:
@@ -529,14 +532,24 @@ class Machine:
         self._tables[table_id].sindexes.append(sindex)
         if mark is None:
             self._builder.add(sindex)
+        else:
+            self.require_omitted_rows(sindex)
+
+    def require_omitted_rows(self, sindex: Sindex) -> None:
+        """Makes `build_step` list the rows that a ready index omits, unless they are known."""
+        definition = self._catalog_index(sindex.table_id, sindex.index_id).definition
+        if lists_omitted_rows(definition) and self.engine.get(omitted_key(sindex.index_id)) is None:
+            self._omitted_builder.add(OmittedRows(sindex.table_id, sindex.index_id))
 
     def _drop_sindex(self, table_id: int, index_id: int) -> None:
         self.store.drop_index(table_id, self._catalog_index(table_id, index_id))
         self._builder.forget(index_id)
+        self._omitted_builder.forget(index_id)
         self._tables[table_id].remove(self._sindexes.pop(index_id))
         prefix = sindex_prefix(index_id)
         self._staged.delete_range(prefix, prefix_end(prefix))
         self._staged.delete(ready_key(index_id))
+        self._staged.delete(omitted_key(index_id))
         self.dropped[prefix] = self._counts.get(table_id, 0)
 
     def _catalog_index(self, table_id: int, index_id: int) -> Index:
@@ -558,14 +571,24 @@ class Machine:
         """
         if self.has_partial_entry:
             return True
-        for sindex in self._builder.waiting.values():
+        builder = self._next_builder()
+        for sindex in builder.waiting.values():
             if sindex.function is None and not self._compile_index(sindex):
                 return False
-        return self._builder.step(budget_s)
+        return builder.step(budget_s) or self.lacks_omitted_rows
+
+    def _next_builder(self) -> SindexBuilder:
+        return self._builder if self._builder.waiting else self._omitted_builder
+
+    @property
+    def lacks_omitted_rows(self) -> bool:
+        """Whether the rows that some ready index omits are still to be listed."""
+        return bool(self._omitted_builder.waiting)
 
     def next_build_chunk(self) -> tuple[bytes, bytes, int] | None:
         """The (low, high, row limit) that the next `build_step` reads first, if any."""
-        return self._builder.next_chunk() if self._builder.waiting else None
+        builder = self._next_builder()
+        return builder.next_chunk() if builder.waiting else None
 
     @property
     def indexes_waiting(self) -> list[int]:
@@ -580,6 +603,10 @@ class Machine:
     def _index_is_ready(self, sindex: Sindex) -> None:
         if self.on_index_ready is not None:
             self.on_index_ready(sindex.index_id)
+
+    def _omitted_rows_are_listed(self, sindex: Sindex) -> None:
+        if not self.lacks_omitted_rows:  # once for all indexes, since readers then load a new checkpoint
+            self._index_is_ready(sindex)
 
     # --- durability
 

@@ -52,10 +52,10 @@ from rocksdict import (
 from rewinddb.model.errors import Corrupt, DiskFull, FolderInUse, NoSpace, Overloaded, RewindError
 from rewinddb.storage.compactions import COMPACTIONS, lower_priority
 from rewinddb.storage.disk_latency import DiskLatency
-from rewinddb.storage.engine import StoredFile, WriteSet
+from rewinddb.storage.engine import StoredFile, WriteSet, scan
 from rewinddb.storage.engine_caches import EngineCaches
 from rewinddb.storage.index_lookups import is_lookup
-from rewinddb.storage.layout import UNUSED_PREFIX
+from rewinddb.storage.layout import OMITTED_HIGH, OMITTED_LOW, UNUSED_PREFIX
 from rewinddb.storage.prefetch import Prefetcher
 from rewinddb.storage.rocks_options import (
     DEFAULT_SETTINGS,
@@ -70,6 +70,8 @@ log = logging.getLogger("rewinddb.storage")
 
 FORMAT_VERSION: Final = 1
 APPLIED_KEY: Final = b"m applied"
+APPLIED_BYTES: Final = 9
+"""Releases that do not list the rows that indexes omit read any length but write 8 bytes, which reveals them."""
 FORMAT_KEY: Final = b"m format"
 STEPPED_ROWS: Final = 64  # shorter ranges use an iterator directly, since its status reports errors
 MULTI_GET_KEYS: Final = 32  # more in one call would hold the GIL too long where rows are not cached
@@ -196,6 +198,15 @@ class RocksReader:
 
     def __init__(self, directory: Path, settings: RocksSettings = DEFAULT_SETTINGS) -> None:
         self._adopt(_open(directory, settings, AccessType.read_only()), directory)
+        if stale := self._stale_markers():
+            get = self._get
+            self._get = lambda key: None if key in stale else get(key)
+
+    def _stale_markers(self) -> set[bytes]:
+        """The `omitted_key`s, if the last write was by a release that does not maintain what they vouch for."""
+        if len(self.get(APPLIED_KEY) or b"") == APPLIED_BYTES:
+            return set()
+        return {key for key, _ in scan(self, OMITTED_LOW, OMITTED_HIGH)}
 
     def _adopt(self, db: Rdict, directory: Path) -> None:
         self._db: Any = db  # the type stub does not cover raw mode (bytes keys and values)
@@ -387,9 +398,11 @@ class RocksEngine(RocksReader):
         lower_priority()
         self.prefetcher = Prefetcher(db, directory, self._caches, self._tombstones, self.latency)
         self._adopt(db, directory)
+        first = WriteSet()
+        first.rows = dict.fromkeys(self._stale_markers())
         if self.get(FORMAT_KEY) is None:
-            first = WriteSet()
             first.put(FORMAT_KEY, bytes([FORMAT_VERSION]))
+        if first.rows:
             self.write(first, self.applied_index)
 
     def _cached_block_bytes(self) -> int | None:
@@ -465,7 +478,7 @@ class RocksEngine(RocksReader):
                 del batch[key]
             else:
                 batch[key] = value  # 1.4 µs, where `put` takes 1.9
-        batch[APPLIED_KEY] = applied_index.to_bytes(8, "big")
+        batch[APPLIED_KEY] = applied_index.to_bytes(APPLIED_BYTES, "big")
         with self._lock:
             try:
                 self._db.write(batch)

@@ -17,12 +17,14 @@ from itertools import islice
 from typing import Final
 
 from rewinddb.model.catalog import Catalog, Index
+from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.index_function import OMITTED
 from rewinddb.storage.catalog_documents import copy_catalog
 from rewinddb.storage.engine import Engine, Reader, View, scan
 from rewinddb.storage.key_prefixes import DroppedNames, TablePrefixes, describe_table
-from rewinddb.storage.layout import PREFIX_BYTES, prefix_end
+from rewinddb.storage.layout import PREFIX_BYTES, omitted_key, prefix_end
 from rewinddb.storage.long_keys import entries
-from rewinddb.storage.sindex import Sindex
+from rewinddb.storage.sindex import OMITTED_KEY_BYTES, Sindex
 
 DIGEST_BYTES: Final = 32
 HASH_MODULUS: Final = 1 << 256
@@ -113,8 +115,17 @@ class Store(ABC):
     def scan_index_chunk(
         self, index_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
     ) -> tuple[list[bytes], list[bytes]]:
-        """Returns up to `limit` (index keys with their suffix, primary keys). Continue as with `scan_chunk`."""
+        """Returns up to `limit` (index keys with their suffix, primary keys). Continue as with `scan_chunk`.
+
+        A range of OMITTED keys has the rows that the index omits. It raises ReqlOpFailedError while they are unknown.
+        """
         sindex = self._complete_index(index_id)
+        if low and low > OMITTED:
+            if self._read(omitted_key(index_id)) is None:
+                raise ReqlOpFailedError("The rows that the index omits have not been listed yet.")
+            omitted = self._chunk(sindex.prefix, low, high, limit, reverse)[0]
+            return omitted, [entry[OMITTED_KEY_BYTES:] for entry in omitted]
+        high = OMITTED if high is None else min(high, OMITTED)
         if sindex.has_long_keys:
             found = list(islice(entries(partial(self._chunk, sindex.prefix), low, high, reverse), limit))
             return [key for key, _ in found], [primary_key for _, primary_key in found]

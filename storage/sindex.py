@@ -13,6 +13,9 @@ Invariant: until an index is ready, it has entries for exactly the rows with key
 this immediately, and the builder advances the cursor, for several indexes together if their cursors are equal. Both run
 on the same thread. Builds are not logged, so an unfinished one starts over after a restart.
 
+A row without a key has an entry under an OMITTED key (`model/index_function`), for the planner. Earlier releases
+neither write nor delete those, so they count only while the index has an `omitted_key`; see `OmittedRows`.
+
 Restored tables are indexed faster by `sindex_bulk`. Their entry changes are *deferred* meanwhile.
 """
 
@@ -23,11 +26,11 @@ from typing import Final
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import Overloaded
-from rewinddb.model.index_function import Decode, Fields, IndexFunction, Rows
+from rewinddb.model.index_function import OMITTED, OMITTED_NULL, Decode, Fields, IndexFunction, Rows
 from rewinddb.storage.changed_fields import FieldComparer, can_be_compared, field_comparer, union
 from rewinddb.storage.engine import Engine, WriteSet
-from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, ready_key, sindex_prefix, table_prefix
-from rewinddb.storage.long_keys import MAX_KEY_BYTES, TAGS, long_entries
+from rewinddb.storage.layout import PREFIX_BYTES, omitted_key, prefix_end, ready_key, sindex_prefix, table_prefix
+from rewinddb.storage.long_keys import MAX_KEY_BYTES, TAGS, long_entries, primary_key_in
 
 SLICE_ROWS: Final = 256  # maximum rows per read during a build
 SLICE_BYTES: Final = 1 << 20  # and their target size
@@ -37,6 +40,9 @@ TARGET_USE: Final = 0.5  # a chunk is sized for this share of its limits, so tha
 WRITE_ENTRIES: Final = 1000  # maximum entries per write, so that it does not hold the GIL too long
 UNLIMITED_KEYS, SHORT_KEYS, LONG_KEYS = b"\1", b"\2", b"\3"
 """Markers of a ready index: built without a key size limit; all keys within the limit; has long keys (`long_keys`)."""
+OMITTED_KEY_BYTES: Final = len(OMITTED_NULL)
+PRESENT: Final = b"\1"
+"""The value of an omitted row's entry. With different values, earlier releases would report a duplicate key."""
 ENTRY_OVERHEAD_BYTES: Final = 120  # of an entry in a dict
 CATCH_UP_ROWS: Final = 20_000  # an index built up to at most this many rows waits for newer ones to catch up
 
@@ -103,9 +109,26 @@ class Sindex:
         """The marker to store once the index is ready."""
         return LONG_KEYS if self.has_long_keys else SHORT_KEYS
 
+    @property
+    def markers(self) -> dict[bytes, bytes | None]:
+        """What a build writes when it is complete."""
+        return {ready_key(self.index_id): self.mark, omitted_key(self.index_id): PRESENT}
+
+    @property
+    def built_range(self) -> tuple[bytes, bytes]:
+        """The engine keys that a build replaces."""
+        return self.prefix, prefix_end(self.prefix)
+
+    def built_keys(self, rows: Rows) -> list[list[bytes]]:
+        """The keys that a build stores for each row. The function must be set."""
+        assert self.function is not None
+        return self.function.stored_keys_of(rows)
+
     def entries(self, index_keys: list[bytes], primary_key: bytes) -> dict[bytes, bytes]:
         """The engine keys and values for a row with these index keys."""
         prefix = self.prefix
+        if len(index_keys) == 1 and len(key := index_keys[0]) <= MAX_KEY_BYTES:
+            return {prefix + key + primary_key: primary_key if key < OMITTED else PRESENT}
         if self.has_unlimited_keys or not index_keys or max(map(len, index_keys)) <= MAX_KEY_BYTES:
             return dict.fromkeys(entry_keys(prefix, index_keys, primary_key), primary_key)
         self.has_long_keys = True
@@ -118,14 +141,38 @@ class Sindex:
 
     def entries_of_rows(self, primary_keys: list[bytes], rows: Rows) -> dict[bytes, bytes]:
         """The engine keys and values for decoded rows. The function must be set."""
-        assert self.function is not None
         prefix, found = self.prefix, {}
-        for primary_key, index_keys in zip(primary_keys, self.function.keys_of(rows), strict=True):
+        for primary_key, index_keys in zip(primary_keys, self.built_keys(rows), strict=True):
             if len(index_keys) == 1 and len(index_keys[0]) <= MAX_KEY_BYTES:
-                found[prefix + index_keys[0] + primary_key] = primary_key
+                found[prefix + index_keys[0] + primary_key] = primary_key if index_keys[0] < OMITTED else PRESENT
             else:
                 found.update(self.entries(index_keys, primary_key))
         return found
+
+
+class OmittedRows(Sindex):
+    """A build of only the omitted rows of a ready index, which an earlier release has built or written to.
+
+    The index stays usable, and row changes maintain its entries on both sides of the cursor.
+    """
+
+    __slots__ = ()
+
+    @property
+    def markers(self) -> dict[bytes, bytes | None]:
+        return {omitted_key(self.index_id): PRESENT}
+
+    @property
+    def built_range(self) -> tuple[bytes, bytes]:
+        return self.prefix + OMITTED, prefix_end(self.prefix)
+
+    def built_keys(self, rows: Rows) -> list[list[bytes]]:
+        return [keys if keys and keys[0] > OMITTED else [] for keys in super().built_keys(rows)]
+
+
+def primary_key_of(engine_key: bytes, value: bytes) -> bytes:
+    """The primary key of the row that a stored entry belongs to."""
+    return engine_key[PREFIX_BYTES + OMITTED_KEY_BYTES :] if value == PRESENT else primary_key_in(value)
 
 
 class IndexedTable:
@@ -182,7 +229,7 @@ class IndexedTable:
         new_rows = self._decode((new,)) if new is not None else None
         for sindex in covering:
             assert sindex.function is not None
-            keys_of = sindex.function.keys_of
+            keys_of = sindex.function.stored_keys_of
             old_keys = keys_of(old_rows)[0] if old_rows is not None else []
             new_keys = keys_of(new_rows)[0] if new_rows is not None else []
             if old_keys == new_keys:
@@ -316,7 +363,7 @@ class SindexBuilder:
         changes = WriteSet()
         for sindex in sindexes:
             if not sindex.is_swept:
-                changes.delete_range(sindex.prefix, prefix_end(sindex.prefix))
+                changes.delete_range(*sindex.built_range)
         low, high, limit = _chunk_of(sindexes[0], until)
         keys, values = self._engine.scan_chunk(low, high, limit, skip=PREFIX_BYTES)
         began_s = self._clock()
@@ -331,7 +378,7 @@ class SindexBuilder:
         is_end = done == len(keys) < limit
         if is_end and not until:
             for sindex in sindexes:
-                changes.put(ready_key(sindex.index_id), sindex.mark)
+                changes.rows.update(sindex.markers)
         self._write(changes)
         if done:
             cursor = keys[done - 1]
@@ -351,13 +398,13 @@ class SindexBuilder:
         self, changes: dict[bytes, bytes | None], sindexes: list[Sindex], primary_keys: list[bytes], rows: Rows
     ) -> int:
         """Stages the entries of rows until the write is full. Returns the number of rows processed."""
-        keys_by_index = [sindex.function.keys_of(rows) for sindex in sindexes if sindex.function is not None]
+        keys_by_index = [sindex.built_keys(rows) for sindex in sindexes]
         done = 0
         for primary_key, *keys_of_row in zip(primary_keys, *keys_by_index, strict=True):
             for sindex, index_keys in zip(sindexes, keys_of_row, strict=True):
-                if len(index_keys) == 1 and len(index_keys[0]) <= MAX_KEY_BYTES:
+                if len(index_keys) == 1 and len(index_keys[0]) <= MAX_KEY_BYTES and index_keys[0] < OMITTED:
                     changes[sindex.prefix + index_keys[0] + primary_key] = primary_key
-                else:
+                elif index_keys:
                     changes.update(sindex.entries(index_keys, primary_key))
             done += 1
             if len(changes) >= WRITE_ENTRIES:

@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from rewinddb.model.errors import Overloaded
 from rewinddb.storage.engine import WriteSet
-from rewinddb.storage.layout import prefix_end, ready_key
+from rewinddb.storage.layout import omitted_key, prefix_end
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.sindex import WRITE_ENTRIES, DeferredEntries
@@ -27,10 +27,14 @@ MAX_DEFERRED_BYTES: Final = 64 << 20
 
 
 class IndexFiles(Struct, frozen=True):
-    """SST files with all entries of some indexes, and the IDs of those that have long keys."""
+    """SST files with all entries of some indexes, and the IDs of those that have long keys.
+
+    The omitted rows of an index that is not in `with_omitted_rows` are listed afterwards, in the background.
+    """
 
     paths: list[Path]
     with_long_keys: list[int]
+    with_omitted_rows: list[int] = []
 
 
 class BulkIndexBuild:
@@ -44,6 +48,7 @@ class BulkIndexBuild:
         self._sindexes = [self._builder.defer(index_id, self._deferred) for index_id in index_ids]
         self._paths: deque[Path] = deque()
         self._is_swept = False
+        self._lacking_omitted = {sindex.index_id for sindex in self._sindexes}
 
     @property
     def is_complete(self) -> bool:
@@ -64,6 +69,7 @@ class BulkIndexBuild:
     def supply(self, files: IndexFiles) -> None:
         """Provides the files, which must be on the engine's file system and are moved into it by `step`."""
         self._paths.extend(files.paths)
+        self._lacking_omitted.difference_update(files.with_omitted_rows)
         for sindex in self._sindexes:
             sindex.has_long_keys |= sindex.index_id in files.with_long_keys
 
@@ -105,7 +111,7 @@ class BulkIndexBuild:
         changes = WriteSet()
         changes.rows = self._deferred.take(WRITE_ENTRIES)
         is_last = not self._deferred.changes
-        markers = {ready_key(sindex.index_id): sindex.mark for sindex in self._sindexes} if is_last else {}
+        markers = self._markers() if is_last else {}
         changes.rows.update(markers)
         try:
             self._engine.write(changes, self._engine.applied_index)
@@ -115,4 +121,9 @@ class BulkIndexBuild:
         if is_last:
             for sindex in self._sindexes:
                 self._builder.complete(sindex)
+                self._machine.require_omitted_rows(sindex)
         return not is_last
+
+    def _markers(self) -> dict[bytes, bytes | None]:
+        markers = {key: value for sindex in self._sindexes for key, value in sindex.markers.items()}
+        return markers | dict.fromkeys(map(omitted_key, self._lacking_omitted))

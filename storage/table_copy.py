@@ -10,7 +10,7 @@ from typing import Final
 from rewinddb.model.catalog import Table
 from rewinddb.storage.bulk_load import write_entries
 from rewinddb.storage.engine import WriteSet
-from rewinddb.storage.layout import count_key, prefix_end, ready_key, sindex_prefix, table_prefix
+from rewinddb.storage.layout import count_key, omitted_key, prefix_end, ready_key, sindex_prefix, table_prefix
 from rewinddb.storage.rocks import RocksEngine, RocksReader
 from rewinddb.storage.rocks_options import RocksSettings
 
@@ -29,7 +29,7 @@ def copy_table(source: Path, target: Path, table: Table) -> None:
         for prefix in prefixes:
             if engine.scan_chunk(prefix, prefix_end(prefix), 1)[0]:
                 changes.delete_range(prefix, prefix_end(prefix))
-        for key in (count_key(table.table_id), *map(ready_key, index_ids)):
+        for key in (count_key(table.table_id), *map(ready_key, index_ids), *map(omitted_key, index_ids)):
             changes.rows[key] = reader.get(key)
         engine.write(changes, engine.applied_index)
         engine.flush()

@@ -217,7 +217,7 @@ def write_index_files(
             f"Index entries could not be sorted in {scratch}: {error}.",
             "Sorting needs about 100 bytes of disk space per entry, and more for long keys.",
         ) from error
-    return IndexFiles(paths, sorted(build.with_long_keys))
+    return IndexFiles(paths, sorted(build.with_long_keys), sorted(index_ids))
 
 
 _SCANNER: _Scanner | None = None  # set in worker processes

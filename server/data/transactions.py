@@ -294,7 +294,7 @@ class IndexEntries:
         if self._revision != self._catalog.revision:
             self._revision, self._functions = self._catalog.revision, {}
         function = self._functions.get(index_id) or self._compile(index_id)
-        [index_keys] = function.keys_of(function.decoder(function.fields)([row]))
+        [index_keys] = function.stored_keys_of(function.decoder(function.fields)([row]))
         return entry_keys(b"", index_keys, key)
 
     def _compile(self, index_id: int) -> IndexFunction:

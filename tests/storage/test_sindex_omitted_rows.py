@@ -1,0 +1,76 @@
+"""An index lists the rows that it omits, and distrusts the list once an earlier release has written."""
+
+import random
+from contextlib import closing
+
+import pytest
+from rethinkdb import r
+
+from rewinddb.model.effect import Kind
+from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.index_function import OMITTED_END, OMITTED_MISSING, OMITTED_NULL, OMITTED_OTHER
+from rewinddb.model.keys import key_from_bytes, primary_key_bytes
+from rewinddb.reql.index_functions import index_function
+from rewinddb.storage import rocks
+from rewinddb.storage.engine import scan
+from rewinddb.storage.layout import omitted_key, prefix_end, sindex_prefix
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.sindex import primary_key_of
+from tests.reql.conftest import SmallWorld
+
+T = r.table("t")
+TABLE_ID, INDEX_ID = 1, 2
+KINDS = {b"": OMITTED_MISSING, b'"a":null,': OMITTED_NULL, b'"a":{},': OMITTED_OTHER, b'"a":1,': None}
+
+
+def omitted(store):
+    entries, keys = store.scan_index_chunk(INDEX_ID, OMITTED_MISSING, OMITTED_END, 1000)
+    return sorted((key_from_bytes(key), entry[:2]) for entry, key in zip(entries, keys, strict=True))
+
+
+def write(world, rng, model, count):
+    for key in rng.sample(range(300), count):
+        field = rng.choice(list(KINDS))
+        model[key] = KINDS[field]
+        world.apply((Kind.PUT_ROW, TABLE_ID, primary_key_bytes(key), b'{%b"id":%d}' % (field, key)))
+
+
+def test_omitted_rows_are_outside_the_keys_of_the_index():
+    world = SmallWorld()
+    world.make_table("t", [{"id": 0}, {"id": 1, "a": None}, {"id": 2, "a": "x" * 2000}])
+    world.run(T.index_create("a"))
+    world.run(T.insert({"id": 3, "a": [None]}))
+    store, prefix = world.machine.store, sindex_prefix(INDEX_ID)
+    assert omitted(store) == [(0, OMITTED_MISSING), (1, OMITTED_NULL), (3, OMITTED_OTHER)]
+    assert store.scan_index_chunk(INDEX_ID, None, None, 9)[1] == [primary_key_bytes(2)]
+    entries = scan(world.machine.engine, prefix, prefix_end(prefix))
+    assert [key_from_bytes(primary_key_of(*entry)) for entry in entries] == [2, 0, 1, 3]
+
+
+def test_omitted_rows_are_listed_again_after_an_earlier_release_has_written(tmp_path, monkeypatch):
+    rng, model = random.Random(1), {}
+    with closing(Machine(rocks.RocksEngine(tmp_path), index_function)) as machine:
+        world = SmallWorld(machine)
+        world.make_table("t", [])
+        world.run(T.index_create("a"))
+        world.run(T.index_wait())
+        write(world, rng, model, 200)
+
+    def earlier_function(table, index):
+        return index_function(table, index)._replace(keys_or_omitted=None)
+
+    with closing(Machine(rocks.RocksEngine(tmp_path), earlier_function)) as machine, monkeypatch.context() as patch:
+        assert not machine.lacks_omitted_rows
+        patch.setattr(rocks, "APPLIED_BYTES", 8)
+        write(SmallWorld(machine), rng, model, 100)
+
+    with closing(rocks.RocksReader(tmp_path)) as reader:
+        assert reader.get(omitted_key(INDEX_ID)) is None
+    with closing(Machine(rocks.RocksEngine(tmp_path), index_function)) as machine:
+        world, earlier_view = SmallWorld(machine), machine.store.view()
+        assert machine.store.index_ready(INDEX_ID) and machine.lacks_omitted_rows
+        while machine.build_step(0):
+            write(world, rng, model, 30)
+        assert omitted(machine.store) == sorted((key, kind) for key, kind in model.items() if kind)
+        with pytest.raises(ReqlOpFailedError):
+            omitted(earlier_view)
