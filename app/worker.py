@@ -36,6 +36,7 @@ JOBS: Final = {
     "capture": "rewinddb.backup.vault_jobs",
     "look": "rewinddb.backup.vault_jobs",
     "find_deleted": "rewinddb.backup.vault_jobs",
+    "probe": "rewinddb.backup.vault_jobs",
     "confirm_image": "rewinddb.backup.vault_jobs",
     "check_access": "rewinddb.backup.vault_jobs",
     "expire": "rewinddb.backup.vault_jobs",
@@ -70,6 +71,7 @@ JOBS: Final = {
 
 NICENESS_OF: Final = {
     "ship": LOW_LATENCY_NICENESS,
+    "probe": LOW_LATENCY_NICENESS,
     "follow": LOW_LATENCY_NICENESS,
     "write_back": LOW_LATENCY_NICENESS,
     "read_row_histories": LOW_LATENCY_NICENESS,  # bad rows stay visible until they are undone

@@ -33,6 +33,7 @@ from rewinddb.backup.vault_requests import (
     HoldReport,
     ImagesRequest,
     ListVault,
+    ProbeVault,
     RunDrill,
     SetHolds,
     SyncReport,
@@ -126,6 +127,10 @@ def check_access(request: CheckAccess, pipe: SimplePipe) -> None:
         raise VaultUnavailable(
             f"{vault.url} is not writable on this server.", "Give the server's OS user write permission."
         )
+
+
+def probe(request: ProbeVault, pipe: SimplePipe) -> None:
+    open_vault(request.vault.access).label()
 
 
 def look(request: ListVault, pipe: SimplePipe) -> VaultListing:

@@ -22,11 +22,25 @@ from rewinddb.wal.log_tail import Known
 # -- log archiving
 
 
+class FetchedEntries(Struct, frozen=True):
+    """The response to `EntriesNeeded`. `records` is a list of `Record` in MessagePack, or b"" if no member has them."""
+
+    first: int
+    records: bytes
+
+
 class LogEnd(Command, tag="log_end", frozen=True):
-    """The current extent of the server's log. `idle_ms` is the time, if no later entry is in progress."""
+    """The current extent of the server's log.
+
+    Attributes:
+        idle_ms: the time, if no later entry is in progress.
+        has_peers: other members may have the entries before `known.first_index`.
+    """
 
     known: Known
     idle_ms: int | None
+    has_peers: bool = False
+    fetched: FetchedEntries | None = None
 
 
 class ArchiveReady(Event, tag="ready", frozen=True):
@@ -61,6 +75,13 @@ class MaintenanceFailed(Event, tag="maintenance_failed", frozen=True):
     message: str
 
 
+class EntriesNeeded(Event, tag="needed", frozen=True):
+    """The vault needs entries from before the server's log. It is repeated for each `LogEnd` that lacks them."""
+
+    first: int
+    last: int
+
+
 class EntriesMissed(Event, tag="missed", frozen=True):
     """Entries were released from the WAL before they were archived."""
 
@@ -76,7 +97,7 @@ class LateSegmentDeleted(Event, tag="late", frozen=True):
 
 
 class LeaseRenewed(Event, tag="lease_renewed", frozen=True):
-    """This server's new lease token, for the other members. For `key`, see `lease.LastToken`."""
+    """This server's new lease token, for the other members. For `key`, see `lease_tokens.LastToken`."""
 
     key: str
     token: str
@@ -95,6 +116,7 @@ ArchiveEvent = (
     | SegmentRewritten
     | ArchiveError
     | MaintenanceFailed
+    | EntriesNeeded
     | EntriesMissed
     | LateSegmentDeleted
     | LeaseRenewed
@@ -270,6 +292,10 @@ class ImagesRequest(WriteRequest[ResultT], frozen=True, kw_only=True):
 
 class ListVault(VaultRequest[VaultListing], tag="look", frozen=True, kw_only=True):
     pass
+
+
+class ProbeVault(VaultRequest[None], tag="probe", frozen=True, kw_only=True):
+    """Makes one small request, to find out whether the vault responds at all."""
 
 
 class FindDeleted(VaultRequest[list[str]], tag="find_deleted", frozen=True, kw_only=True):

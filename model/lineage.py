@@ -9,6 +9,7 @@ Tables are identified by ID. A restore always allocates a new one, while it may 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from enum import Enum, auto
 from typing import Final
 
 from rewinddb.model.catalog import Catalog, Table
@@ -41,6 +42,14 @@ class Source(Document, frozen=True, kw_only=True, omit_defaults=True):
         return cls(table_id=table_id, uuid=uuid, as_of=as_of, copied_after=copied_after, keys=listed)
 
 
+class Provenance(Enum):
+    """Whether a table's `sources` are all that it has. Unless they are RECORDED, it may be a copy even without any."""
+
+    RECORDED = auto()
+    UNKNOWN_CREATION = auto()  # an earlier release created it, possibly as a copy, and that history is gone
+    UNKNOWN_SOURCE = auto()  # an earlier release copied rows into it from somewhere
+
+
 class TableRecord(Document, frozen=True, kw_only=True, omit_defaults=True):
     """What is known about a table of the past or present.
 
@@ -69,6 +78,12 @@ class TableRecord(Document, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def name(self) -> str:
         return self.names[-1]
+
+    @property
+    def provenance(self) -> Provenance:
+        if self.has_unknown_source:
+            return Provenance.UNKNOWN_SOURCE
+        return Provenance.RECORDED if self.is_complete else Provenance.UNKNOWN_CREATION
 
     def named(self, name: str) -> TableRecord:
         return replace(self, names=(*(old for old in self.names if old != name), name))

@@ -5,7 +5,8 @@
     archiver                        log archiving to every vault
     scheduler, cron                 creates jobs when they are due
     vault_tasks, vault_inventory    verify, drill, expire and copy tasks; the latest listing of each vault
-    peers, vault_checks             what the members of a cluster exchange about backups
+    vault_probe                     ends the wait for a vault that hangs
+    peers, peer_log, vault_checks   what the members of a cluster exchange about backups
     issues, metrics                 monitoring
     checkpoints/, images/           local checkpoints and base backups
     restore/, undo/, time_travel/   restores, undo and time-travel queries

@@ -2,6 +2,7 @@
 
 Vaults are independent, so a slow, full or unreachable one delays no other. The WAL is retained for required vaults
 until they have it, up to a limit. Beyond that it is released, and the vault is broken until it gets a new base backup.
+Entries from before this server's log are fetched from the other members (`peer_log`).
 """
 
 from __future__ import annotations
@@ -13,14 +14,19 @@ from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
 
+from twisted.internet.defer import ensureDeferred
+
 from rewinddb.backup.service.context import BackupContext
-from rewinddb.backup.service.documents import VAULTS, VaultDocument
+from rewinddb.backup.service.documents import BACKUPS, VAULTS, VaultDocument, new_backup
+from rewinddb.backup.service.peer_log import PeerLog
 from rewinddb.backup.vault_requests import (
     ArchiveError,
     ArchiveEvent,
     ArchiveLog,
     ArchiveReady,
     EntriesMissed,
+    EntriesNeeded,
+    FetchedEntries,
     LateSegmentDeleted,
     LeaseDenied,
     LeaseRenewed,
@@ -48,6 +54,7 @@ REFUSED: Final = "refused"
 PAUSED: Final = "paused"
 BROKEN: Final = "broken: needs a new image"
 
+ARCHIVER_USER: Final = "archiver"  # `requested_by` of the base backup that follows a gap
 RESTART_DELAY_S: Final = 15.0
 STALL_TIMEOUT_FACTOR: Final = 3  # relative to other vault jobs, since a single entry may be large
 MAX_SAMPLES: Final = 4000
@@ -134,6 +141,7 @@ class ArchiveStatus:
         self.first_missing: tuple[int, int] | None = None  # cache: (last archived entry, time of the next change)
         self.behind_since_s: float | None = None
         self.is_log_released = False  # the log that it needed was released
+        self.is_fetching = False
         self.lease_token = ""  # this server's newest (`backup.vaults.lease`)
         self.is_leased_elsewhere = False  # another server holds the lease, or may hold it
 
@@ -171,6 +179,7 @@ class Archiver:
     ) -> None:
         self.cluster_id = context.cluster_id
         self.log_limit = log_limit
+        self.peer_log: PeerLog | None = None  # once the server is connected to its cluster
         self.statuses: dict[str, ArchiveStatus] = {}  # by vault ID
         self._supervisors: dict[str, Supervisor[ArchiveEvent, LogEnd]] = {}
         self._state = state
@@ -184,15 +193,14 @@ class Archiver:
     def tick(self) -> None:
         """Starts and stops workers as vaults change, and sends them the current end of the log."""
         self._apply_configuration()
-        now_s, first, last = self._launcher.seconds(), self._state.first_index, self._state.archivable_index
+        now_s, last = self._launcher.seconds(), self._state.archivable_index
         if self._samples and self._samples[-1][1] == last:
             self._samples.pop()
         self._samples.append((now_s, last))
         for vault_id, status in self.statuses.items():
             supervisor = self._supervisors[vault_id]
             if supervisor.is_running:
-                known = Known(first, last, self._state.terms(first, last))  # all terms: a vault may have lost entries
-                supervisor.send(LogEnd(known, self._documents.now_ms() if self._state.is_idle else None))
+                supervisor.send(self._log_end())
                 self._stop_if_stalled(status, last, now_s)
             elif supervisor.is_due and not status.document.pause:
                 supervisor.start(self._request(status.document))
@@ -291,6 +299,37 @@ class Archiver:
             older_labels={other.name: other.label for other in older if other.label},
         )
 
+    @property
+    def _has_peers(self) -> bool:
+        return self.peer_log is not None and not self.peer_log.is_standalone
+
+    def _log_end(self, fetched: FetchedEntries | None = None) -> LogEnd:
+        first, last = self._state.first_index, self._state.archivable_index
+        known = Known(first, last, self._state.terms(first, last))  # all terms: a vault may have lost entries
+        return LogEnd(known, self._documents.now_ms() if self._state.is_idle else None, self._has_peers, fetched)
+
+    async def _fetch(self, status: ArchiveStatus, first: int, last: int) -> None:
+        if self.peer_log is None or status.is_fetching:
+            return
+        status.is_fetching = True
+        try:
+            fetched = FetchedEntries(first, await self.peer_log.fetch(first, last))
+        finally:
+            status.is_fetching = False
+        if self.statuses.get(status.document.id) is status:
+            self._supervisors[status.document.id].send(self._log_end(fetched))
+
+    def _on_missed(self, status: ArchiveStatus, first: int, last: int) -> None:
+        """A change of members can cause a gap within the log limit, so no operator has been warned of it."""
+        message = "vault %s lacks the log entries %d to %d, which were released; it needs a new base backup"
+        log.error(message, status.name, first, last)
+        self._update(status, lambda vault: replace(vault, missing=[first, last]))
+        if self._has_peers and status.document.required and not status.is_log_released:
+            job = new_backup([status.name], self._documents.now_ms(), ARCHIVER_USER)
+            queued = self._documents.change(lambda catalog: [BACKUPS.put(catalog, job.id, job)])
+            queued.addErrback(ignore_logged_failure)
+        status.is_log_released = False
+
     def _stop_if_stalled(self, status: ArchiveStatus, last: int, now_s: float) -> None:
         """Stops a worker that makes no progress and reports no error. The next tick starts another."""
         if status.shipped_index is not None and status.shipped_index >= last:
@@ -339,11 +378,11 @@ class Archiver:
             case LateSegmentDeleted(first, last):
                 message = "vault %s: deleted entries %d to %d, which a server wrote after losing its lease"
                 log.warning(message, status.name, first, last)
+            case EntriesNeeded(first, last):
+                fetch = ensureDeferred(self._fetch(status, first, last))
+                fetch.addErrback(lambda failure: log.error("%s", failure.getTraceback()))
             case EntriesMissed(first, last):
-                status.is_log_released = False
-                message = "vault %s lacks the log entries %d to %d, which were released; it needs a new base backup"
-                log.error(message, status.name, first, last)
-                self._update(status, lambda vault: replace(vault, missing=[first, last]))
+                self._on_missed(status, first, last)
 
     def _on_progress(self, status: ArchiveStatus, index: int) -> None:
         """Records that a vault has the log up to `index`.

@@ -196,6 +196,12 @@ def vault_names(catalog: Catalog) -> list[str]:
     return sorted(vault.name for vault in VAULTS.all(catalog).values())
 
 
+def new_backup(vaults: list[str], now_ms: int, user: str) -> BackupJob:
+    """Returns a queued full backup of the whole server."""
+    name, requested = default_backup_name((), (), now_ms), Timestamp.at(now_ms)
+    return BackupJob(id=str(uuid4()), name=name, requested=requested, requested_by=user, vaults=vaults, full=True)
+
+
 def new_task(task: str, vaults: list[str], now_ms: int, user: str) -> TaskJob:
     """Returns a task that the server starts itself."""
     name, requested = f"{task}-{now_ms}", Timestamp.at(now_ms)

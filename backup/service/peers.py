@@ -1,7 +1,7 @@
 """Shares backup state between the members of a cluster.
 
-The leader sends its summary, and its lease tokens so that the next leader can take over at once. Followers report which
-vaults they can write to.
+The leader sends its summary, and announces each lease token. All members pass on the tokens that they know, so that any
+later leader can take over at once. Followers report which vaults they can write to.
 """
 
 from __future__ import annotations
@@ -9,10 +9,12 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Annotated, Final
+
+import msgspec
 
 from rewinddb.backup.service.summary import BackupSummary, decode_summary, encode_summary
-from rewinddb.backup.vaults.lease import save_token
+from rewinddb.backup.vaults.lease_tokens import TokenRecord, merge_token_records, save_token, token_records
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.member_status import CONTROL_PREFIX
 from rewinddb.server.cluster.members import role_of
@@ -22,8 +24,11 @@ log = logging.getLogger("rewinddb.backup")
 
 BACKUPS: Final = "backups"  # topics of the shared status
 VAULTS: Final = "vaults"
+LEASES: Final = "leases"
 VOTER: Final = "voter"
 LEASE_TOKEN_PREFIX: Final = CONTROL_PREFIX + b"S"  # followed by the key of a `LastToken` and the newest token
+
+LeaseKey = Annotated[str, msgspec.Meta(pattern=r"\A\w+\Z")]  # it becomes a file name
 
 
 class BackupPeers:
@@ -33,6 +38,8 @@ class BackupPeers:
         self._data_dir = data_dir
         self._cluster: Cluster | None = None
         self._shared_status: SharedStatus
+        self._merged: dict[int, object] = {}  # the last report of tokens that was stored, by member
+        self._has_merge_failed = False
 
     def connect(
         self,
@@ -46,6 +53,7 @@ class BackupPeers:
         self._shared_status = shared_status
         shared_status.publish(BACKUPS, lambda: encode_summary(local_summary()))
         shared_status.publish(VAULTS, check_results)
+        shared_status.publish(LEASES, lambda: token_records(self._data_dir))
         cluster.add_handler(LEASE_TOKEN_PREFIX, self._on_token)
 
     def summary_of_leader(self) -> BackupSummary | None:
@@ -72,6 +80,21 @@ class BackupPeers:
         for member_id in self._cluster.members:
             if member_id != self._cluster.member_id:
                 self._cluster.send(member_id, LEASE_TOKEN_PREFIX + f"{key} {token}".encode())
+
+    def merge_tokens(self) -> None:
+        """Stores the lease tokens that the other members report. Call once per second."""
+        for member, (_, report) in ({} if self._cluster is None else self._shared_status.all_of(LEASES)).items():
+            if report == self._merged.get(member):
+                continue
+            try:
+                for key, records in msgspec.convert(report, dict[LeaseKey, list[TokenRecord]]).items():
+                    merge_token_records(self._data_dir, key, records)
+            except (OSError, msgspec.ValidationError) as error:
+                if not self._has_merge_failed:
+                    log.warning("could not store the lease tokens from member %d: %s", member, error)
+                self._has_merge_failed = True
+            else:
+                self._merged[member], self._has_merge_failed = report, False
 
     def _on_token(self, member: int, message: bytes) -> None:
         key, _, token = message[len(LEASE_TOKEN_PREFIX) :].decode().partition(" ")

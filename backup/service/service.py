@@ -28,6 +28,7 @@ from rewinddb.backup.service.images.local_capture import ServerData
 from rewinddb.backup.service.images.messages import REQUEST_PREFIX
 from rewinddb.backup.service.images.remote_requests import ImageRequestHandler
 from rewinddb.backup.service.issues import BackupIssues
+from rewinddb.backup.service.peer_log import PeerLog
 from rewinddb.backup.service.peers import BackupPeers
 from rewinddb.backup.service.recovery_window import RecoveryWindow, compute_recovery_window, recovery_window_issues
 from rewinddb.backup.service.restore.history_reader import HistoryReader
@@ -174,11 +175,15 @@ class BackupService:
         """Starts exchanging state and base backup requests with the other members."""
         seconds = self.launcher.seconds
         self.peers.connect(cluster, shared_status, self.local_summary, self._checks.results)
+        self.archiver.peer_log = PeerLog(
+            cluster, self._log_store, lambda: self.state.archivable_index, self.context.sleeper, seconds
+        )
         self._backups.set_servers(lambda: cluster.name, Delegation(cluster, self.context.sleeper, seconds).servers)
         self._image_requests = ImageRequestHandler(self.context, self._source, cluster.send, lambda: cluster.leader_id)
         cluster.add_handler(REQUEST_PREFIX, self._image_requests.on_message)
 
     def tick(self) -> None:
+        self.peers.merge_tokens()
         if self.documents.is_leader():
             if not self._is_archiving_stopped:
                 self.archiver.tick()

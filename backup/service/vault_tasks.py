@@ -17,6 +17,7 @@ from twisted.python.failure import Failure
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.documents import BACKUPS, TASKS, TaskJob, VaultDocument, find_vault, new_task
 from rewinddb.backup.service.vault_inventory import VaultInventory
+from rewinddb.backup.service.vault_probe import kill_if_vault_hangs
 from rewinddb.backup.vault_requests import (
     ConsolidateImages,
     ConsolidationReport,
@@ -32,6 +33,7 @@ from rewinddb.backup.vault_requests import (
     SyncReport,
     SyncVault,
     SynthesiseImage,
+    VaultRequest,
     VerifySummary,
     VerifyVault,
 )
@@ -91,7 +93,7 @@ class VaultTaskRunner:
         for name in job.row.vaults:
             try:
                 vault = self._vault(name)
-                deleted = await self._already_deleted(job.row, vault) if is_repeated else []
+                deleted = await job.wait_for(self._already_deleted(job.row, vault)) if is_repeated else []
                 result = await self._run_on_vault(job, vault, deleted)
             except RewindError as error:
                 job.check_cancelled()
@@ -151,7 +153,7 @@ class VaultTaskRunner:
         ]
         if not task.images:
             return await self._find_deleted(vault, written)
-        listing = await self.wait_for(self._context.launcher.start(ListVault(vault=self._owned_ref(vault))))
+        listing = await self.run(ListVault(vault=self._owned_ref(vault)))
         stored = {manifest_name(image.image) for image in listing.images} | {one.name for one in listing.damaged}
         return [image for image in written if manifest_name(image) not in stored]
 
@@ -177,9 +179,9 @@ class VaultTaskRunner:
             result = structs.replace(result, images=list(dict.fromkeys([*deleted, *result.images])))
             await self._mark_expired(vault, result.images)
         if isinstance(result, VaultListing):
-            await self._record_listing(vault, result, began_ms)
+            await job.wait_for(self._record_listing(vault, result, began_ms), keeps_running=True)
         elif isinstance(result, VerifySummary) or not _problems(result):  # a verification marks damaged backups
-            await self.refresh_listing(vault)
+            await job.wait_for(self.refresh_listing(vault), keeps_running=True)
         return result
 
     def _request(self, task: TaskJob, vault: VaultDocument, scratch: Path) -> SimpleRequest[Any]:
@@ -234,7 +236,7 @@ class VaultTaskRunner:
         """Lists a vault. The last listing is kept if it is unreachable, and emptied if it is gone from its location."""
         began_ms = self._documents.now_ms()
         try:
-            listing = await self.wait_for(self._context.launcher.start(ListVault(vault=self._owned_ref(vault))))
+            listing = await self.run(ListVault(vault=self._owned_ref(vault)))
             await self._record_listing(vault, listing, began_ms)
         except RewindError as error:
             log.warning("could not list vault %s: %s", vault.name, error)
@@ -249,13 +251,17 @@ class VaultTaskRunner:
         self._inventory.record(vault, listing, began_ms)
 
     async def _find_deleted(self, vault: VaultDocument, images: list[str]) -> list[str]:
-        return await self.wait_for(
-            self._context.launcher.start(FindDeleted(vault=self._owned_ref(vault), images=images))
-        )
+        return await self.run(FindDeleted(vault=self._owned_ref(vault), images=images))
 
     async def _mark_expired(self, vault: VaultDocument, images: list[str]) -> None:
         if images:
             await self._documents.change(partial(mark_expired, vault.name, images))
+
+    async def run(self, request: VaultRequest[ResultT]) -> ResultT:
+        """Runs a request in a worker. Raises WorkerFailed, also if the vault hangs."""
+        worker = self._context.launcher.start(request)
+        kill_if_vault_hangs(self._context.launcher, worker, request.vault)
+        return await self.wait_for(worker)
 
     async def wait_for(self, worker: Worker[ResultT, Never]) -> ResultT:
         """Waits for a worker's result, killing the worker if it stalls."""

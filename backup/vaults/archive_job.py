@@ -14,12 +14,16 @@ from math import inf
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
 from rewinddb.backup.vault_requests import (
     ArchiveError,
     ArchiveEvent,
     ArchiveLog,
     ArchiveReady,
     EntriesMissed,
+    EntriesNeeded,
+    FetchedEntries,
     LeaseDenied,
     LeaseRenewed,
     LogEnd,
@@ -42,6 +46,7 @@ from rewinddb.model.errors import UnfitArchive
 from rewinddb.os_calls import boot_seconds, wall_seconds
 from rewinddb.server.jobs.pipe import WorkerPipe
 from rewinddb.wal.log_tail import EntriesGone, Known, LogTail
+from rewinddb.wal.record import Record
 
 MIN_RETRY_DELAY_S: Final = 0.5
 MAX_RETRY_DELAY_S: Final = 30.0
@@ -103,7 +108,7 @@ class ArchiveLoop:
             if end is None:
                 continue
             try:
-                self._step(end.known, end.idle_ms)
+                self._step(end)
                 backoff.reset()
             except LeaseHeld as error:
                 self._close()
@@ -119,7 +124,9 @@ class ArchiveLoop:
                 self._pipe.send(ArchiveError(str(error)))
                 self._host.sleep(backoff.next_delay_s())
 
-    def _step(self, known: Known, idle_ms: int | None) -> None:
+    def _step(self, end: LogEnd) -> None:
+        known, records = end.known, b"" if end.fetched is None else end.fetched.records
+        fetched = msgspec.msgpack.decode(records, type=list[Record]) if records else []
         if self._opened is None or self._has_new_files():
             self._close()
             self._opened = self._open(known)
@@ -128,7 +135,7 @@ class ArchiveLoop:
         if opened.vault.traits.is_local or self._has_failed:
             opened.lease.check()
         try:
-            while shipped := shipper.ship(known):
+            while shipped := shipper.ship(known, fetched):
                 self._changed_s, self._has_failed = self._host.seconds(), False
                 self._pipe.send(SegmentArchived(shipped.last_index, shipped.stored_bytes))
                 opened.maintenance.note_segment(shipped.stored_bytes, shipped.last_index >= known.last_index)
@@ -138,11 +145,15 @@ class ArchiveLoop:
             if shipper.shipped_index + 1 >= known.first_index:
                 self._pipe.send(ArchiveError(str(error)))  # a WAL file was just released; the next command retries
                 return
+            if end.has_peers and end.fetched != FetchedEntries(shipper.shipped_index + 1, b""):
+                opened.lease.check()
+                self._pipe.send(EntriesNeeded(shipper.shipped_index + 1, known.first_index - 1))
+                return
             if not has_backup_since(opened.vault, known.first_index - 1):
                 self._pipe.send(EntriesMissed(shipper.shipped_index + 1, known.first_index - 1))
             shipper.skip_to(known.first_index)
             return
-        self._show_liveness(opened, known.last_index, idle_ms)
+        self._show_liveness(opened, known.last_index, end.idle_ms)
         if self._has_failed:  # the outage is over, and there is no segment to report
             self._report_ready(opened)
         opened.maintenance.poll(known)

@@ -3,7 +3,7 @@
     writers/<epoch>-<writer>-<renewal>   a `LeaseToken`; the newest wins, and the holder renews it periodically
 
 A copied data directory has the same cluster and server identity in every file, so only the tokens distinguish the two
-servers. A server acquires the lease at once if the newest token is its own or the previous leader's (`LastToken`).
+servers. A server acquires the lease at once if the newest token is its own or another member's (`lease_tokens`).
 Otherwise it must first see the vault unchanged for LEASE_TIMEOUT_S, or for CONTESTED_LEASE_TIMEOUT_S if it has seen the
 other server write, since that server may only be paused.
 
@@ -19,40 +19,39 @@ RENEW_INTERVAL_S, so while it writes marks, it may renew its token less often.
 from __future__ import annotations
 
 import json
-import re
 import secrets
 import socket
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, replace
-from hashlib import blake2b
+from dataclasses import replace
 from math import inf
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import Final, NoReturn
 
 from rewinddb.backup.vaults.access import VaultMissing
+from rewinddb.backup.vaults.lease_tokens import (
+    MAX_RENEWAL_STEP,
+    RENEW_INTERVAL_S,
+    WRITERS,
+    LastToken,
+    LeaseToken,
+    parse_token,
+)
 from rewinddb.backup.vaults.sealing import seal
 from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import LOG, MARKS
 from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError, UnfitArchive
-from rewinddb.os_calls import boot_seconds, write_atomically
+from rewinddb.os_calls import boot_seconds
 
-WRITERS: Final = "writers"
-RENEW_INTERVAL_S: Final = 10.0
-IDLE_RENEW_INTERVAL_S: Final = 30.0  # while only marks are written
 LEASE_TIMEOUT_S: Final = 45.0
 """Longer than a disconnected writer needs to retry and write its next token."""
 CONTESTED_LEASE_TIMEOUT_S: Final = 300.0  # applies once the other server has been seen writing
 LEGACY_WRITER_TIMEOUT_S: Final = 25.0  # versions without a lease write a mark every 10 s
 POLL_INTERVAL_S: Final = 3.0  # polling interval while waiting for the lease
 VISIBILITY_DELAY_S: Final = 1.5  # time for a concurrently written token to become visible
-MAX_MISSED_RENEWALS: Final = 2  # a member may have missed this many renewals
-MAX_RENEWAL_STEP: Final = int(IDLE_RENEW_INTERVAL_S // RENEW_INTERVAL_S)
-MAX_UNSTORED_RENEWALS: Final = MAX_RENEWAL_STEP + 1  # a token is recorded first, and two writes may have failed
-_TOKEN_NAME: Final = re.compile(rf"{WRITERS}/([0-9a-f]{{8}})-([0-9a-f]{{16}})-([0-9a-f]{{8}})\Z")
 
 AS_NEW_CLUSTER_HINT: Final = (
     "If this server was made from a copy of the other one's data directory, start it with `rewinddb serve "
@@ -68,97 +67,9 @@ class LeaseHeld(VaultUnavailable):
         self.is_seen = is_seen
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class LeaseToken:
-    """A lease token. The greatest token in a vault identifies the holder."""
-
-    epoch: int  # incremented on every acquisition
-    writer: str
-    renewal: int  # counts RENEW_INTERVAL_S, so that a snapshot of the data directory is soon outdated
-
-    @property
-    def name(self) -> str:
-        return f"{WRITERS}/{self.epoch:08x}-{self.writer}-{self.renewal:08x}"
-
-
-def parse_token(name: str) -> LeaseToken | None:
-    """Parses an object name. Returns None if it is not that of a lease token."""
-    found = _TOKEN_NAME.match(name)
-    return None if found is None else LeaseToken(int(found[1], 16), found[2], int(found[3], 16))
-
-
 def list_tokens(vault: Vault) -> list[LeaseToken]:
     """Lists the lease tokens in a vault, oldest first."""
     return sorted(token for name, _ in vault.names(WRITERS) if (token := parse_token(name)) is not None)
-
-
-class LastToken:
-    """This cluster's last lease token for one vault, stored in the data directory.
-
-    It is valid only in the directory in which it was written; a copy is recognized by its inode.
-    """
-
-    def __init__(self, data_dir: Path, label: Mapping[str, Any] | None) -> None:
-        """`label` is the content of the vault's vault.json."""
-        self.key = blake2b(json.dumps(label, sort_keys=True).encode(), digest_size=8).hexdigest()
-        self._data_dir = data_dir
-
-    def matches(self, token: LeaseToken) -> bool:
-        """Whether this server wrote the token or the previous leader reported it."""
-        last, _ = _read_tokens(self._data_dir, self.key)
-        return _is_renewal_of(token, last)
-
-    def matches_any(self, token: LeaseToken) -> bool:
-        """Like `matches`, or it is the previous holder's token: a new one is recorded before it is in the vault."""
-        return any(_is_renewal_of(token, saved) for saved in _read_tokens(self._data_dir, self.key))
-
-    def save(self, token: LeaseToken) -> None:
-        """Records a token. Must be called before the token is written to the vault."""
-        save_token(self._data_dir, self.key, token.name)
-
-    def delete(self) -> None:
-        self._file.unlink(missing_ok=True)
-
-    @property
-    def _file(self) -> Path:
-        return _token_file(self._data_dir, self.key)
-
-
-def _token_file(data_dir: Path, key: str) -> Path:
-    return data_dir / WRITERS / f"{key}.json"
-
-
-def _read_tokens(data_dir: Path, key: str) -> tuple[LeaseToken | None, LeaseToken | None]:
-    """Returns the last token recorded in this directory, and the last one of the acquisition before."""
-    try:
-        saved = json.loads(_token_file(data_dir, key).read_text(encoding="utf-8"))
-        if saved["folder"] != data_dir_inode(data_dir):
-            return None, None
-        return parse_token(saved["sign"]), parse_token(saved.get("previous", ""))
-    except (OSError, ValueError, KeyError, TypeError):
-        return None, None  # missing, or truncated by a crash: the server has to wait
-
-
-def _is_renewal_of(token: LeaseToken, saved: LeaseToken | None) -> bool:
-    if saved is None or (saved.epoch, saved.writer) != (token.epoch, token.writer):
-        return False
-    return -MAX_UNSTORED_RENEWALS <= token.renewal - saved.renewal <= MAX_MISSED_RENEWALS
-
-
-def save_token(data_dir: Path, key: str, token: str) -> None:
-    """Records a lease token in a data directory. `key` is `LastToken.key`."""
-    file = _token_file(data_dir, key)
-    file.parent.mkdir(mode=0o700, exist_ok=True)
-    last, previous = _read_tokens(data_dir, key)
-    if last is not None and last.writer not in token:
-        previous = last
-    saved = {"folder": data_dir_inode(data_dir), "sign": token, "previous": "" if previous is None else previous.name}
-    write_atomically(file, json.dumps(saved).encode(), sync=False)
-
-
-def data_dir_inode(data_dir: Path) -> int:
-    """Returns the inode of the lock file, which distinguishes a data directory from its copies."""
-    return (data_dir / "lock").stat().st_ino
 
 
 def check_lease(vault: Vault, data_dir: Path, known: str = "") -> str:
@@ -171,7 +82,7 @@ def check_lease(vault: Vault, data_dir: Path, known: str = "") -> str:
         return ""
     newest = tokens[-1]
     is_mine = mine is not None and (newest.epoch, newest.writer) == (mine.epoch, mine.writer)
-    if not is_mine and not LastToken(data_dir, vault.label()).matches_any(newest):
+    if not is_mine and not LastToken(data_dir, vault.label()).matches(newest):
         raise LeaseHeld(
             f"{_describe_holder(vault, newest)} writes into the vault {vault.url}, so this one does not.", True
         )
@@ -225,6 +136,7 @@ class WriterLease:
         self._identity = {"host": socket.gethostname(), "data_dir": str(data_dir)}
         self._own_token: LeaseToken | None = None
         self._own_text = b""
+        self._stored: LeaseToken | None = None  # this cluster's last token that was seen in the vault
         self._confirmed: tuple[LeaseToken, bytes] | None = None  # the last token known to be stored and the newest
         self._renewed_s = self._reported_s = 0.0
         self._seen: list[str] = []  # the vault's listing at the last poll while waiting
@@ -246,15 +158,17 @@ class WriterLease:
         tokens = list_tokens(self._vault)
         last = tokens[-1] if tokens else None
         waits = last is None or not self._last_token.matches(last)
+        self._stored = None if waits else last
         if waits:
             waits = self._wait_until_idle(last)
         self._confirmed = None
-        token = LeaseToken(1 if last is None else last.epoch + 1, secrets.token_hex(8), 0)
+        epoch = max(0 if last is None else last.epoch, self._last_token.last_epoch())  # members keep the greatest
+        token = LeaseToken(epoch + 1, secrets.token_hex(8), 0)
         self._replace_token(token, VISIBILITY_DELAY_S if waits else 0)
         return waits
 
     def is_last_writer(self) -> bool:
-        """Whether this server or the previous leader wrote the newest token."""
+        """Whether this server or another member wrote the newest token."""
         tokens = list_tokens(self._vault)
         return bool(tokens) and self._last_token.matches(tokens[-1])
 
@@ -341,7 +255,7 @@ class WriterLease:
         if delay_s:
             self._sleep(delay_s)
         older = [one for one in self._check_not_superseded() if one < token]
-        self._confirmed = (token, self._own_text)
+        self._confirmed, self._stored = (token, self._own_text), token
         self._vault.delete_many(one.name for one in older)
         self._renewed_s = written_s
 
@@ -350,7 +264,7 @@ class WriterLease:
         self._reported_s = self._seconds()
 
     def _put_token(self, token: LeaseToken) -> None:
-        self._last_token.save(token)
+        self._last_token.save(token, self._stored)
         self._report(token)
         self._renewed_s = -inf  # until this token is confirmed
         self._own_token = token  # set first: the token may be stored even if the write fails
@@ -376,8 +290,9 @@ class WriterLease:
 
     def _yield_to_clone(self) -> NoReturn:
         """Gives up the lease to a clone of this server, which has written the same token."""
-        self._own_token = self._confirmed = None
-        self._last_token.delete()
+        token, self._own_token, self._confirmed = self._own_token, None, None
+        assert token is not None
+        self._last_token.disown(token)
         raise LeaseHeld(
             f"A clone of this server, with the same data directory, writes into the vault {self._vault.url}.", True
         )

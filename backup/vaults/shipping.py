@@ -11,7 +11,7 @@ The two threads share only the `SegmentListing`, and neither waits for the other
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from math import inf
 from typing import Final
@@ -20,7 +20,8 @@ from rewinddb.backup.vaults.access import prepare_for_writing
 from rewinddb.backup.vaults.compaction import Compactor, HistoryMismatch
 from rewinddb.backup.vaults.compaction_plan import is_large
 from rewinddb.backup.vaults.filter_writer import FilterWriter
-from rewinddb.backup.vaults.lease import AS_NEW_CLUSTER_HINT, IDLE_RENEW_INTERVAL_S, RENEW_INTERVAL_S
+from rewinddb.backup.vaults.lease import AS_NEW_CLUSTER_HINT
+from rewinddb.backup.vaults.lease_tokens import IDLE_RENEW_INTERVAL_S, RENEW_INTERVAL_S
 from rewinddb.backup.vaults.log_repair import LogRepair
 from rewinddb.backup.vaults.manifest import SliceName
 from rewinddb.backup.vaults.plan import IdleMark
@@ -34,6 +35,7 @@ from rewinddb.backup.vaults.write_guard import Lease, WriteGuard
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.wal.log_tail import Known, LogTail
+from rewinddb.wal.record import Record
 
 SEGMENT_BYTES: Final = 4 << 20
 
@@ -151,13 +153,16 @@ class Shipper:
                 f"{AS_NEW_CLUSTER_HINT}",
             )
 
-    def ship(self, known: Known) -> ShippedSegment | None:
+    def ship(self, known: Known, fetched: Sequence[Record] = ()) -> ShippedSegment | None:
         """Archives the next segment of committed entries. Returns None if there are none.
 
-        Raises EntriesGone if they were already released from the WAL; `skip_to` then resumes after the gap.
+        Raises EntriesGone if the WAL begins later, unless they were `fetched` from another member. `skip_to` then
+        resumes after the gap.
         """
         if self._in_flight is None:
-            records = self._tail.read(self.shipped_index + 1, known, self._slice_bytes)
+            first = self.shipped_index + 1
+            is_fetched = fetched and all(record.log_index == at for at, record in enumerate(fetched, first))
+            records = fetched if is_fetched else self._tail.read(first, known, self._slice_bytes)
             if not records:
                 return None
             self._in_flight = seal_records(self._vault, self._cluster_id, records, self.shipped_ms)

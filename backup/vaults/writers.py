@@ -11,7 +11,8 @@ from typing import ClassVar
 from msgspec import Struct
 
 from rewinddb.backup.vaults.access import check_still_mounted
-from rewinddb.backup.vaults.lease import RENEW_INTERVAL_S, check_lease
+from rewinddb.backup.vaults.lease import check_lease
+from rewinddb.backup.vaults.lease_tokens import RENEW_INTERVAL_S
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import check_keys
 from rewinddb.backup.vaults.writable import WritableVault

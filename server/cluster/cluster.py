@@ -222,6 +222,11 @@ class Cluster:
         conf = self.conf
         return conf.voters == (self.member_id,) and not conf.voters_outgoing
 
+    @property
+    def is_standalone(self) -> bool:
+        """Whether the cluster has never had another member."""
+        return self._documents.keys() <= {self.member_id}
+
     def has_known_leader(self) -> bool:
         """Whether this server has known a leader, possibly itself, since it started."""
         return self._previous_leader is not None

@@ -65,7 +65,7 @@ class WorkerFailed(RewindError):
 
 
 class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):
-    """One worker process. `done` fires with its result, or fails with WorkerFailed."""
+    """One worker process. `done` fires with its result or with WorkerFailed. Cancelling `done` kills the process."""
 
     def __init__(
         self,
@@ -74,7 +74,7 @@ class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):
         on_event: Callable[[EventT], object],
         on_progress: Callable[[Progress], object],
     ) -> None:
-        self.done: Deferred[ResultT] = Deferred()
+        self.done: Deferred[ResultT] = Deferred(lambda _: self.kill("Its result is no longer needed."))
         self.last_output_s = launcher.seconds()
         self._launcher = launcher
         self._types = message_types(request.__class__)
@@ -166,6 +166,8 @@ class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):
         if self._stderr:
             log.warning("a worker process wrote to stderr: %s", self._stderr.decode("utf-8", "replace").strip())
         code = None if self._transport is None else self._transport.get_returncode()
+        if self.done.called:
+            return  # it was cancelled
         if self._failure is not None:
             self.done.errback(self._failure)
         elif self._result is msgspec.UNSET or code != 0:

@@ -16,7 +16,7 @@ from typing import Any, Final, Generic, Self, TypeVar
 from uuid import uuid4
 
 from msgspec import UNSET, UnsetType
-from twisted.internet.defer import ensureDeferred
+from twisted.internet.defer import CancelledError, Deferred, ensureDeferred
 from twisted.python.failure import Failure
 
 from rewinddb.model.catalog import Catalog
@@ -79,6 +79,7 @@ class JobDocument(Document, frozen=True, kw_only=True):
         return reason
 
 
+T = TypeVar("T")
 JobT = TypeVar("JobT", bound=JobDocument)
 
 
@@ -133,6 +134,26 @@ class Job(Generic[JobT]):
         self._queue.cancel_if_lost(self, self._queue.documents.catalog())
         if self.cancelled:
             raise RewindError(self.cancelled)
+
+    async def wait_for(self, work: Deferred[T] | Coroutine[Any, Any, T], *, keeps_running: bool = False) -> T:
+        """Returns the result of `work`. Raises RewindError as soon as the job is cancelled.
+
+        That cancels the work too, unless it `keeps_running`, as any work must that writes to the log.
+        """
+        result = started = ensureDeferred(work)
+        if keeps_running:
+            result = Deferred()
+            started.chainDeferred(result)
+        self.on_cancel = lambda reason: result.cancel()
+        if self.cancelled:
+            result.cancel()
+        try:
+            return await result
+        except CancelledError:
+            self.check_cancelled()
+            raise
+        finally:
+            self.on_cancel = None
 
     def disable_cancel(self) -> None:
         """Marks the point of no return, after which the row cannot be deleted. Raises RewindError if cancelled."""

@@ -12,7 +12,7 @@ from rewinddb.backup.vaults.erasure_list import add_erasures
 from rewinddb.backup.vaults.holds import hold
 from rewinddb.backup.vaults.inventory import list_vault
 from rewinddb.backup.vaults.key_filters import build_filter, filter_name
-from rewinddb.backup.vaults.lease import LeaseToken
+from rewinddb.backup.vaults.lease_tokens import LeaseToken
 from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.recovery_target import LogWalk, parse_recovery_target
 from rewinddb.backup.vaults.retention import RetentionPolicy

@@ -28,7 +28,8 @@ from rewinddb.backup.vault_requests import (
 )
 from rewinddb.backup.vaults.access import VaultAccess, VaultMissing, VaultRef
 from rewinddb.backup.vaults.holds import hold, release
-from rewinddb.backup.vaults.lease import RENEW_INTERVAL_S, LeaseHeld, LeaseToken
+from rewinddb.backup.vaults.lease import LeaseHeld
+from rewinddb.backup.vaults.lease_tokens import RENEW_INTERVAL_S, LeaseToken
 from rewinddb.backup.vaults.manifest import CaptureRequest, image_name
 from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.retention import DAY_MS, RetentionPolicy, StillRequired

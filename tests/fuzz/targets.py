@@ -218,7 +218,7 @@ def wal_segment(directory):
 def vault_objects(directory):
     from rewinddb.backup.recovery.checkpoints import parse_checkpoint_name
     from rewinddb.backup.vaults import manifest, sealing
-    from rewinddb.backup.vaults.lease import parse_token
+    from rewinddb.backup.vaults.lease_tokens import parse_token
     from rewinddb.backup.vaults.vault import LABEL
 
     vault, keyring = OfflineVault(f"file://{directory}"), sealing.Keyring([bytes(32)])

@@ -63,7 +63,7 @@ class ListDelivery:
                 erasures=list(self._documents.all(ERASURE_LIST).values()),
             )
             try:
-                await backups.tasks.wait_for(backups.launcher.start(request))
+                await backups.tasks.run(request)
             except RewindError as error:
                 if not delivery.error:
                     log.warning("the erasure list could not be written to vault %s: %s", vault.name, error)

@@ -15,7 +15,7 @@ from twisted.internet.defer import DeferredLock
 from rewinddb.backup.recovery.history_source import HistorySource, SimpleHistoryRequest
 from rewinddb.backup.service.erasure.job_rows import scrub_jobs
 from rewinddb.backup.service.erasure.key_versions import CountVersions
-from rewinddb.backup.service.erasure.past_tables import FindTables, PastTables, derived_index
+from rewinddb.backup.service.erasure.past_tables import FindTables, PastTables, UnreadHistory, derived_index
 from rewinddb.backup.service.erasure.related_tables import Coverage, TableGraph
 from rewinddb.backup.service.erasure.request import ErasureJob
 from rewinddb.backup.service.service import BackupService
@@ -31,6 +31,7 @@ from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.queue import Job, JobQueue
 
 POLL_S: Final = 0.05
+MAX_HOLD_S: Final = 2.0
 SCAN_ROWS: Final = 500
 INHERITED_QUERY: Final = "erasure on the server of this branch"  # the query text in the log
 
@@ -55,49 +56,65 @@ class Eraser:
 
     @asynccontextmanager
     async def holding(self, *queues: JobQueue[Any], check: Callable[[], None] = lambda: None) -> AsyncIterator[None]:
-        """Waits for the running jobs of the queues, calling `check` meanwhile, and keeps others from starting."""
-        for queue in queues:
-            queue.holds += 1
-        try:
-            while any(queue.running is not None for queue in queues):
-                check()
-                await self._backups.context.sleeper.sleep(POLL_S)
-            yield
-        finally:
+        """Waits for the running jobs of the queues, calling `check` meanwhile, and keeps others from starting.
+
+        A running job may be waiting for a vault, so it delays those of the other queues by MAX_HOLD_S at most.
+        """
+        context = self._backups.context
+        while True:
+            until_s = context.launcher.seconds() + MAX_HOLD_S
             for queue in queues:
-                queue.holds -= 1
+                queue.holds += 1
+            try:
+                while any(queue.running for queue in queues) and context.launcher.seconds() < until_s:
+                    check()
+                    await context.sleeper.sleep(POLL_S)
+                if not any(queue.running for queue in queues):
+                    yield
+                    return
+            finally:
+                for queue in queues:
+                    queue.holds -= 1
+            for queue in queues:
+                queue.tick()
 
     async def read_tables(self) -> PastTables:
         log_index = self._server.node.applied_index
-        found, unread = await self._read_history(FindTables(derived_index=derived_index(self._server.machine.catalog)))
-        return PastTables([seen for tables in found for seen in tables], log_index, unread)
+        found, errors = await self._read_history(FindTables(derived_index=derived_index(self._server.machine.catalog)))
+        return PastTables([seen for tables in found for seen in tables], log_index, errors)
 
     async def count_versions(
-        self, table_ids: Collection[int], keys: Collection[bytes]
+        self, table_ids: Collection[int], keys: Collection[bytes], skips: Callable[[str], bool]
     ) -> tuple[dict[tuple[int, bytes], int], list[str]]:
         """Returns the versions by (table ID, key), and an error message for each source that cannot be read."""
-        found, unread = await self._read_history(CountVersions(table_ids=frozenset(table_ids), keys=frozenset(keys)))
+        request = CountVersions(table_ids=frozenset(table_ids), keys=frozenset(keys))
+        found, errors = await self._read_history(request, skips)
         ascending = sorted((one for counts in found for one in counts), key=lambda one: one[2])
-        return {(table_id, key): count for table_id, key, count in ascending}, unread
+        return {(table_id, key): count for table_id, key, count in ascending}, [one.message for one in errors]
 
-    async def _read_history(self, request: SimpleHistoryRequest[T]) -> tuple[list[T], list[str]]:
-        """Returns the result for every source of history, and an error message for each that cannot be read."""
+    async def _read_history(
+        self, request: SimpleHistoryRequest[T], skips: Callable[[str], bool] = lambda vault: False
+    ) -> tuple[list[T], list[UnreadHistory]]:
+        """Returns the result for each source of history, and those that cannot be read. `skips` gets a vault's name."""
         history = self._backups.history
         results: list[T] = []
-        errors: list[str] = []
+        errors: list[UnreadHistory] = []
         await history.wait_until_readable(self._server.node.applied_index)
-        *vaults, local = await history.sources(())
 
         async def attempt(name: str, source: HistorySource) -> T:
-            return await self._backups.launcher.start(replace(request, source=source)).done
+            worker = history.start(replace(request, source=source))
+            return await (worker.done if source.vault is None else self._backups.tasks.wait_for(worker))
 
-        for named in (*vaults, local):
-            if named is local and len(errors) < len(vaults):
-                break  # each vault is read together with the local history
+        for named in await history.sources(()):
+            vault = None if named.source.vault is None else named.source.vault.access.name
+            if vault is None and results:
+                break  # the local history comes last, and each vault is read together with it
+            if vault is not None and skips(vault):
+                continue
             try:
                 results.append(await history.try_sources([named], attempt))
             except WorkerFailed as error:
-                errors.append(f"The history in {named.name} could not be read: {error.message}")
+                errors.append(UnreadHistory(vault, f"The history in {named.name} could not be read: {error.message}"))
         return results, errors
 
     async def commit(
@@ -146,7 +163,7 @@ class Eraser:
             async with self.holding(backups.restore_queue, backups.undo_queue):
                 past = await self.read_tables()
                 if past.unread:
-                    raise RewindError(past.unread[0])
+                    raise RewindError(past.unread[0].message)
                 planned = await server.fibers.run_task(lambda: self._plan_inherited(past, missing))
                 await self.commit(past, lambda graph: planned, WritingQuery("", "", INHERITED_QUERY), None)
 

@@ -35,7 +35,7 @@ from rewinddb.model.origin import is_catalog_mark
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.server.jobs.pipe import SimplePipe
-from rewinddb.server.jobs.queue import RUNNING
+from rewinddb.server.jobs.queue import RUNNING, SUCCESSFUL
 
 DERIVED_KEY: Final = "derived"
 
@@ -218,12 +218,22 @@ def _restored_as(job: RestoreJob, name: TableName) -> TableName | None:
     return None
 
 
+class UnreadHistory(NamedTuple):
+    """A source of history that could not be read: the named vault, or this server's own."""
+
+    vault: str | None
+    message: str
+
+
 class PastTables(NamedTuple):
-    """The results of `FindTables` for all sources of history, and an error message for each that cannot be read."""
+    """The results of `FindTables` for all sources of history, and the sources that cannot be read."""
 
     seen: list[SeenTable]
     log_index: int
-    unread: list[str]
+    unread: list[UnreadHistory]
+
+    def is_unread(self, vault: str) -> bool:
+        return any(one.vault == vault for one in self.unread)
 
     def records(self, catalog: Catalog) -> dict[int, TableRecord]:
         """Returns by ID all tables that the catalog or the history knows."""
@@ -236,6 +246,8 @@ class PastTables(NamedTuple):
                 known = records.get(table.table_id)
                 record = known if known is not None and known.uuid == table.uuid else record_of(catalog, table)
                 records[table.table_id] = record.named(str(table_name(catalog, table)))
+        for table_id in set(_filled_without_trace(catalog, records)):
+            records[table_id] = replace(records[table_id], has_unknown_source=True)
         return records
 
     def effects(self, catalog: Catalog, records: Mapping[int, TableRecord]) -> Iterator[Effect]:
@@ -254,6 +266,25 @@ class PastTables(NamedTuple):
 def derived_index(catalog: Catalog) -> int:
     derivation = DERIVATION.get(catalog, DERIVED_KEY)
     return 0 if derivation is None else derivation.log_index
+
+
+def _filled_without_trace(catalog: Catalog, records: Mapping[int, TableRecord]) -> Iterator[int]:
+    """Yields the tables that an earlier release may have copied rows into, if only the job's row is left to show it."""
+    by_name: dict[str, list[TableRecord]] = {}
+    for record in records.values():
+        for name in record.names:
+            by_name.setdefault(name, []).append(record)
+    for job in RESTORES.all(catalog).values():
+        has_copied = job.keys and len(job.not_there or ()) < len(job.keys) and job.state == SUCCESSFUL
+        for name in job.restored if has_copied and not job.dry_run else ():
+            targets = by_name.get(name, [])
+            is_in_place = any(table in one.names for one in targets for table in job.tables)
+            if not is_in_place and not any(source.as_of == job.log_index for one in targets for source in one.sources):
+                yield from (one.table_id for one in targets)
+    for undo in UNDOS.all(catalog).values():
+        targets = by_name.get(undo.into, []) if undo.into and undo.into_from and not undo.dry_run else []
+        if undo.undo and not any(source.uuid == undo.into_from for one in targets for source in one.sources):
+            yield from (one.table_id for one in targets)
 
 
 def _merge(known: TableRecord, seen: SeenTable) -> TableRecord:

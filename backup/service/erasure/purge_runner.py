@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Final
-from uuid import uuid4
 
 from twisted.internet.defer import Deferred
 
-from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, VaultDocument, default_backup_name
+from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, VaultDocument, new_backup
 from rewinddb.backup.service.erasure.eraser import Eraser
 from rewinddb.backup.service.erasure.member import PURGE_KEY, PURGES, MemberErasures, PurgeRequest
 from rewinddb.backup.service.erasure.request import ErasureJob
@@ -23,7 +22,7 @@ from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.server.context import ServerContext
-from rewinddb.server.jobs.documents import Timestamp, ignore_logged_failure
+from rewinddb.server.jobs.documents import ignore_logged_failure
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job
 
 POLL_S: Final = 0.1
@@ -46,16 +45,16 @@ class PurgeRunner:
             return
         async with self._eraser.holding(backups.task_queue, check=job.check_cancelled):  # tasks copy old backups
             job.row = replace(job.row, phase="taking a full backup")
-            backup = await self._back_up(job.row, vaults)
+            backup = await self._back_up(job, vaults)
             job.row = replace(job.row, phase="deleting older history")
             for vault in vaults:
                 await self._wait_for_archiving(job, vault, backup.log_index or 0)
-                await self._purge(vault, backup)
+                await self._purge(job, vault, backup)
             with backups.archiving_stopped():  # it may have merged deleted segments meanwhile
                 for vault in vaults:
-                    await self._purge(vault, backup)
+                    await self._purge(job, vault, backup)
         for vault in vaults:
-            await backups.tasks.refresh_listing(vault)
+            await job.wait_for(backups.tasks.refresh_listing(vault), keeps_running=True)
 
     async def request_of_members(self, log_index: int) -> None:
         request = PurgeRequest(log_index=log_index, members=sorted(self._member.names()))
@@ -81,22 +80,14 @@ class PurgeRunner:
             if vault.noted_index < needed <= (archived := self._archived_index(vault)):
                 yield VAULTS.put(catalog, key, replace(vault, noted_index=archived))
 
-    async def _back_up(self, erasure: ErasureJob, vaults: Sequence[VaultDocument]) -> BackupJob:
-        now_ms = self._documents.now_ms()
-        queued = BackupJob(
-            id=str(uuid4()),
-            name=default_backup_name((), (), now_ms),
-            requested=Timestamp.at(now_ms),
-            requested_by=erasure.requested_by,
-            vaults=[vault.name for vault in vaults],
-            full=True,
-        )
+    async def _back_up(self, job: Job[ErasureJob], vaults: Sequence[VaultDocument]) -> BackupJob:
+        queued = new_backup([vault.name for vault in vaults], self._documents.now_ms(), job.row.requested_by)
         await self._documents.change(lambda catalog: [BACKUPS.put(catalog, queued.id, queued)])
         ended: Deferred[BackupJob] = Deferred()
         self._backups.backup_queue.when_done(
             queued.id, lambda error, row=None: ended.errback(error) if error else ended.callback(row)
         )
-        backup = await ended
+        backup = await job.wait_for(ended)
         if backup.state != SUCCESSFUL or len(backup.images) < len(vaults):
             raise RewindError(f"The new backup failed: {backup.error or '; '.join(backup.warnings or ())}")
         return backup
@@ -119,9 +110,9 @@ class PurgeRunner:
         status = self._backups.archiver.statuses.get(vault.id)
         return 0 if status is None else status.shipped_index or 0
 
-    async def _purge(self, vault: VaultDocument, backup: BackupJob) -> None:
+    async def _purge(self, job: Job[ErasureJob], vault: VaultDocument, backup: BackupJob) -> None:
         backups = self._backups
         ref = VaultRef(vault.access, True, backups.context.cluster_id)
         request = PurgeVault(vault=ref, writer=ServerJob(backups.context.data_dir), image=backup.images[0].image)
-        deleted = await backups.tasks.wait_for(backups.launcher.start(request))
+        deleted = await job.wait_for(backups.tasks.run(request))
         await self._documents.change(partial(mark_expired, vault.name, deleted))

@@ -14,7 +14,7 @@ from enum import Enum, auto
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.erasure import Erasure, KeyDigests, keyed_digest
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.lineage import Source, TableRecord
+from rewinddb.model.lineage import Provenance, Source, TableRecord
 from rewinddb.reql.historical_permissions import DROPPED_GRANTS, latest_successor
 
 Carries = Callable[[Source], bool]
@@ -218,10 +218,13 @@ class TableGraph:
 
     def _undecided(self, covered: Collection[int], primary_key: str) -> Iterator[int]:
         """Yields the tables between which and the covered ones an earlier release may have copied rows unrecorded."""
-        last_filled = max((one for one in covered if self.records[one].has_unknown_source), default=0)
-        is_complete = all(self.records[one].is_complete for one in covered)
+        untraced = [one for one in covered if self.records[one].provenance is not Provenance.RECORDED]
+        first, last_untraced = min(covered, default=0), max(untraced, default=0)  # a copy has the greater ID
         for table_id, record in self.records.items():
-            is_unknown = table_id < last_filled or record.has_unknown_source or not (is_complete or record.is_complete)
+            may_be_copy = record.provenance is Provenance.UNKNOWN_SOURCE or (
+                record.provenance is Provenance.UNKNOWN_CREATION and table_id > first
+            )
+            is_unknown = may_be_copy or table_id < last_untraced
             if is_unknown and record.primary_key == primary_key:
                 yield table_id
 

@@ -3,14 +3,15 @@
     find the tables ──► erase ──► check every vault and member ──► purge the vaults ──► purge the members
 
 A job succeeds only after every vault has returned the list and every member has confirmed. If it fails after the
-second step, the rows stay erased, and vaults and members get the list when they return.
+second step, the rows stay erased, and vaults and members get the list when they return. Restores and undos are held
+only during the second step, which uses no vault.
 """
 
 from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import nullcontext
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -41,6 +42,15 @@ MEMBER_TIMEOUT_S: Final = 10.0  # without a status report
 KEYS_LOST: Final = "Nothing was erased: the leader that had the keys stopped or stepped down."
 
 
+@dataclass(slots=True)
+class _CountedVersions:
+    """The results of `Eraser.count_versions` for the tables that were searched so far."""
+
+    table_ids: set[int] = field(default_factory=set)
+    versions: dict[tuple[int, bytes], int] = field(default_factory=dict)
+    errors: list[str] = field(default_factory=list)
+
+
 class ErasureRunner:
     """`keys` has the keys of the jobs that have not started, by job ID."""
 
@@ -59,24 +69,29 @@ class ErasureRunner:
         if keys is None:
             raise RewindError(KEYS_LOST, "Run it again.")
         backups, row = self._backups, job.row
-        job.row = replace(row, phase="waiting for restores and undos")
-        held = self._eraser.holding(backups.restore_queue, backups.undo_queue, check=job.check_cancelled)
-        async with nullcontext() if row.dry_run else held:
-            job.row = replace(row, phase="finding the tables")
-            past = await self._eraser.read_tables()
-            for vault in self._documents.all(VAULTS).values():
-                await backups.tasks.refresh_listing(vault)
-            covered, named = await self._preview(job, past, keys)
+        job.row = replace(row, phase="finding the tables")
+        past = await job.wait_for(self._eraser.read_tables())
+        unread = [one.message for one in past.unread]
+        for vault in self._documents.all(VAULTS).values():
+            if not past.is_unread(vault.name):
+                await job.wait_for(backups.tasks.refresh_listing(vault), keeps_running=True)
+        counted = _CountedVersions()
+        covered, _ = await self._preview(job, past, keys, counted, past.is_unread)
+        if row.purge:
+            self._check_purge([*unread, *await self._wait_for_room(job, covered)])
+        if row.dry_run:
+            return replace(job.row, phase=None, warnings=[*job.row.warnings, *unread])
+        job.row = replace(job.row, phase="waiting for restores and undos")
+        async with self._eraser.holding(backups.restore_queue, backups.undo_queue, check=job.check_cancelled):
+            _, named = await self._preview(job, past, keys, counted, lambda vault: True)  # they may have made copies
             if row.purge:
-                self._check_purge([*past.unread, *await self._wait_for_room(job, covered)])
-            if row.dry_run:
-                return replace(job.row, phase=None, warnings=[*job.row.warnings, *past.unread])
+                self._check_purge([])
             job.check_cancelled()
             query = WritingQuery(row.requested_by, row.requested_from, f"erase {_subject(row)}")
             log_index = await self._eraser.commit(past, partial(self._plan, row, keys, named), query, job)
         job.row = replace(job.row, log_index=log_index, phase="checking vaults and members")
         try:
-            await self._check(job, log_index, past.unread)
+            await self._check(job, log_index, unread)
             if row.purge:
                 await self._purge(job, log_index)
         except RewindError:
@@ -105,9 +120,17 @@ class ErasureRunner:
         return planned
 
     async def _preview(
-        self, job: Job[ErasureJob], past: PastTables, keys: Sequence[bytes]
+        self,
+        job: Job[ErasureJob],
+        past: PastTables,
+        keys: Sequence[bytes],
+        counted: _CountedVersions,
+        skips: Callable[[str], bool],
     ) -> tuple[set[int], set[int]]:
-        """Describes the erasure in the job's row. Returns the IDs of the covered tables, and of the named ones."""
+        """Describes the erasure in the job's row. Returns the IDs of the covered tables, and of the named ones.
+
+        Tables that are not in `counted` yet are searched in the history, except in the vaults that it `skips`.
+        """
         row, data = job.row, self._server.replica
         graph = TableGraph(past.records(data.catalog), data.catalog)
         planned = self._cover(row, keys, graph)
@@ -115,10 +138,14 @@ class ErasureRunner:
         for reason in filter(None, map(data.read_only.reasons.get, covered)):
             raise RewindError(reason)
         searched = covered.union(*(coverage.spared for coverage in planned))
-        job.row = replace(row, phase="counting the versions")
-        versions, unread = await self._eraser.count_versions(searched, keys)
+        if new := searched - counted.table_ids:
+            job.row = replace(row, phase="counting the versions")
+            versions, errors = await job.wait_for(self._eraser.count_versions(new, keys, skips))
+            counted.table_ids |= new
+            counted.versions |= versions
+            counted.errors += errors
         current = await self._server.fibers.run_task(lambda: set(self._current_rows(searched, keys)))
-        findings = Findings(graph, planned, keys, versions, current)
+        findings = Findings(graph, planned, keys, counted.versions, current)
         row = findings.describe(row, ErasureList(self._documents.all(ERASURE_LIST).values()))
         others = [one for vault in self._documents.all(VAULTS).values() for one in remains.of_earlier_clusters(vault)]
         window = self._backups.recovery_window()
@@ -126,7 +153,7 @@ class ErasureRunner:
             row,
             warnings=[
                 *row.warnings,
-                *(f"Versions may be missing from the counts. {error}" for error in unread if not past.unread),
+                *(f"Versions may be missing from the counts. {error}" for error in counted.errors if not past.unread),
                 *(f"A restore from {one.what} still returns the rows." for one in others),
             ],
             remains=others if row.purge else list(self._remains()),
@@ -194,7 +221,7 @@ class ErasureRunner:
     async def _check(self, job: Job[ErasureJob], log_index: int, unread: Sequence[str]) -> None:
         problems = []
         for vault in self._documents.all(VAULTS).values():
-            if error := await self.delivery.deliver(vault):
+            if error := await job.wait_for(self.delivery.deliver(vault), keeps_running=True):
                 problems.append(f"Vault {vault.name} gets the erasure list when it is available again: {error}")
         await self._wait_for_members(job, log_index, lambda state: state.erased_index, problems)
         if problems or unread:

@@ -5,27 +5,23 @@ from __future__ import annotations
 import time
 
 from rewinddb.backup.images.purge import purge_before
-from rewinddb.backup.vaults.access import VaultRef, claim_if_new
+from rewinddb.backup.vault_requests import WriteRequest
+from rewinddb.backup.vaults.access import claim_if_new
 from rewinddb.backup.vaults.erasure_list import add_erasures
-from rewinddb.backup.vaults.writers import ServerJob, writing_to
+from rewinddb.backup.vaults.writers import writing_to
 from rewinddb.model.erasure import Erasure
-from rewinddb.server.jobs.messages import SimpleRequest
 from rewinddb.server.jobs.pipe import SimplePipe
 
 
-class StoreErasures(SimpleRequest[None], tag="store_erasures", frozen=True, kw_only=True):
+class StoreErasures(WriteRequest[None], tag="store_erasures", frozen=True, kw_only=True):
     """Makes sure that a vault has all erasures of the cluster `vault.cluster_id`."""
 
-    vault: VaultRef
-    writer: ServerJob
     erasures: list[Erasure]
 
 
-class PurgeVault(SimpleRequest[list[str]], tag="purge_vault", frozen=True, kw_only=True):
+class PurgeVault(WriteRequest[list[str]], tag="purge_vault", frozen=True, kw_only=True):
     """Deletes everything before the full backup `image`. Returns the names of the deleted base backups."""
 
-    vault: VaultRef
-    writer: ServerJob
     image: str
 
 

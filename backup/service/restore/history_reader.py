@@ -15,11 +15,12 @@ from typing import Final, NamedTuple, TypeVar
 from twisted.internet.defer import Deferred
 
 from rewinddb.backup.recovery.checkpoints import CheckpointDeleted
-from rewinddb.backup.recovery.history_source import HistorySource, SimpleHistoryRequest
+from rewinddb.backup.recovery.history_source import HistoryRequest, HistorySource, SimpleHistoryRequest
 from rewinddb.backup.recovery.local_log import LocalLogInfo, LogSegmentReleased
 from rewinddb.backup.service.archiver import OK, STARTING, Archiver, LogState
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, VaultDocument
+from rewinddb.backup.service.vault_probe import kill_if_vault_hangs
 from rewinddb.backup.vault_requests import ListVault
 from rewinddb.backup.vaults.access import VaultAccess, VaultRef
 from rewinddb.backup.vaults.inventory import VaultListing
@@ -31,7 +32,8 @@ from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
 from rewinddb.server.jobs.documents import SystemDocuments
-from rewinddb.server.jobs.launcher import WorkerFailed, WorkerLauncher
+from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher
+from rewinddb.server.jobs.messages import CommandT, EventT, Progress
 from rewinddb.server.jobs.sleeper import Sleeper
 
 log = logging.getLogger("rewinddb.backup")
@@ -93,12 +95,24 @@ class HistoryReader:
         """Runs a request on the best source that has the recovery targets, or the whole history if there are none."""
 
         def attempt(name: str, source: HistorySource) -> Deferred[T]:
-            return self._launcher.start(replace(request, source=source)).done
+            return self.start(replace(request, source=source)).done
 
         async def run() -> T:
             return await self.try_sources(await self.sources(targets), attempt)
 
         return Deferred.fromCoroutine(run())
+
+    def start(
+        self,
+        request: HistoryRequest[T, EventT, CommandT],
+        on_event: Callable[[EventT], object] = lambda event: None,
+        on_progress: Callable[[Progress], object] = lambda progress: None,
+    ) -> Worker[T, CommandT]:
+        """Starts a worker on the request's source. If that is a vault and it hangs, the source is blamed."""
+        worker = self._launcher.start(request, on_event, on_progress=on_progress)
+        if request.source.vault is not None:
+            kill_if_vault_hangs(self._launcher, worker, request.source.vault)
+        return worker
 
     def drop_fingerprint(self) -> tuple[int, int]:
         """A value that changes whenever a table is dropped: either there are fewer tables, or an ID was allocated."""
@@ -225,7 +239,9 @@ class HistoryReader:
         """Lists the named vault. Returns None if there is none."""
         for vault in self._documents.all(VAULTS).values():
             if vault.name == name:
-                return self._launcher.start(ListVault(vault=vault.ref)).done
+                worker = self._launcher.start(ListVault(vault=vault.ref))
+                kill_if_vault_hangs(self._launcher, worker, vault.ref)
+                return worker.done
         return None
 
     # -- sources

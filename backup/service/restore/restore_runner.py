@@ -132,7 +132,7 @@ class RestoreRunner:
         if not row.dry_run:
             return row
         if row.keys is None:
-            row = await self._preview_tables(row, targets, read)
+            row = await self._preview_tables(job, row, targets, read)
         else:
             row = replace(row, effects=[preview_documents(self._data, targets[0], read.documents)])
         return replace(row, phase="planned", rows=0, bytes=0, lines=found.lines)
@@ -198,7 +198,9 @@ class RestoreRunner:
             self._tables = None
             await receiver.close()
 
-    async def _preview_tables(self, row: RestoreJob, targets: Sequence[TableToRestore], read: TablesRead) -> RestoreJob:
+    async def _preview_tables(
+        self, job: Job[RestoreJob], row: RestoreJob, targets: Sequence[TableToRestore], read: TablesRead
+    ) -> RestoreJob:
         require_features(self._data, targets)
         for replaced in filter(None, [find_table(self._data.catalog, target.name) for target in targets]):
             await self._in_fiber(partial(self._data.previewing, replaced.table_id))  # it may be read-only
@@ -207,7 +209,7 @@ class RestoreRunner:
         else:
             names, first = [str(target.source.name) for target in targets], f"index:{read.log_index}"
             request = DiffTargets(first=first, second=LATEST, names=names, page=DiffPage(limit=0))
-            diff = await self._ports.history.run(request, first, LATEST)
+            diff = await job.wait_for(self._ports.history.run(request, first, LATEST))
             effects = [preview_table(self._data, target, diff.tables) for target in targets]
         return replace(row, effects=effects, opened=place_tables(self._data.catalog, targets).opened)
 

@@ -103,7 +103,7 @@ class RowReceiver(Generic[ResultT]):
             else:
                 self._on_other_event(event)
 
-        self._worker = worker = self._ports.launcher.start(request, on_event, on_progress=self._on_progress)
+        self._worker = worker = self._ports.history.start(request, on_event, on_progress=self._on_progress)
         self._job.on_cancel = worker.kill
         worker.done.addBoth(self._on_end)
         if is_watched:

@@ -1,8 +1,11 @@
 """Backups in a cluster: delegation, shared state and failover."""
 
+import msgspec
 import pytest
 from rethinkdb import r
+from twisted.internet.defer import ensureDeferred
 
+from rewinddb.backup.service import peer_log
 from rewinddb.backup.service.peers import LEASE_TOKEN_PREFIX
 from rewinddb.backup.vaults import archive_job
 from rewinddb.model.effect import Kind
@@ -150,3 +153,25 @@ def test_reelected_leader_drops_an_unfinished_restore(members):
     beta.apply((Kind.CREATE_DATABASE, SCRATCH_UUID + "1", f"{SCRATCH_NAME}1"))
     members.let_lead("alpha")
     alpha.until(lambda: scratch_databases(alpha.machine.catalog) == [])
+
+
+def test_log_is_fetched_from_a_member_that_returns_in_time(members):
+    leader, results = members.leader, []
+    last = leader.log.applied_index
+
+    def fetch(first):
+        ensureDeferred(leader.service.archiver.peer_log.fetch(first, first + 1)).addBoth(results.append)
+
+    fetch(last + 100)
+    leader.pass_time(4)
+    assert results == [b""], "no member has it"
+    members.is_cut = True
+    fetch(last - 1)
+    leader.pass_time(peer_log.FETCH_TIMEOUT_S - 5)
+    fetch(last - 1)
+    leader.pass_time(10)
+    members.is_cut = False
+    leader.pass_time(5)
+    _, timed_out, fetched = results
+    expected = [[one.raft_term, one.index, one.data] for one in leader.log.store.entries(last - 1, last + 1, 1 << 20)]
+    assert (timed_out, [record[1:] for record in msgspec.msgpack.decode(fetched)]) == (b"", expected)

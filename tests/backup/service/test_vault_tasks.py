@@ -86,7 +86,8 @@ def test_silent_worker_is_killed(server):
     _, done = server.start("verify", "main")
     server.runner.list_in_background(server.vault())
     server.clock.pump([1] * 60)
-    assert not any(worker.is_killed for worker in server.workers)
+    verification, listing, probe = server.workers
+    assert (verification.is_killed, listing.is_killed, probe.is_killed) == (False, True, True)
     server.advance(1)
     assert all(worker.is_killed for worker in server.workers)
     assert isinstance(outcome_of(done), RewindError) and server.inventory.listing(server.vault()) is None

@@ -23,7 +23,8 @@ from rewinddb.backup.vaults import archive_job, maintenance
 from rewinddb.backup.vaults.access import VaultAccess, VaultRef
 from rewinddb.backup.vaults.archive_job import ArchiveHost, ArchiveLoop, LocationInUse
 from rewinddb.backup.vaults.compaction import HistoryMismatch
-from rewinddb.backup.vaults.lease import MAX_MISSED_RENEWALS, LeaseHeld, LeaseToken, WriterLease, list_tokens
+from rewinddb.backup.vaults.lease import LeaseHeld, WriterLease, list_tokens
+from rewinddb.backup.vaults.lease_tokens import MAX_MISSED_RENEWALS, LeaseToken
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.sealing import Keyring, UnknownKey, key_id, new_key
 from rewinddb.backup.vaults.vault_contents import list_contents, list_marks, list_segments

@@ -13,22 +13,26 @@ from fsspec.implementations.memory import MemoryFileSystem
 from rewinddb.backup.vaults.access import VaultMissing
 from rewinddb.backup.vaults.lease import (
     CONTESTED_LEASE_TIMEOUT_S,
-    IDLE_RENEW_INTERVAL_S,
     LEASE_TIMEOUT_S,
     LEGACY_WRITER_TIMEOUT_S,
-    MAX_MISSED_RENEWALS,
-    MAX_UNSTORED_RENEWALS,
     POLL_INTERVAL_S,
-    RENEW_INTERVAL_S,
     VISIBILITY_DELAY_S,
-    LastToken,
     LeaseHeld,
-    LeaseToken,
     WriterLease,
     check_lease,
     list_tokens,
+)
+from rewinddb.backup.vaults.lease_tokens import (
+    IDLE_RENEW_INTERVAL_S,
+    MAX_MISSED_RENEWALS,
+    MAX_UNSTORED_RENEWALS,
+    RENEW_INTERVAL_S,
+    LastToken,
+    LeaseToken,
+    merge_token_records,
     parse_token,
     save_token,
+    token_records,
 )
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from tests.backup.faults import make_faulty
@@ -147,7 +151,7 @@ def test_copy_that_starts_immediately_waits_too(world, original):
 
 def test_snapshot_is_outdated_as_soon_if_the_holder_renews_rarely(world, monkeypatch):
     """A snapshot of the disk has the same inodes, so only its old token shows that it is a copy."""
-    monkeypatch.setattr("rewinddb.backup.vaults.lease.data_dir_inode", lambda folder: 7)
+    monkeypatch.setattr("rewinddb.backup.vaults.lease_tokens.data_dir_inode", lambda folder: 7)
     original = world.server(world.folder("a"))
     original.acquire()
     snapshot = world.server(world.copy("a", "b"))
@@ -343,7 +347,7 @@ def test_frozen_virtual_machine_writes_nothing_after_a_takeover(world, original)
 @pytest.mark.parametrize("lag", [0, 1, 3])
 def test_one_of_two_running_clones_keeps_the_lease(world, lag, monkeypatch):
     """A running virtual machine was cloned, with its inodes and the server's memory."""
-    monkeypatch.setattr("rewinddb.backup.vaults.lease.data_dir_inode", lambda folder: 7)
+    monkeypatch.setattr("rewinddb.backup.vaults.lease_tokens.data_dir_inode", lambda folder: 7)
     original = world.server(world.folder("a"))
     original.acquire()
     clone = copy.copy(original)
@@ -366,7 +370,7 @@ def test_one_of_two_running_clones_keeps_the_lease(world, lag, monkeypatch):
 @pytest.mark.parametrize("is_refused", [True, False])
 def test_clones_that_write_the_same_token_leave_one_holder(world, monkeypatch, is_refused):
     """Some stores refuse the second token of that name; in others it replaces the first."""
-    monkeypatch.setattr("rewinddb.backup.vaults.lease.data_dir_inode", lambda folder: 7)
+    monkeypatch.setattr("rewinddb.backup.vaults.lease_tokens.data_dir_inode", lambda folder: 7)
     original = world.server(world.folder("a"))
     original.acquire()
     clone = copy.copy(original)
@@ -463,8 +467,6 @@ def test_unreadable_saved_token_matches_nothing(small, text):
     file.write_text(text.replace("%d", str((folder / "lock").stat().st_ino)))
     vault.put(TOKEN.name, text.encode())
     assert small.server(folder).other_writer() == "Another server"
-    for _ in range(2):
-        last_token.delete()
 
 
 def test_renewal_replaces_the_last_token(small):
@@ -544,3 +546,42 @@ def test_vault_without_tokens_is_waited_for(small):
     assert small.wait(lease, LEGACY_WRITER_TIMEOUT_S) is None and "without writer leases" in str(small.error)
     small.s += POLL_INTERVAL_S
     assert lease.acquire()
+
+
+def pass_on(source, target):
+    for key, records in token_records(source).items():
+        merge_token_records(target, key, records)
+    return target
+
+
+def test_token_outlives_the_members_that_received_it(world, original):
+    third = pass_on(pass_on(world.directories / "a", world.folder("b")), world.folder("c"))
+    assert not world.server(pass_on(world.copy("c", "copy"), world.folder("peer of copy"))).is_last_writer()
+    assert not world.server(third).acquire()
+    assert not world.server(pass_on(third, pass_on(world.directories / "a", world.folder("d")))).acquire()
+
+
+@pytest.mark.parametrize("attempt", ["check", "acquire"])
+def test_next_leader_takes_over_at_once_after_tokens_could_not_be_written(world, original, monkeypatch, attempt):
+    def refuse(*arguments):
+        raise VaultUnavailable("No space left on device")
+
+    follower = world.folder("b")
+    monkeypatch.setattr(original._vault, "put_stored", refuse)
+    for _ in range(20):
+        world.s += RENEW_INTERVAL_S
+        with pytest.raises(VaultUnavailable, match="No space"):
+            getattr(original, attempt)()
+        pass_on(world.directories / "a", follower)
+    assert not world.server(follower).acquire()
+
+
+def test_members_do_not_return_a_token_that_a_clone_has_taken(world, original):
+    leader, vault = world.directories / "a", OfflineVault(world.url)
+    follower = pass_on(leader, world.folder("b"))
+    [token] = list_tokens(vault)
+    vault.delete(token.name)
+    vault.put(replace(token, renewal=1).name, b"{}")
+    with pytest.raises(LeaseHeld, match="clone"):
+        original.check()
+    assert not world.server(pass_on(follower, leader)).is_last_writer()

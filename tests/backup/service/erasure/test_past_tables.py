@@ -114,3 +114,18 @@ def test_result_is_stored_and_outlives_the_history():
     assert PastTables([], 0, []).records(old.catalog) == records
     assert LINEAGE.get(old.catalog, str(copy)).sources
     assert derived_index(old.catalog) == past.log_index
+
+
+@pytest.mark.parametrize("kind", ["restore", "undo"])
+def test_job_whose_history_is_gone_marks_the_table_that_it_filled(kind):
+    old = EarlierRelease()
+    other = old.create("other")
+    old.apply(old.report(old.log_index, "db.t", keys=[1], state="successful"))
+    if kind == "restore":
+        old.apply(old.report(old.log_index, "db.other", keys=[1], state="successful"))
+    else:
+        job = UndoJob(id="u", into="db.other", into_from=old.uuids[1], undo="5", state="running", **JOB)
+        old.apply(catalog_mark(WritingQuery("admin", "", "undo")), UNDOS.put(old.catalog, "u", job))
+    assert (old.origin(1), old.origin(other)) == ([], [1])
+    old.scan.tables.clear()
+    assert (old.origin(1), old.origin(other)) == ([], None)

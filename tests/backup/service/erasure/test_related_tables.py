@@ -134,8 +134,10 @@ def test_each_key_is_followed_by_itself_and_only_forwards_in_time(tables):
 def test_tables_of_earlier_release_are_undecided_among_themselves(tables):
     old, other = (tables.create(name, is_recorded=False) for name in ("old", "other"))
     tables.create("other_key", primary_key="mail", is_recorded=False)
-    assert plan(tables, "old") == ({old: OWN}, {other: UNDECIDED})
-    assert plan(tables, "t") == ({1: OWN}, {})
+    assert plan(tables, "old") == ({old: OWN}, {1: UNDECIDED, other: UNDECIDED})
+    assert plan(tables, "t") == ({1: OWN}, {old: UNDECIDED, other: UNDECIDED}), "they were created during a rollback"
+    newest = tables.create("newest")
+    assert plan(tables, "newest") == ({newest: OWN}, {})
 
 
 def test_tables_that_earlier_release_replaced_are_known_by_uuid(tables):

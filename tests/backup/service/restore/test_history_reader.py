@@ -80,7 +80,11 @@ class Server:
         self.statuses["far"].shipped_index += 1
         return succeed(None)
 
-    def start(self, request):
+    def call_later(self, delay_s, call):
+        """No vault hangs here."""
+
+    def start(self, request, on_event=None, on_progress=None):
+        self.last_output_s = self.now_s
         vault = request.source.vault
         name = vault.access.name if vault else "log"
         self.started.append((name, request))

@@ -22,6 +22,7 @@ from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import RestoreJob
 from rewinddb.backup.service.restore.restore_runner import COMPACTION_PAUSE_BYTES, RestoreRunner, describe_restore
 from rewinddb.backup.service.restore.row_receiver import RestorePorts
+from rewinddb.backup.vault_requests import ProbeVault
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.effect import Kind
@@ -30,6 +31,7 @@ from rewinddb.model.packed_rows import encode_rows, pack_rows
 from rewinddb.model.selection import TableName
 from rewinddb.reql.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before functions are compiled)
 from rewinddb.reql.responses import WaitTimeout
+from rewinddb.server.jobs import queue
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Progress
@@ -51,6 +53,8 @@ class Job:
 
     def progress(self, percent: float, rows: int, size: int) -> None:
         self.row = replace(self.row, percent=percent, rows=rows, bytes=size)
+
+    wait_for = queue.Job.wait_for
 
     def check_cancelled(self) -> None:
         if self.cancelled:
@@ -115,6 +119,8 @@ class Server:
         work(*arguments)
 
     def start(self, request, on_event=None, on_progress=None):
+        if isinstance(request, ProbeVault):
+            return SimpleNamespace(done=succeed(None), kill=lambda why: None)
         self.on_event, self.on_progress = on_event, on_progress
         self.request = request
         self.last_output_s = self.seconds()

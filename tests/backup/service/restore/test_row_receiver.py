@@ -93,9 +93,9 @@ class Reading:
     def __init__(self, folder: Path) -> None:
         self.clock, self.done, self.last_output_s = Clock(), Deferred(), 0.0
         self.job = Job(SimpleNamespace(id="r"), None, 0.0)
-        launcher = SimpleNamespace(start=self.start, seconds=self.clock.seconds, call_later=self.clock.callLater)
-        unused = dict.fromkeys(("data", "fibers", "compactions", "sleeper", "history", "in_thread"))
-        ports = RestorePorts(launcher=launcher, stall_s=60.0, **unused)
+        launcher = SimpleNamespace(seconds=self.clock.seconds, call_later=self.clock.callLater)
+        unused = dict.fromkeys(("data", "fibers", "compactions", "sleeper", "in_thread"))
+        ports = RestorePorts(launcher=launcher, history=self, stall_s=60.0, **unused)
         self.reader = RowReceiver(ports, self.job, folder, on_progress=print)
         self.found = outcomes(self.reader.start(ReadTables(to="latest"), TablesFound))
 
