@@ -333,6 +333,7 @@ class OriginReader:
         if entry:
             name = QueryId(entry, first_position)
         client, text = self._clients.get(client), self._texts.get(text)
-        is_known = client is not None and text is not None
-        origin = Origin(client[0], client[1], text) if is_known else UnknownOrigin(client, text, is_marked=True)
+        origin = (
+            UnknownOrigin(client, text, is_marked=True) if client is None or text is None else Origin(*client, text)
+        )
         return QueryEffects(name, origin, new, [], is_atomic=bool(items[_MARK_ITEMS]))

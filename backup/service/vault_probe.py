@@ -12,7 +12,7 @@ from typing import Any, Final, Never
 from rewinddb.backup.stores.deadlines import PROBE_AFTER_S, PROBE_TIMEOUT_S
 from rewinddb.backup.vault_requests import ProbeVault
 from rewinddb.backup.vaults.access import VaultRef
-from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher
+from rewinddb.server.jobs.launcher import Worker, WorkerLauncher
 
 CHECK_INTERVAL_S: Final = 1.0
 
@@ -33,7 +33,7 @@ def kill_if_vault_hangs(launcher: WorkerLauncher, worker: Worker[Any, Any], vaul
             worker.kill(f"No response for {silent_s:.0f} seconds: the vault seems to hang.", is_of_source=True)
         elif silent_s >= PROBE_AFTER_S and probe is None:
             probe = launcher.start(ProbeVault(vault=vault))
-            probe.done.addErrback(lambda failure: failure.trap(WorkerFailed))  # an error is a response too
+            probe.done.addErrback(lambda failure: None)  # an error is a response too
         if probe is not None or not worker.done.called:
             launcher.call_later(CHECK_INTERVAL_S, check)
 
