@@ -102,7 +102,10 @@ def format_undo(row: Row) -> Iterator[str]:
     """Describes a finished row of the system table `undos`."""
     queries = row["taken_back"]
     if not queries:
-        yield "No matching writes were found, so there is nothing to undo."
+        if row.get("unknown_origin"):
+            yield "No write is known to match, so nothing was undone."
+        else:
+            yield "No matching writes were found, so there is nothing to undo."
         return
     for query in queries[:MAX_LISTED_QUERIES]:
         yield from _format_query(query)
