@@ -13,7 +13,7 @@ import shlex
 from collections import Counter
 from typing import Final
 
-from rewinddb.dump.csv_values import has_named_column, is_row
+from rewinddb.dump.csv_title import CsvRecord
 from rewinddb.model.errors import UnfitArchive
 
 DELIMITERS: Final = ";\t|,^~\x01\x1f"
@@ -24,29 +24,59 @@ _SPACES_HINT: Final = (
 )
 
 
-def check_header(
-    names: list[str], rows: list[list[str]], name: str, *, is_delimiter_given: bool, is_quoted: bool
-) -> None:
-    """Raises UnfitArchive if the first line is not a plausible header.
+def check_header(header: CsvRecord, rows: list[CsvRecord], name: str, layout_options: str) -> None:
+    """Raises UnfitArchive if the first line of the table is not a plausible header.
 
     Args:
         rows: the first records below it.
-        is_delimiter_given: the delimiter was given explicitly.
+        layout_options: the options that state the detected delimiter and title, each followed by a space.
+    """
+    names = [field.strip() for field in header.fields]
+    subject = f"The first line of {name}" if header.line == 1 else f"Line {header.line} of {name}"
+    evidence = header.compare([row for row in rows if header.fits(row)] or rows)
+    if evidence.is_row:
+        raise UnfitArchive(
+            f"{subject} holds values, not names of columns: {format_fields(names)}.",
+            f"Name the columns: {layout_options}{no_header_options(len(names))}. If the line does hold names, repeat "
+            "them after --custom-header, without --no-header.",
+        )
+    cells = header.cells
+    unnamed = {at for row in rows for at, cell in enumerate(row.fields[: len(names)]) if cell and not names[at]}
+    if (unnamed - {0} or len(set(cells)) < len(cells)) and _continues_header(rows):
+        below = rows[0]
+        raise UnfitArchive(
+            f"The names of the columns of {name} are spread over several lines, from line {header.line}.",
+            f"If line {below.line} is the last of them, name all columns: --skip-lines {below.line - 1} "
+            f"{_custom_header_option([' '.join(parts).strip() for parts in zip(names, below.fields, strict=False)])}.",
+        )
+    if unnamed and len(unnamed) >= len(cells) and not evidence.names and name_columns(names) != names:
+        raise UnfitArchive(
+            f"{subject} has no name for column {min(unnamed) + 1}: {format_fields(names)}.",
+            f"If the line holds names, give all of them: {layout_options}{_custom_header_option(names)}. If it is a "
+            f"row, also add --no-header. If it is a title, add --skip-lines {header.line}.",
+        )
+
+
+def _continues_header(rows: list[CsvRecord]) -> bool:
+    return len(rows) > 1 and len(rows[0].cells) > 1 and rows[0].compare(rows[1:]).is_header
+
+
+def no_header_options(count: int) -> str:
+    return f"--no-header {_custom_header_option([''] * count)}"
+
+
+def check_single_column(names: list[str], first: str, name: str, *, is_quoted: bool) -> None:
+    """Raises UnfitArchive if the only name of a header is probably several.
+
+    Args:
+        first: the value below it.
         is_quoted: the whole line is a single quoted string.
     """
-    if names[0].startswith(("[{", '{"')) or names in (["["], ["{"]):
-        raise UnfitArchive(f"{name} is JSON, not CSV.", "Use --format json.")
-    if is_row(names, rows):
-        letters = ",".join(f"NAME{at}" for at in range(1, len(names) + 1))
-        raise UnfitArchive(
-            f"The first line of {name} holds values, not names of columns: {format_fields(names)}.",
-            f"Name the columns: --no-header --custom-header {letters}. If the line does hold names, repeat them after "
-            "--custom-header, without --no-header.",
+    if re.match(rf"1( \S+){{{names[0].count(' ') + 1}}}$", first):
+        raise UnfitArchive(  # R starts each row with its number, in a column without a name
+            f"The first lines of {name} are {names[0][:_MAX_EXCERPT]!r} and {first[:_MAX_EXCERPT]!r}.",
+            f"{_SPACES_HINT}If they are one column, name it with --custom-header.",
         )
-    check_distinct(names, name)
-    _check_unnamed(names, rows, name)
-    if len(names) > 1 or is_delimiter_given:
-        return
     other = next((separator for separator in DELIMITERS if separator in names[0]), None)
     if other is None and _SPACED.search(names[0]):
         raise UnfitArchive(
@@ -78,54 +108,20 @@ def check_distinct(names: list[str], name: str) -> None:
         )
 
 
-def check_delimiter(names: list[str], first: list[str], name: str, delimiter: str) -> None:
-    """Raises UnfitArchive if the header and the first record indicate another delimiter.
-
-    That is the case if another character splits both into the same number of fields, and into at least as many as
-    `delimiter` does.
-    """
-    if len(names) == len(first) == 1 and re.match(rf"1( \S+){{{names[0].count(' ') + 1}}}$", first[0]):
-        raise UnfitArchive(  # R starts each row with its number, in a column without a name
-            f"The first lines of {name} are {names[0][:_MAX_EXCERPT]!r} and {first[0][:_MAX_EXCERPT]!r}.",
-            f"{_SPACES_HINT}If they are one column, name it with --custom-header.",
-        )
-    for separator in DELIMITERS:
-        if separator == delimiter or separator not in names[0] or separator not in first[0]:
-            continue
-        count = sum(field.count(separator) for field in names)
-        if count >= len(names) - 1 and count == sum(field.count(separator) for field in first):
-            likely = format_delimiter(separator)
-            raise UnfitArchive(
-                f"The fields of {name} are separated by {likely}, not by {format_delimiter(delimiter)}: "
-                f"its first line is {delimiter.join(names)[:_MAX_EXCERPT]!r}.",
-                f"Use --delimiter {likely}; if they are not, name the columns with --custom-header.",
-            )
-
-
-def _check_unnamed(names: list[str], rows: list[list[str]], name: str) -> None:
-    """Raises UnfitArchive if columns without a name hold values, and the line may also be a title or a sparse row."""
-    unnamed = {at for row in rows for at, cell in enumerate(row[: len(names)]) if cell and not names[at]}
-    if not unnamed or has_named_column(names, rows) or len(unnamed) < sum(map(bool, names)):
-        return
-    if name_columns(names) == names:
-        return
-    raise UnfitArchive(
-        f"The first line of {name} has no name for column {min(unnamed) + 1}: {format_fields(names)}.",
-        f"If the line holds names, give all of them: {_custom_header_option(names)}. If it is a row, also add "
-        "--no-header. If it is a title, add --skip-lines 1.",
-    )
-
-
 def name_columns(names: list[str]) -> list[str]:
-    """Returns the names with `column_N` for each missing one. Only the row numbers of pandas and R keep the name ""."""
-    if len(names) > 1 and all(names[1:]):
-        return names
-    columns = list(names)
+    """Returns distinct names: `column_N` for a missing one, and `NAME_2` for a repeated one.
+
+    Only the row numbers of pandas and R keep the name "".
+    """
+    has_row_numbers = len(names) > 1 and all(names[1:])
+    columns, taken, seen = list(names), set(names), Counter[str]()
     for at, name in enumerate(names):
-        if not name:
-            columns[at] = f"column_{at + 1}"
-            while columns[at] in names:
+        seen[name] += 1
+        if seen[name] > 1 or not (name or has_row_numbers):
+            columns[at] = f"{name}_{seen[name]}" if name else f"column_{at + 1}"
+            while columns[at] in taken:
                 columns[at] += "_"
+            taken.add(columns[at])
     return columns
 
 

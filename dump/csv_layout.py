@@ -1,66 +1,61 @@
 """Determines the delimiter and the header line of a CSV file together, from its first lines.
 
-Each depends on the other: a title above the header has no delimiter, and under the wrong delimiter no line looks like a
-header. So every combination is scored by the share of the following records that have as many fields as its header.
+Each depends on the other, so the table is located with each delimiter, and the one that fits the most lines is used.
+A refusal suggests options that state the whole layout, so that nothing is left to detect when the user follows it.
 """
 
 from __future__ import annotations
 
 import csv
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from rewinddb.dump.csv_header import DELIMITERS, format_delimiter
-from rewinddb.dump.csv_quoting import Quoting, csv_mode, detect_tsv_quoting
-from rewinddb.dump.csv_values import has_named_column, is_row, is_value
+from rewinddb.dump.csv_header import DELIMITERS, format_delimiter, format_fields, no_header_options
+from rewinddb.dump.csv_quoting import Quoting, csv_mode, detect_tsv_quoting, splits_at_quotes
+from rewinddb.dump.csv_title import CsvRecord, find_table, is_evident_title, without_notes
+from rewinddb.dump.csv_values import LineEvidence
 from rewinddb.model.errors import UnfitArchive
 
-MAX_TITLE_RECORDS: Final = 30
+_UNSPLIT_WEIGHT: Final = 2  # a line without the delimiter cancels so many that fit
 
 
 @dataclass(frozen=True, slots=True)
 class CsvLayout:
-    """The delimiter and the number of lines above the header."""
+    """The delimiter and the number of lines above the header. `is_contested`: another delimiter fits as many lines."""
 
     delimiter: str
     title_lines: int = 0
+    is_contested: bool = False
 
 
 @dataclass(frozen=True, slots=True)
-class SampleRecord:
-    """A non-empty record of the sample.
+class _Reading:
+    """The table that one delimiter gives.
 
     Attributes:
-        lines_before: number of sample lines above it.
-        follows_gap: an empty record precedes it.
-        is_prose: a space follows each delimiter, as in `price, EUR`.
+        first, text: its first record, and that line as it is written.
+        score: the lines that fit it, less those without the delimiter.
+        evidence: how its first record compares with those below.
+        is_certain: any lines above it are clearly a title.
     """
 
-    fields: list[str]
-    lines_before: int
-    follows_gap: bool
-    is_prose: bool
+    delimiter: str
+    first: CsvRecord
+    text: str
+    title_lines: int
+    score: int
+    evidence: LineEvidence
+    is_certain: bool
 
     @property
-    def width(self) -> int:
-        """The number of fields up to the last one that is not empty."""
-        return max(at for at, field in enumerate(self.fields, 1) if field.strip())
+    def has_header(self) -> bool:
+        return self.is_certain and not self.evidence.is_row
 
-
-@dataclass(frozen=True, slots=True)
-class _LayoutCandidate:
-    """A possible layout.
-
-    Attributes:
-        share: fraction of the records below the header that fit it.
-        is_certain: any skipped lines are clearly a title rather than the header.
-    """
-
-    layout: CsvLayout
-    header: SampleRecord
-    share: float
-    is_certain: bool = True
+    @property
+    def is_punctuation(self) -> bool:
+        """Whether a space follows each delimiter, as in `price, EUR`."""
+        return self.text.count(self.delimiter) == self.text.count(self.delimiter + " ")
 
 
 def detect_layout(
@@ -84,62 +79,103 @@ def detect_layout(
     Raises:
         UnfitArchive: the given delimiter is clearly wrong, or the layout is ambiguous.
     """
-    default = delimiter or ","
-    separators = [
-        separator for separator in dict.fromkeys(default + DELIMITERS) if any(separator in line for line in lines)
-    ]
-    found = {}
-    for separator in separators if columns != 1 else ():
-        candidates = _candidates(
-            sample_records(lines, separator, quoting, is_complete), separator, columns, may_have_title
-        )
-        if (best := max(candidates, key=lambda candidate: candidate.share, default=None)) is not None:
-            found[separator] = best
-    usual = found.pop(default, None)
-    rivals = [candidate for candidate in found.values() if usual is None or _beats(candidate, usual)]
-    if not rivals:
-        return CsvLayout(default) if usual is None else _require_certain(usual, name, first_line)
-    top = max(candidate.share for candidate in rivals)
-    best, *tied = (candidate for candidate in rivals if candidate.share == top)
-    tied = [candidate for candidate in tied if not _beats(best, candidate)]
-    if tied:
-        flags = " or ".join(
-            f"--delimiter {format_delimiter(candidate.layout.delimiter)}" for candidate in (best, *tied)
-        )
-        raise UnfitArchive(f"The fields of {name} can be separated in more than one way.", f"Add {flags}.")
-    if delimiter is not None:
-        right = format_delimiter(best.layout.delimiter)
+    default, readings = delimiter or ",", []
+    for separator in dict.fromkeys(default + DELIMITERS):
+        if columns != 1 and any(separator in line for line in lines):
+            records = _sample_records(lines, separator, quoting, is_complete)
+            reading = _read(lines, records, separator, columns, may_have_title)
+            if reading is not None and (delimiter in (None, separator) or reading.is_certain):
+                readings.append(reading)
+    if not readings:
+        return CsvLayout(default)
+    tied = _best_fitting(readings)
+    chosen = tied if columns is not None else _best_headers(tied, delimiter)
+    best, *others = _prefer(chosen, lambda reading: reading.delimiter == delimiter)
+    if others:
+        raise _tie_error(chosen, name, columns is not None, first_line)
+    if delimiter not in (None, best.delimiter):
+        right = format_delimiter(best.delimiter)
         raise UnfitArchive(
             f"The fields of {name} are separated by {right}, not by {format_delimiter(delimiter)}.",
             f"Use --delimiter {right}.",
         )
-    return _require_certain(best, name, first_line)
-
-
-def _require_certain(candidate: _LayoutCandidate, name: str, first_line: int) -> CsvLayout:
-    if not candidate.is_certain:
-        count = first_line - 1 + candidate.layout.title_lines
+    if not best.is_certain:
+        count = first_line - 1 + best.title_lines
+        hint = f"If the names are in line {count + 1}, add --skip-lines {count}."
+        if best.evidence.is_row:
+            hint = f"If it is a title, add --skip-lines {count} {no_header_options(len(best.first.fields))}."
         raise UnfitArchive(
-            f"The first line of {name} does not fit the rows: the names of the columns may be in line {count + 1}.",
-            f"If they are, add --skip-lines {count}. If names are missing, give all of them with --custom-header.",
+            f"The first line of {name} does not fit the table that begins in line {count + 1}.",
+            f"{hint} If names are missing, give all of them with --custom-header.",
         )
-    return candidate.layout
+    return CsvLayout(best.delimiter, best.title_lines, is_contested=delimiter is None and len(tied) > 1)
 
 
-def _beats(candidate: _LayoutCandidate, other: _LayoutCandidate) -> bool:
-    """Whether a delimiter is evidently better than another one that also fits."""
-    if candidate.share != other.share:
-        return candidate.share > other.share
-    if candidate.is_certain != other.is_certain:
-        return candidate.is_certain
-    if candidate.header.is_prose != other.header.is_prose:
-        return other.header.is_prose
-    return candidate.layout.title_lines < other.layout.title_lines
+def _read(
+    lines: Sequence[str], records: list[CsvRecord], delimiter: str, columns: int | None, may_have_title: bool
+) -> _Reading | None:
+    """Returns None if the delimiter does not give a table."""
+    if not records:
+        return None
+    start = find_table(records) if may_have_title else 0
+    title, first, rows = records[:start], records[start], without_notes(records[start + 1 :])
+    if len(first.fields) < 2 or (columns is not None and not first.width <= columns <= len(first.fields)):
+        return None
+    split = sum(len(row.fields) > 1 for row in rows)
+    if 2 * split < len(rows) or (title and not rows and len(title[0].fields) == 1 and first.width < 4):
+        return None
+    fitting = [row for row in rows if first.fits(row)]
+    score = len(fitting) - _UNSPLIT_WEIGHT * (len(rows) - split)
+    evidence = first.compare(fitting or rows)
+    is_certain = is_evident_title(title, first, evidence)
+    title_lines = first.line - 1 if title else 0
+    return _Reading(delimiter, first, lines[first.line - 1], title_lines, score, evidence, is_certain)
 
 
-def sample_records(
+def _best_fitting(readings: list[_Reading]) -> list[_Reading]:
+    readings = _prefer(readings, lambda reading: splits_at_quotes(reading.text, reading.delimiter))
+    headers = [reading.first.line for reading in readings if reading.has_header and reading.score > 0]
+    # Decimal commas make the rows below a header look like a table without one.
+    readings = _prefer(readings, lambda one: one.has_header or all(one.first.line <= line for line in headers))
+    top = max(readings, key=lambda reading: reading.score)
+    return [
+        reading
+        for reading in readings
+        if reading.score == top.score  # or the lead may be due to the punctuation of a title:
+        or (top.is_punctuation and not top.evidence.names and reading.evidence.is_header and reading.score > 0)
+    ]
+
+
+def _best_headers(tied: list[_Reading], given: str | None) -> list[_Reading]:
+    """Among delimiters that fit equally well, leaves out those that are evidently part of a name."""
+    if any(reading.evidence.is_header for reading in tied):
+        tied = [reading for reading in tied if reading.has_header or reading.delimiter == given]
+    elif not all(reading.has_header for reading in tied):
+        return tied
+    tied = _prefer(tied, lambda reading: not reading.is_punctuation)
+    most = max(reading.first.width for reading in tied) - 1
+    return [reading for reading in tied if reading.delimiter == given or 2 * (reading.first.width - 1) > most] or tied
+
+
+def _prefer(readings: list[_Reading], condition: Callable[[_Reading], bool]) -> list[_Reading]:
+    return list(filter(condition, readings)) or readings
+
+
+def _tie_error(tied: list[_Reading], name: str, has_names: bool, first_line: int) -> UnfitArchive:
+    choices = []
+    for reading in sorted(tied, key=lambda reading: DELIMITERS.find(reading.delimiter)):
+        options = f"--delimiter {format_delimiter(reading.delimiter)}"
+        if reading.title_lines:
+            options += f" --skip-lines {first_line - 1 + reading.title_lines}"
+        if reading.evidence.is_row and not has_names:
+            options += f" {no_header_options(len(reading.first.fields))}"
+        choices.append(f"{options} reads {format_fields(reading.first.fields)}")
+    return UnfitArchive(f"The fields of {name} can be separated in more than one way.", f"{'; '.join(choices)}.")
+
+
+def _sample_records(
     lines: Sequence[str], delimiter: str, quoting: Quoting | None, is_complete: bool
-) -> list[SampleRecord]:
+) -> list[CsvRecord]:
     """Returns the records that are not empty. The last one of an incomplete sample may be cut, and is left out."""
     if quoting is None and delimiter == "\t":
         quoting = detect_tsv_quoting(lines, None)
@@ -149,52 +185,8 @@ def sample_records(
         for fields in reader:
             is_empty = not any(field.strip() for field in fields)
             if not is_empty:
-                line = lines[lines_before]
-                is_prose = line.count(delimiter) == line.count(delimiter + " ")
-                records.append(SampleRecord(fields, lines_before, follows_gap, is_prose))
+                records.append(CsvRecord(fields, lines_before + 1, follows_gap))
             lines_before, follows_gap = reader.line_num, is_empty
     except csv.Error:  # `CsvReader.records` reports it, with its line number
         return records
     return records if is_complete else records[:-1]
-
-
-def _candidates(
-    records: list[SampleRecord], delimiter: str, columns: int | None, may_have_title: bool
-) -> Iterator[_LayoutCandidate]:
-    for position, header in enumerate(records[: MAX_TITLE_RECORDS + 1 if may_have_title else 1]):
-        title, rows, width = records[:position], records[position + 1 :], columns or header.width
-        if columns is None and _lacks_names(header, rows):
-            width = len(header.fields)
-        fitting = [row for row in rows if len(row.fields) >= width >= row.width]
-        share = len(fitting) / len(rows) if rows else 1.0
-        if not title:
-            if len(header.fields) >= width >= 2 and share >= 0.5:
-                yield _LayoutCandidate(CsvLayout(delimiter), header, share)
-            continue
-        names = [field.strip() for field in header.fields[:width]]
-        cells, named = [row.fields[:width] for row in fitting], [name for name in names if name]
-        is_header = len(named) >= max(width / 2, 2) or (width == 2 and bool(names[1]))
-        if not is_header or len(set(named)) < len(named) or is_value(names[0]):
-            continue
-        if share <= 0.5 or not fitting or is_row(names, cells):
-            continue
-        if any(record.width == width and not _is_comment(record) for record in title):
-            return  # that line is the header, and this one a row
-        if title[0].width > width and not (header.follows_gap or _is_comment(title[0])):
-            return  # rows that lack a field
-        is_certain = (
-            header.follows_gap
-            or all(_is_comment(record) or record.width == 1 < len(record.fields) for record in title)
-            or has_named_column(names, cells)
-        )
-        yield _LayoutCandidate(CsvLayout(delimiter, header.lines_before), header, share, is_certain)
-
-
-def _is_comment(record: SampleRecord) -> bool:
-    """Whether a line begins with `# `. A column may be named `#`."""
-    return record.fields[0].startswith("# ") or record.fields == ["#"]
-
-
-def _lacks_names(header: SampleRecord, rows: list[SampleRecord]) -> bool:
-    """Whether a line is evidently the header, although its last columns have no names."""
-    return header.width >= 2 and has_named_column(header.fields, [row.fields for row in rows])

@@ -30,7 +30,7 @@ def detect_tsv_quoting(lines: Sequence[str], width: int | None) -> Quoting | Non
     `width` is the number of fields in a record, or None if `lines` begins with the first one.
     """
     text, position, has_evidence = "".join(lines), 0, False
-    has_carriage_returns = "\r" in text
+    has_quoted_comma = has_bare_comma = has_needless_quotes = False
     while position < len(text):
         match = _TSV_FIELD.match(text, position)
         if match is None:
@@ -39,13 +39,22 @@ def detect_tsv_quoting(lines: Sequence[str], width: int | None) -> Quoting | Non
                 break
             return "csv" if has_evidence else "none"  # a program that quotes writes no such field
         field, position = match[1], match.end()
+        has_bare_comma |= "," in field and not field.startswith('"')
         if field.startswith('"'):
             is_in_first_line = width is None and match.start() < len(lines[0])
-            # Excel also quotes fields with a comma, and never ends its lines with LF alone.
-            has_evidence |= '""' in field or ("," in field and has_carriage_returns)
+            has_evidence |= '""' in field
+            has_quoted_comma |= "," in field
+            has_needless_quotes |= re.search(r"[,;\t\r\n]", field) is None
             has_evidence |= is_in_first_line and _quotes_every_field(lines[0])
             has_evidence |= not has_evidence and re.search(r"[\t\r\n]", field) is not None and _is_ragged(lines, width)
-    return "csv" if has_evidence else None
+    # Excel also quotes fields with a comma, and never ends its lines with LF alone.
+    is_from_excel = has_quoted_comma and "\r" in text and not (has_needless_quotes and has_bare_comma)
+    return "csv" if has_evidence or is_from_excel else None
+
+
+def splits_at_quotes(line: str, delimiter: str) -> bool:
+    """Whether all quotes of a line enclose whole fields with this delimiter."""
+    return all(field.strip() == '"' or '"' not in field for field in re.sub(QUOTED, '"', line).split(delimiter))
 
 
 def _quotes_every_field(line: str) -> bool:
@@ -69,8 +78,11 @@ def split_loosely(line: str, delimiter: str, skips_spaces: bool) -> list[str] | 
         return None
     fields = []
     for match in field.finditer(line.rstrip("\r\n") + delimiter):
-        spaces, quoted, literal = match.groups()
-        fields.append(quoted[1:-1].replace('""', '"') if quoted else literal if skips_spaces else spaces + literal)
+        spaces, quoted, padding, literal = match.groups()
+        if quoted:  # banks append a tab, so that spreadsheets keep the value as text
+            fields.append(quoted[1:-1].replace('""', '"') + padding.strip(" "))
+        else:
+            fields.append(literal if skips_spaces else spaces + literal)
     return fields
 
 
@@ -87,5 +99,5 @@ def _loose_patterns(delimiter: str) -> tuple[re.Pattern[str], re.Pattern[str]]:
     field = rf' *+(?>(?:{QUOTED}{after}|[^"{separator}\r\n][^{separator}\r\n]*+)?)'
     return (
         re.compile(rf"{field}(?:{separator}{field})*+[\r\n]*"),
-        re.compile(rf"((?:(?!{separator}) )*+)(?:({QUOTED}) *?|((?:{QUOTED})?[^{separator}]*+)){separator}"),
+        re.compile(rf"((?>(?:(?!{separator}) )*))(?:({QUOTED})([ \t]*?)|((?:{QUOTED})?[^{separator}]*+)){separator}"),
     )

@@ -18,7 +18,7 @@ from rewinddb.model.errors import UnfitArchive
 
 MAX_LINE_CHARACTERS = 128 << 20
 _READ_BYTES = 1 << 20
-_SAMPLE_LINES = 80
+_SAMPLE_LINES = 120
 _SAMPLE_CHARACTERS = 1 << 20
 _LINE_END = re.compile(r"[\r\n]")
 _EXCEL_SEPARATOR_LINE = re.compile(r'"?sep=(.)\1*"?[\r\n]*', re.IGNORECASE)
@@ -47,6 +47,11 @@ class CsvReader:
     def is_in_quotes(self) -> bool:
         """Whether the latest line is a single quoted string."""
         return _IN_QUOTES.fullmatch(self._current) is not None
+
+    @property
+    def has_line_end(self) -> bool:
+        """Whether the latest line has its terminator, which the last line of a truncated file lacks."""
+        return self._current.endswith(("\n", "\r"))
 
     def read_separator_line(self) -> str | None:
         """Consumes an Excel `sep=;` first line and returns its delimiter, or None.

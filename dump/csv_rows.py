@@ -5,27 +5,29 @@ An implausible header is rejected, because the import would appear to succeed bu
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Sequence
-from itertools import chain
 
 import orjson
 
+from rewinddb.dump.csv_body import RecordStream, TableBody
 from rewinddb.dump.csv_header import (
-    check_delimiter,
     check_distinct,
     check_header,
+    check_single_column,
     column_count_error,
     format_delimiter,
     name_columns,
 )
-from rewinddb.dump.csv_layout import detect_layout, sample_records
+from rewinddb.dump.csv_layout import detect_layout
 from rewinddb.dump.csv_quoting import Quoting
 from rewinddb.dump.csv_reader import CsvReader
-from rewinddb.dump.csv_values import is_repeated_header
+from rewinddb.dump.csv_title import CsvRecord
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.exact_bytes import compact_copy
 
 _BATCH_ROWS = 500
+_JSON_START = re.compile(r'\s*(\[\{|\{"|[\[{] *([\r\n]|$))')
 
 
 def csv_rows(
@@ -63,6 +65,8 @@ def csv_rows(
             f"Use --delimiter {format_delimiter(declared)}.",
         )
     lines, is_complete = text.peek()
+    if header is None and not is_exported and _JSON_START.match("".join(lines[:2])):
+        raise UnfitArchive(f"{name} is JSON, not CSV.", "Use --format json.")
     layout = detect_layout(
         lines,
         name,
@@ -75,53 +79,58 @@ def csv_rows(
     )
     effective = layout.delimiter
     text.skip(layout.title_lines)
-    if effective != (delimiter or declared or ","):
+    options = ""  # that state what was detected
+    if effective != (delimiter or declared or ",") or layout.is_contested:
+        options += f"--delimiter {format_delimiter(effective)} "
         note(f"{name} is read with {format_delimiter(effective)} between its fields.")
     if layout.title_lines:
+        options += f"--skip-lines {text.line} "
         note(f"{name} has the names of its columns in line {text.line + 1}; the lines above it are skipped.")
     if has_header and effective != " " and not is_exported:
         text.detect_padding(effective)
-    records = text.records(effective, "csv" if is_exported else quoting)
-    columns = list(header or ())
-    if has_header:
-        first = _next_nonempty(records)
-        if first is None and header is None:
-            raise UnfitArchive(f"The file {name} is empty.")
-        names = [name.strip() for name in first or []]
-        if header is None and is_exported:
+    records = RecordStream(text, text.records(effective, "csv" if is_exported else quoting))
+    first = records.take() if has_header else None
+    if header is not None:
+        names = list(header)
+    elif first is None:
+        raise UnfitArchive(f"The file {name} is empty.")
+    else:
+        names = [field.strip() for field in first.fields]
+        if is_exported:
             check_distinct(names, name)
-        elif header is None:
-            is_given = (delimiter or declared) is not None
-            records = _checked_records(names, records, text, name, effective, is_given, quoting)
-        columns = columns or names
-        if not is_exported:
-            records = (row for row in records if row[-1:] != names[-1:] or not is_repeated_header(names, row))
-    yield from _batches(records, name_columns(columns), text, name)
+        else:
+            _check_header(first, records, name, options, is_delimiter_given=bool(delimiter or declared))
+    columns = name_columns(names)
+    if renamed := [column for column, original in zip(columns, names, strict=True) if original not in ("", column)]:
+        note(f"{name} repeats names of columns, which become {', '.join(map(repr, renamed))}.")
+    if is_exported:
+        rows = _exported_rows(records, columns, name)
+    else:
+        rows = TableBody(records, names, first, name, note, is_named=header is not None).rows()
+    yield from _batches(rows, columns)
 
 
-def _checked_records(
-    names: list[str],
-    records: Iterator[list[str]],
-    text: CsvReader,
-    name: str,
-    delimiter: str,
-    is_delimiter_given: bool,
-    quoting: Quoting | None,
-) -> Iterator[list[str]]:
-    """Checks the header `names`, which `text` has just read, and returns the records below it."""
-    is_quoted = text.is_in_quotes
-    lines, is_complete = text.peek()
-    sample = [record.fields for record in sample_records(lines, delimiter, quoting, is_complete)]
-    has_underline = bool(sample) and _is_underline(sample[0], names)
-    check_header(names, sample[has_underline:], name, is_delimiter_given=is_delimiter_given, is_quoted=is_quoted)
-    if has_underline:
-        _next_nonempty(records)
-    first = _next_nonempty(records)
-    if first is None:
-        return records
-    if is_delimiter_given or delimiter == ",":
-        check_delimiter(names, first, name, delimiter)
-    return chain([first], records)
+def _check_header(header: CsvRecord, records: RecordStream, name: str, options: str, is_delimiter_given: bool) -> None:
+    """Checks the header, which `records` has just returned, and skips its underline."""
+    is_quoted, names = records.text.is_in_quotes, [field.strip() for field in header.fields]
+    if any(_is_underline(record.fields, names) for record in records.peek(1)):
+        records.take()
+    rows = records.peek()
+    try:
+        check_header(header, rows, name, options)
+    except UnfitArchive:
+        TableBody(records, names, header, name, lambda text: None, is_named=False).refuse_later_tables()
+        raise
+    if len(names) == 1 and not is_delimiter_given:
+        check_single_column(names, rows[0].fields[0] if rows else "", name, is_quoted=is_quoted)
+
+
+def _exported_rows(records: RecordStream, columns: list[str], name: str) -> Iterator[list[str]]:
+    for fields, line, _ in records:
+        if len(fields) >= len(columns) and not any(fields[len(columns) :]):
+            yield fields
+        elif len(fields) > 1 or not fields[0].isspace():
+            raise column_count_error(fields, columns, line, name, is_first=False)
 
 
 def _is_underline(fields: list[str], names: list[str]) -> bool:
@@ -131,20 +140,10 @@ def _is_underline(fields: list[str], names: list[str]) -> bool:
     return all(field == "-" * max(len(name), len(field), 1) for field, name in zip(fields, names, strict=True))
 
 
-def _batches(records: Iterator[list[str]], columns: list[str], text: CsvReader, name: str) -> Iterator[list[bytes]]:
+def _batches(rows: Iterator[list[str]], columns: list[str]) -> Iterator[list[bytes]]:
     batch: list[bytes] = []
-    is_first = True
-    for fields in records:
-        if not any(fields):  # spreadsheets save empty lines as `,,,`
-            continue
-        if len(fields) != len(columns):
-            if len(fields) == 1 and fields[0].isspace():
-                continue
-            if len(fields) < len(columns) or any(fields[len(columns) :]):
-                raise column_count_error(fields, columns, text.line, name, is_first=is_first)
-            del fields[len(columns) :]  # trailing delimiters
-        is_first = False
-        row = dict(zip(columns, fields, strict=True))
+    for fields in rows:
+        row = dict(zip(columns, fields, strict=False))
         if "" in fields:
             row = {key: value for key, value in row.items() if value}
         batch.append(compact_copy(orjson.dumps(row)))
@@ -153,7 +152,3 @@ def _batches(records: Iterator[list[str]], columns: list[str], text: CsvReader, 
             batch = []
     if batch:
         yield batch
-
-
-def _next_nonempty(records: Iterator[list[str]]) -> list[str] | None:
-    return next((fields for fields in records if any(fields)), None)

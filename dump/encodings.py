@@ -1,8 +1,9 @@
 """Determines the encoding of a text that is not UTF-8.
 
-Almost any bytes decode without an error in a single-byte encoding, so a wrong guess stores garbled text. An encoding is
-therefore chosen only if its words are plausible, and the detector prefers it by a wide margin to every other plausible
-reading. Otherwise the user sees the same word in each candidate, and decides.
+Almost any bytes decode without an error in a single-byte encoding, so a wrong guess stores garbled text. Windows-1252
+is chosen if its words are spelled as in Western Europe. Any encoding is chosen if its words are plausible, and the
+detector prefers it by a wide margin to every other plausible reading. Otherwise the user sees the same word in each
+candidate, and decides.
 """
 
 from __future__ import annotations
@@ -14,6 +15,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
+
+from rewinddb.dump.western_spelling import western_spellings
 
 ENCODINGS: Final = {  # as they are typed after --encoding, the most common first
     "windows-1252": "Excel in Western Europe",
@@ -61,6 +64,7 @@ _CLEAR_MARGIN: Final = 3.0  # the factor by which the detector has to prefer one
 _CLEAR_WORDS: Final = 2  # in at least so many words that they read differently
 _CLEAR_BYTES: Final = 12  # the bytes that are not ASCII, below which only _WESTERN can be clear
 _WESTERN_PRIOR: Final = 1.5  # where the detector is in doubt, the most common encoding is listed first
+_WESTERN_SHARE: Final = 0.75  # foreign names and typing errors make up the rest
 _FIELD: Final = re.compile(rb"[^\s,;\"']+")
 _BEYOND_ASCII: Final = re.compile(r"[a-zA-Z]*[^\x00-\x7f](?:[a-zA-Z]|[^\x00-\x7f])*")
 _LATIN: Final = r"a-zA-Z\u00c0-\u024f"
@@ -124,6 +128,9 @@ def detect_encoding(sample: bytes, among: Iterable[str] = ENCODINGS) -> Encoding
     candidates = [candidate for candidate in by_words.values() if shares[candidate.words] >= _PLAUSIBLE * best]
     if best >= _PLAUSIBLE and len(candidates) == 1 and _WESTERN in candidates[0].encodings:
         return EncodingDetection(candidates, is_clear=True)
+    for candidate in by_words.values():
+        if _WESTERN in candidate.encodings and _is_western(candidate, candidates):
+            return EncodingDetection([candidate, *(one for one in candidates if one is not candidate)], is_clear=True)
 
     confidences = _confidences(words)
     candidates.sort(key=lambda one: -confidences[one.words] * (_WESTERN_PRIOR if _WESTERN in one.encodings else 1))
@@ -138,6 +145,16 @@ def detect_encoding(sample: bytes, among: Iterable[str] = ENCODINGS) -> Encoding
         and all(_outweighs(first, other, words) for other in others)
     )
     return EncodingDetection([*candidates[: _MAX_SUGGESTIONS - len(western)], *western], is_clear)
+
+
+def _is_western(western: EncodingCandidate, rivals: list[EncodingCandidate]) -> bool:
+    """Whether most words have a Western spelling: of all, and of those that each rival reads differently."""
+    spellings = western_spellings(western.words)
+    contested = [
+        [is_usual for is_usual, own, other in zip(spellings, western.words, rival.words, strict=True) if own != other]
+        for rival in rivals
+    ]
+    return all(sum(words) >= _WESTERN_SHARE * len(words) for words in (spellings, *contested))
 
 
 def _outweighs(candidate: EncodingCandidate, other: EncodingCandidate, words: list[bytes]) -> bool:

@@ -38,7 +38,7 @@ from rewinddb.dump.schema import (
 )
 from rewinddb.dump.table_files import TableFile, describe_file, scan_export_directory
 from rewinddb.dump.text_decoder import TextDecoder
-from rewinddb.dump.wrapped_rows import rows_at, unwrap_rows
+from rewinddb.dump.wrapped_rows import reject_possible_container, rows_at, unwrap_rows
 from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
 from rewinddb.model.selection import Selection, TableName
 
@@ -309,6 +309,8 @@ def _json_batches(
         rows = rows_at(decode_row(first[0]), options.rows_in, key, name)
     elif len(first) == 1 and file.file_format == "json" and not splitter.is_array and not is_exported:
         rows = unwrap_rows(decode_row(first[0]), key, name, note)
+    elif len(first) == 1 and options.file_format != "ndjson" and not is_exported:
+        reject_possible_container(decode_row(first[0]), key, name)
     if rows is None:
         yield from chain([first], batches)
     else:

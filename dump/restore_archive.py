@@ -296,7 +296,7 @@ class _ArchiveRestore:
         file = f"{path.table}{path.kind}"
         text = TextDecoder(read, file, suggest_encoding=False)
         if path.kind == ".csv":
-            return csv_rows(text.read, file)
+            return csv_rows(text.read, file, is_exported=True)
         return json_rows(text.read, file, self._options.row_bytes_max)
 
     def _read_contents(self, contents: DumpContents) -> None:

@@ -1,7 +1,8 @@
 """Finds the rows of a JSON file that consists of one object: GeoJSON, a Firebase export, or the response of a service.
 
 Such an object is also a valid row. It is unwrapped only if it holds one collection and nothing that would be lost.
-An object with other fields stays one row, unless the user names the collection.
+An object with other fields stays one row. If one of them may count the collection, the user has to decide: version
+0.2.0 unwrapped such objects.
 """
 
 from __future__ import annotations
@@ -17,6 +18,12 @@ from rewinddb.model.errors import UnfitArchive
 _RECORDS_HINT: Final = 'Write rows: df.to_json(file, orient="records").'
 _ONE_ROW_HINT: Final = "If the object is one row, use --format ndjson."
 _MAX_DEPTH: Final = 4  # maximum nesting of wrapper objects around the rows
+_COUNT_FIELD: Final = re.compile(r"count|total|size|length|found|^(num|nb|n$)|results|records|hits", re.IGNORECASE)
+_RESPONSE_FIELD: Final = re.compile(  # describes a service's response rather than its data
+    r"status(_?code)?|success|ok|done|code|message|msg|errors?|object|kind|meta(data)?|_?links|@odata\..*"
+    r"|next|prev(ious)?|(per_?|total_?|current_?)?page(s|_?size)?|limit|offset|start|skip|has_?more|incomplete_results",
+    re.IGNORECASE,
+)
 _PUSH_ID_OR_UUID: Final = re.compile(r"-[\w-]{19}|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.ASCII | re.IGNORECASE)
 _POSSIBLE_ID: Final = re.compile(r"(?=.*(\d|[a-z][A-Z]{2}))[A-Za-z0-9-]{20,40}|\d+", re.ASCII)
 
@@ -81,6 +88,7 @@ def unwrap_rows(
         return _Collection(("features",), document["features"]).extract(key, name)
     found = _sole_collections(document)
     if not found:
+        reject_possible_container(document, key, name)
         if (possible := _possible_collection(document)) is not None:
             note(
                 f"{name} holds one object, which is imported as one row. If the rows are in {possible.location}, "
@@ -105,8 +113,27 @@ def unwrap_rows(
     return rows
 
 
-def _sole_collections(document: dict[str, Any], path: tuple[str, ...] = ()) -> list[_Collection]:
-    """Returns the collections in an object that holds no other data, or else nothing."""
+def reject_possible_container(document: dict[str, Any], key: str, name: str) -> None:
+    """Raises UnfitArchive if the only object of a file, which would become one row, may as well hold several."""
+    if key in document:
+        return
+    found = _sole_collections(document, trusts_any_count=True)
+    if document.get("type") == "FeatureCollection" and _is_list_of_rows(document.get("features")):
+        found = [_Collection(("features",), document["features"])]
+    if len(found) == 1 and len(found[0].rows) > 1:
+        raise UnfitArchive(
+            f"{name} holds one object, which may be a row or hold {len(found[0].rows)} rows in {found[0].location}.",
+            f"If it holds the rows, use {found[0].option}. {_ONE_ROW_HINT}",
+        )
+
+
+def _sole_collections(
+    document: dict[str, Any], path: tuple[str, ...] = (), *, trusts_any_count: bool = False
+) -> list[_Collection]:
+    """Returns the collections in an object that holds no other data, or else nothing.
+
+    With `trusts_any_count`, other data does not matter if some field equals the length of the only list.
+    """
     if _is_map_of_rows(document) and all(
         _PUSH_ID_OR_UUID.fullmatch(id) or _POSSIBLE_ID.fullmatch(id) for id in document
     ):
@@ -114,20 +141,25 @@ def _sole_collections(document: dict[str, Any], path: tuple[str, ...] = ()) -> l
     if len(path) >= _MAX_DEPTH:
         return []
     lists = [_Collection((*path, field), value) for field, value in document.items() if _is_list_of_rows(value)]
-    nested = [_sole_collections(value, (*path, field)) for field, value in document.items() if type(value) is dict]
-    redundant = [
-        field for field, value in document.items() if len(lists) == 1 and _is_redundant(field, value, lists[0])
+    rest = [field for field, value in document.items() if not (field in ("next", "previous") and value is None)]
+    if len(lists) == 1:
+        counts = [field for field, value in document.items() if value == len(lists[0].rows) and value is not True]
+        if counts and (trusts_any_count or _is_response(document.keys() - {lists[0].path[-1]}, counts)):
+            return lists
+    nested = [
+        _sole_collections(value, (*path, field), trusts_any_count=trusts_any_count)
+        for field, value in document.items()
+        if type(value) is dict
     ]
-    if len(lists) + sum(map(bool, nested)) + len(redundant) < len(document):
+    if len(lists) + sum(map(bool, nested)) < len(rest if len(lists) == 1 else document):
         return []
     return lists + [collection for found in nested for collection in found]
 
 
-def _is_redundant(field: str, value: Any, collection: _Collection) -> bool:
-    """Whether a field only says that the list is complete, as PowerShell and paged responses do."""
-    if field in ("count", "Count"):
-        return type(value) is int and value == len(collection.rows)
-    return field in ("next", "previous") and value is None
+def _is_response(fields: set[str], counts: list[str]) -> bool:
+    """Whether the fields beside a list only count it and describe a response. `counts` are equal to its length."""
+    named = set(filter(_COUNT_FIELD.search, counts))
+    return bool(named) and all(map(_RESPONSE_FIELD.fullmatch, fields - named))
 
 
 def _are_generated_ids(ids: Collection[str]) -> bool:

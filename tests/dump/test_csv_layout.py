@@ -50,7 +50,7 @@ def test_other_marks_in_names_and_values(data, options, rows):
     [
         (b"name\nAnn,Bonn\nBob,Rome\n", "--skip-lines 1"),
         (b"sep=,\nname\nAnn,Bonn\nBob,Rome\n", "--skip-lines 2"),
-        (b"a;b|c\n1;2|3\n", r"--delimiter ';' or --delimiter '\|'"),
+        (b"a;b|c\n1;2|3\n", r"--delimiter ';' reads .*; --delimiter '\|'"),
         (b"Title\n\nid;name\n1;a\n2\n3;c\n4;d\n", "line 5 has an inconsistent number of columns"),
         (b"id,name,age\nAnn,Bonn\n1,2\n3,4\n", "line 2 has an inconsistent number of columns"),
         (b"Title\n\n1,Ann\n2,Bob\n", "--skip-lines"),

@@ -117,7 +117,7 @@ def test_spreadsheet_output() -> None:
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (b"Ann,,\nBob,Rome,5\n", "no name for column 2: ['Ann', '', '']. If the line holds names, give all of them"),
+        (b"Ann,,\nBob,Rome,5\n", "If names are missing, give all of them"),
         (b"2024/03/01,Bakery,-4.20\n2024/03/02,Rent,-750.00\n", "--no-header"),
         (b"Bakery,-4.20\nRent,750\n", "--no-header"),
         (b"Bakery,-4.20\n", "--no-header"),
@@ -129,8 +129,6 @@ def test_spreadsheet_output() -> None:
         (b"1,1\n2,2\n", "holds values, not names of columns"),
         (b"ann@example.org\nbob@example.org\n", "holds values, not names of columns"),
         (b"Ann,2024-02-03\nBob,2024-02-04\n", "holds values, not names of columns"),
-        (b"a,b,a\n1,2,3\n", "names two columns 'a'. Name all columns: --custom-header a,b,NAME3."),
-        (b'a,"b, c",a\n1,2,3\n', """Name all columns: --custom-header 'a,"b, c",NAME3'."""),
         (b'[{"id":1,"a":2}]', "is JSON, not CSV. Use --format json."),
         (b'{"id":1,"a":2}\n{"id":2,"a":2}\n', "is JSON, not CSV. Use --format json."),
         (b'[\n{"id":1}\n]\n', "is JSON, not CSV. Use --format json."),
@@ -178,8 +176,7 @@ def test_column_name_containing_another_delimiter() -> None:
         (b"day,mail\n2024-01-01,a@b.org\n", None, [{"day": "2024-01-01", "mail": "a@b.org"}]),
         (b"2023,2024\nA,6\n", None, [{"2023": "A", "2024": "6"}]),
         (b"a,b\n1 x,2\n", None, [{"a": "1 x", "b": "2"}]),
-        (b"a,b;c\n1;2,3\n", None, [{"a": "1;2", "b;c": "3"}]),
-        (b"a;b,c\n1,2;3\n", None, [{"a;b": "1", "c": "2;3"}]),
+        (b"a,a_2,a\n1,2,3\n", None, [{"a": "1", "a_2": "2", "a_2_": "3"}]),
         (b"a;b,c,d\n1;2,3,4\n", None, [{"a;b": "1;2", "c": "3", "d": "4"}]),
         (b"a;b,c\n1;2;3,4\n", None, [{"a;b": "1;2;3", "c": "4"}]),
         (b'"a;b";c\n"1;2";3\n', ";", [{"a;b": "1;2", "c": "3"}]),

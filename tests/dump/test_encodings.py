@@ -78,7 +78,31 @@ def test_one_word_in_several_fields_is_not_enough_evidence():
         read('a|b\n"The ""Gdańsk"" album"|1\nGdańsk|2\n'.encode("cp852"))
 
 
-@pytest.mark.parametrize("encoding", ["windows-1252", "cp850"])
-def test_units_are_not_taken_for_letters(encoding):
+def test_units_are_not_taken_for_letters():
     with pytest.raises(UnfitArchive, match="µg/m³"):
-        read("dust (µg/m³),ozone (µg/m³)\n1,2\n".encode(encoding))
+        read("dust (µg/m³),ozone (µg/m³)\n1,2\n".encode("cp850"))
+
+
+@pytest.mark.parametrize(
+    "word",
+    [
+        "Empfänger",
+        "Straße",
+        "Genève",
+        "Noël",
+        "château",
+        "Muñoz",
+        "Conceição",
+        "città",
+        "Tromsø",
+        "Århus",
+        "£25",
+        "(€)",
+        "µg/m³",
+        "°C",
+        "d’été",
+        "“so”",
+    ],
+)
+def test_one_western_word_is_enough(word):
+    assert read(table([word]).encode("windows-1252"))[0] == table([word])

@@ -122,6 +122,15 @@ def test_only_record_of_a_list_of_records_is_never_unwrapped(load, name, form):
     assert server.run(r.table("t").without("id").coerce_to("array")) == [record]
 
 
+@pytest.mark.parametrize(("name", "form"), [("t.jsonl", "{}\n"), ("t.json", "[{}]")])
+@pytest.mark.parametrize(("flags", "count"), [("--rows-in data", 2), ("--format ndjson", 1)])
+def test_only_record_that_may_hold_several_rows_needs_an_option(load, name, form, flags, count):
+    server, text = FakeServer(), form.format('{"data": [{"id": 1}, {"id": 2}]}')
+    assert flags in load(server, name, text, code=1).stderr
+    load(server, name, text, *flags.split())
+    assert server.run(r.table("t").count()) == count
+
+
 def test_rows_written_beside_a_violation_are_counted(load):
     server = FakeServer()
     server.make_table("t", [{"id": 0, "email": 2}])

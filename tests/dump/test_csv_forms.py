@@ -1,0 +1,151 @@
+"""The forms in which banks, brokers, statistics offices and spreadsheets export a table, and the hints for the rest."""
+
+import re
+import shlex
+
+import pytest
+
+from rewinddb.model.errors import UnfitArchive
+from tests.dump.test_csv_rows import rows_of
+
+TABLE = "day,payee,amount\n2024-05-02,Kiosk,-3.10\n2024-05-03,Fuel,-61.00\n"
+ROWS = [
+    {"day": "2024-05-02", "payee": "Kiosk", "amount": "-3.10"},
+    {"day": "2024-05-03", "payee": "Fuel", "amount": "-61.00"},
+]
+
+
+def read(text, **options):
+    return rows_of(text.encode(), **{"delimiter": None, **options})
+
+
+def refusal(text, **options):
+    with pytest.raises(UnfitArchive) as refused:
+        read(text, **options)
+    return refused.value
+
+
+def follow_hint(text, **options):
+    """Reads a refused file with the first options that its hint suggests."""
+    suggested = re.search(r"--.*?(?=\. |\.$| reads| imports)", refusal(text, **options).hint)[0]
+    words = shlex.split(suggested.replace("--no-header", ""))
+    flags = dict(zip(words[::2], words[1::2], strict=True))
+    if "--custom-header" in flags:
+        options |= {"header": flags["--custom-header"].split(","), "has_header": "--no-header" not in suggested}
+    if "--skip-lines" in flags:
+        options["skip_lines"] = int(flags["--skip-lines"])
+    return read(text, delimiter=flags.get("--delimiter"), **options)
+
+
+@pytest.mark.parametrize(
+    ("header", "row"),
+    [
+        ("port,2019,2020,2023", "Kiel,412,388,455"),
+        ("port,2024,2023,2022", "Kiel,,388,455"),
+        ("port,1990,2020", "Kiel,412,388"),
+        ("port,2019,2020,2021", "Kiel,1950,2010,1980"),
+        ("port,2023", "Kiel,41.2"),
+        ("port,2024-01,2024-02,2024-03", "Kiel,4,5,"),
+        ("port,1/22/20,1/23/20,1/24/20", "Kiel,4,,"),
+        ("port,202401,202402,202403", "Kiel,4,5,3"),
+        ("port,1Q2024,2Q2024", "Kiel,4,"),
+        ("port,2021/22,2022/23", "Kiel,4,5"),
+        ("port,0-14,15-64,65+", "Kiel,4,5,6"),
+        ("sensor,pm10,no2", "roof,14,"),
+        ("team,1,2,3", "Ajax,4,0,2"),
+        ("0,1,2", "0.5,0.1,0.9"),
+        ("day,00:00,00:30", "2024-05-02,1.5,1.7"),
+        ("lines,0.01,0.02,0.05", "1,0.0101,0.0204,0.0526"),
+        ("id,404,200", "7,12,3400"),
+        ("# of items,name", "3,Ann"),
+        (",value", "0,7"),
+    ],
+)
+@pytest.mark.parametrize("title", ["", "Report\n\n"])
+def test_first_line_is_the_header(title, header, row):
+    expected = {name: cell for name, cell in zip(header.split(","), row.split(","), strict=True) if cell}
+    assert read(f"{title}{header}\n{row}\n") == [expected]
+
+
+@pytest.mark.parametrize(
+    "table",
+    [
+        "2024-05-02;Kiosk;-3.10\n2024-05-03;Fuel;-61.00",
+        "2024-05-02;;-3.10;n/a\n2024-05-03;Fuel;-61.00;17",
+        "2024-05-02;;-3.10;pending\n2024-05-03;Fuel;-61.00;17",
+        "pending;open;2024-05-02;-3.10\n4;17;2024-05-03;-61.00",
+        "2024-05-02;Opening;;;\n2024-05-03;Fuel;-61.00;17;EUR",
+        "Ann;1990;2012\nBob;1985;2007",
+        "Ann;10;20;30\nBob;15;22;31",
+        "Rent;2000\nFood;350",
+        "1;2;3\n4;5;6",
+        "Brot;2,50\nMilch;1,19",
+        "01.03.2024;4,5;7,25\n02.03.2024;5,5;8,75",
+    ],
+)
+@pytest.mark.parametrize("title", ["", "Report\n", "Report\n\n"])
+def test_hint_for_a_table_without_a_header_gives_all_rows(title, table):
+    expected = [list(filter(None, line.split(";"))) for line in table.splitlines()]
+    assert [list(row.values()) for row in follow_hint(f"{title}{table}\n")] == expected
+
+
+def test_named_columns_do_not_settle_a_tie():
+    assert follow_hint("Brot;2,50\n", header=["a", "b"], has_header=False) == [{"a": "Brot", "b": "2,50"}]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"Account:,Giro\nOpening,10.00\nClosing,20.00\n\nPayments\n{TABLE}",
+        f"Source,Survey,\n\nUpdated,2024-02-01,\n\n{TABLE}",
+        f"Payments,,\nAccount,4711,\n{TABLE}",
+        f"Account: 1,Type: Giro,Owner: Ann,Bank: B\n\n{TABLE}",
+        f"{TABLE}\nDisclaimer:\nThis is not a statement.\n",
+        f"{TABLE}______\nSource: Survey\n",
+        TABLE.replace("\n", "\r\r\n"),
+        TABLE.replace("amount", "amount,"),
+        TABLE.replace("0\n", "0,\t\n"),
+    ],
+)
+def test_table_is_found_among_titles_notes_and_padding(text):
+    assert read(text) == ROWS
+
+
+@pytest.mark.parametrize(
+    "second", ["\nSummary,Amount\nTotal,9\n", "\nSummary,Amount,\nTotal,9,\n", "\na,b,c\nx,1,2\n", "a,b,c,d\nx,1,2,3\n"]
+)
+@pytest.mark.parametrize("count", [0, 20, 600])
+def test_several_tables_are_refused_with_their_lines(second, count):
+    text = TABLE + "2024-05-04,Shop,1.00\n" * count + second
+    assert f"several tables, which begin in lines 1 and {len(text.splitlines()) - 1}." in refusal(text).message
+    assert follow_hint(text) == read(second)
+
+
+@pytest.mark.parametrize("first", ["day,rate\n2024-05-02,1.1\n", "item,price\nTea,2\nJam,3\n", "a,b,c\nx,y,z\n"])
+def test_small_table_is_not_a_title(first):
+    assert "several tables" in refusal(f"{first}\n{TABLE}").message
+
+
+def test_hint_joins_a_header_of_two_lines():
+    text = "Census;;\n;North;North\nplace;men;women\nKiel;4;5\n"
+    assert follow_hint(text) == [{"place": "Kiel", "North men": "4", "North women": "5"}]
+
+
+def test_short_row_is_accepted_only_if_it_is_neither_shifted_nor_cut_off():
+    start, notes = "day,payee,amount,memo\n2024-05-01,Shop,1.00,tea\n", []
+    assert read(f"{start}2024-05-02,Kiosk,-3.10\n", note=notes.append)[1] == ROWS[0] and "line 3" in notes[0]
+    for line in ("2024-05-02,-3.10,tea\n", "2024-05-02,Kiosk,-3.1", "2024-05-02,Kiosk\n", "2024-05-02Kiosk,-3.10,\n"):
+        assert "line 3 has an inconsistent number" in refusal(start + line).message
+
+
+@pytest.mark.parametrize("rest", ["\nNote\n2024-05-04,Shop,1.00\n", "\n2024-05-04;Shop;1.00\n", "2024-05-0"])
+def test_rows_are_not_skipped_as_notes(rest):
+    assert "inconsistent number" in refusal(TABLE + rest).message
+
+
+def test_quotes_before_a_tab_enclose_the_field():
+    assert read('a,b,c,d\n"1,250.40"\t,,,x\n') == [{"a": "1,250.40\t", "d": "x"}]
+
+
+def test_quoted_comma_does_not_outweigh_a_bare_quote():
+    assert [row["b"] for row in read('a\tb\r\n1\t"x, y"\r\n2\t12" pipe\r\n')] == ['"x, y"', '12" pipe']
