@@ -196,12 +196,12 @@ def _restore_into_directory(
     dry_run: bool,
 ) -> NoReturn:
     """Restores in this process. `server` is contacted only to look up a vault that is given by name."""
-    from rewinddb.app.new_cluster.restore_directory import check_empty, check_space, restore_to_directory
+    from rewinddb.app.new_cluster.restore_directory import check_destination, check_space, restore_to_directory
     from rewinddb.backup.recovery.partial_restore import plan_full_restore
     from rewinddb.backup.recovery.restore_plan import retry_with_older_image
 
     parse_recovery_target(target_text, now_ms())  # only to validate it
-    check_empty(data_dir)
+    check_destination(data_dir)
     try:
         opened = vault_args.open_for(target_text, server, image)
     except ServerUnreachable as error:

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 from rethinkdb import r
 
+from rewinddb import publishing
 from rewinddb.app.new_cluster import restore_directory as module
 from rewinddb.app.new_cluster.restore_directory import restore_to_directory
 from rewinddb.backup.recovery.partial_restore import plan_full_restore
@@ -103,6 +104,20 @@ def test_non_empty_directory_is_refused(source, tmp_path):
 
 
 @pytest.mark.slow
+def test_new_disk_behind_a_link_is_filled_in_place(source, tmp_path, monkeypatch):
+    disk = tmp_path / "new" / "data"
+    (disk / "lost+found").mkdir(parents=True)
+    (tmp_path / "link").symlink_to(disk)
+    inode = disk.stat().st_ino
+    restore_to_directory(plan_of(source), tmp_path / "link", nothing, lambda: 5)
+    assert disk.stat().st_ino == inode and not list(tmp_path.rglob("*.restoring"))
+    new = FakeServer(tmp_path / "new", monkeypatch)
+    try:
+        assert len(new.rows("t")) == 6
+    finally:
+        new.stop()
+
+
 def test_failed_restore_is_cleaned_up_and_killed_one_restarts(source, tmp_path, monkeypatch):
     plan = plan_of(source)
     block = plan.plan.image.tables[0].blocks[0].name
@@ -116,11 +131,12 @@ def test_failed_restore_is_cleaned_up_and_killed_one_restarts(source, tmp_path, 
         patched.setattr(module, "MIN_FREE_BYTES", 1 << 60)
         with pytest.raises(DiskFull, match="The restore needs"):
             restore_to_directory(plan, tmp_path / "new", nothing, lambda: 5)
-    other = DataDirectory(tmp_path / "new.restoring")
-    with pytest.raises(FolderInUse):
+    with publishing.publish_directory(tmp_path / "new", ".restoring"), pytest.raises(FolderInUse):
         restore_to_directory(plan, tmp_path / "new", nothing, lambda: 5)
-    (other.rows / "CURRENT").write_text("half of something")
-    other.close()
+    (tmp_path / "new").rmdir()
+    killed = DataDirectory(tmp_path / "new.restoring")
+    (killed.rows / "CURRENT").write_text("half of something")
+    killed.close()
     assert restore_to_directory(plan, tmp_path / "new", nothing, lambda: 5).rebuilt.rows == 6
     assert [path.name for path in tmp_path.glob("new*")] == ["new"]
 
@@ -135,10 +151,10 @@ def test_restore_is_durable_and_closes_its_files(source, tmp_path, monkeypatch):
         synced.append((path.name, (tmp_path / "new").exists()))
         whole(path)
 
-    whole = module.sync_path
-    monkeypatch.setattr(module, "sync_path", sync_path)
+    whole = publishing.sync_path
+    monkeypatch.setattr(publishing, "sync_path", sync_path)
     restore_to_directory(plan, tmp_path / "new", nothing, lambda: 5)
-    assert synced == [("new.restoring", False), (tmp_path.name, True)]
+    assert synced[-2:] == [("new.restoring", False), (tmp_path.name, True)]
     handles = [link.readlink() for link in Path("/proc/self/fd").iterdir() if link.is_symlink()]
     assert [path for path in handles if path.is_relative_to(tmp_path / "new")] == []
 
