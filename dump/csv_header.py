@@ -42,13 +42,15 @@ def check_header(header: CsvRecord, rows: list[CsvRecord], name: str, layout_opt
         )
     cells = header.cells
     unnamed = {at for row in rows for at, cell in enumerate(row.fields[: len(names)]) if cell and not names[at]}
-    if (unnamed - {0} or len(set(cells)) < len(cells)) and _continues_header(rows):
+    if (unnamed - {0} or header.has_duplicates) and _continues_header(rows):
         below = rows[0]
         raise UnfitArchive(
             f"The names of the columns of {name} are spread over several lines, from line {header.line}.",
             f"If line {below.line} is the last of them, name all columns: --skip-lines {below.line - 1} "
             f"{_custom_header_option([' '.join(parts).strip() for parts in zip(names, below.fields, strict=False)])}.",
         )
+    if not evidence.names:  # equal words may as well be values
+        check_distinct(names, name, layout_options)
     if unnamed and len(unnamed) >= len(cells) and not evidence.names and name_columns(names) != names:
         raise UnfitArchive(
             f"{subject} has no name for column {min(unnamed) + 1}: {format_fields(names)}.",
@@ -98,13 +100,13 @@ def check_single_column(names: list[str], first: str, name: str, *, is_quoted: b
         )
 
 
-def check_distinct(names: list[str], name: str) -> None:
+def check_distinct(names: list[str], name: str, layout_options: str = "") -> None:
     """Raises UnfitArchive if two columns have the same name."""
     duplicate = next((field for field, count in Counter(names).items() if field and count > 1), None)
     if duplicate is not None:
         raise UnfitArchive(
             f"The first line of {name} names two columns '{duplicate}'.",
-            f"Name all columns: {_custom_header_option(names)}.",
+            f"Name all columns: {layout_options}{_custom_header_option(names)}. If the line is a row, add --no-header.",
         )
 
 

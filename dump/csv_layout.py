@@ -38,6 +38,7 @@ class _Reading:
         score: the lines that fit it, less those without the delimiter.
         evidence: how its first record compares with those below.
         is_certain: any lines above it are clearly a title.
+        is_whole_file: it has rows, and every record is part of it.
     """
 
     delimiter: str
@@ -47,6 +48,7 @@ class _Reading:
     score: int
     evidence: LineEvidence
     is_certain: bool
+    is_whole_file: bool
 
     @property
     def has_header(self) -> bool:
@@ -129,11 +131,14 @@ def _read(
     evidence = first.compare(fitting or rows)
     is_certain = is_evident_title(title, first, evidence)
     title_lines = first.line - 1 if title else 0
-    return _Reading(delimiter, first, lines[first.line - 1], title_lines, score, evidence, is_certain)
+    is_whole_file = len(fitting) == len(records) - 1 > 0
+    return _Reading(delimiter, first, lines[first.line - 1], title_lines, score, evidence, is_certain, is_whole_file)
 
 
 def _best_fitting(readings: list[_Reading]) -> list[_Reading]:
     readings = _prefer(readings, lambda reading: splits_at_quotes(reading.text, reading.delimiter))
+    if any(reading.is_whole_file and reading.evidence.is_header for reading in readings):
+        readings = [reading for reading in readings if not reading.title_lines]  # a table is never a title
     headers = [reading.first.line for reading in readings if reading.has_header and reading.score > 0]
     # Decimal commas make the rows below a header look like a table without one.
     readings = _prefer(readings, lambda one: one.has_header or all(one.first.line <= line for line in headers))

@@ -45,7 +45,7 @@ def detect_tsv_quoting(lines: Sequence[str], width: int | None) -> Quoting | Non
             has_evidence |= '""' in field
             has_quoted_comma |= "," in field
             has_needless_quotes |= re.search(r"[,;\t\r\n]", field) is None
-            has_evidence |= is_in_first_line and _quotes_every_field(lines[0])
+            has_evidence |= is_in_first_line and _quotes_names(lines[0])
             has_evidence |= not has_evidence and re.search(r"[\t\r\n]", field) is not None and _is_ragged(lines, width)
     # Excel also quotes fields with a comma, and never ends its lines with LF alone.
     is_from_excel = has_quoted_comma and "\r" in text and not (has_needless_quotes and has_bare_comma)
@@ -57,9 +57,9 @@ def splits_at_quotes(line: str, delimiter: str) -> bool:
     return all(field.strip() == '"' or '"' not in field for field in re.sub(QUOTED, '"', line).split(delimiter))
 
 
-def _quotes_every_field(line: str) -> bool:
+def _quotes_names(line: str) -> bool:
     fields = line.rstrip("\r\n").split("\t")
-    return all(field.startswith('"') for field in fields)
+    return all(field.startswith('"') for field in fields[len(fields) > 2 :])  # the first may be a plain key
 
 
 def _is_ragged(lines: Sequence[str], width: int | None) -> bool:

@@ -35,6 +35,10 @@ class CsvRecord:
         return next((at for at in range(len(self.fields), 0, -1) if self.fields[at - 1].strip()), 0)
 
     @property
+    def has_duplicates(self) -> bool:
+        return len(set(self.cells)) < len(self.cells)
+
+    @property
     def is_comment(self) -> bool:
         """A column may be named `#`."""
         return self.fields[0].startswith(("# ", "##")) or self.fields == ["#"]
@@ -92,7 +96,7 @@ def is_evident_title(title: Sequence[CsvRecord], header: CsvRecord, evidence: Li
 
 def _is_heading(record: CsvRecord, rows: Sequence[CsvRecord]) -> bool:
     if record.is_comment and rows and len(record.cells) > 1:  # `# of items` is a name
-        is_same_width = len(rows[0].fields) == len(record.fields)
+        is_same_width = len(record.fields) in (len(rows[0].fields), rows[0].width)
         return rows[0].is_comment or not is_same_width or rows[0].compare(rows[1:]).is_header
     if len(record.cells) > 1:
         return False
@@ -110,10 +114,12 @@ def _may_follow_title(record: CsvRecord, above: list[CsvRecord], rows: Sequence[
             _has_label(other) or other.width < record.width or len(other.fields) != len(record.fields)
             for other in above
         )
-        if not (is_wider or is_apart):
+        continues_header = record.has_duplicates and record.line == above[-1].line + 1 and not _has_label(above[-1])
+        if continues_header or not (is_wider or is_apart):
             return False
         evidence = record.compare(rows)
-        is_set_off = evidence.is_header or (is_wider and is_apart and not evidence.is_row)
+        ends_labels = len(above) > 1 and all(map(_has_label, above)) and not _has_label(record)
+        is_set_off = evidence.is_header or ((is_wider or ends_labels) and is_apart and not evidence.is_row)
     return is_set_off and 2 * sum(map(record.fits, rows)) > len(rows)
 
 

@@ -121,16 +121,21 @@ class _Column:
         """Text whose pattern recurs below it: a code, or an amount with its unit."""
         if is_value(self.cell):
             return False
+        if not self.below:
+            return _is_code(self.cell)
         if _NUMBERED_NAME.fullmatch(self.cell):
             return _mask_digits(self.cell) in map(_mask_digits, self.below)
         if re.search(r"\d", self.cell):
-            return _shape(self.cell) in map(_shape, self.below) or (not self.below and _is_code(self.cell))
+            return _shape(self.cell) in map(_shape, self.below)
+        cells = [self.cell, *self.below]
+        if len(cells) > 5 and all(cell.isupper() and len(cell) == len(self.cell) for cell in cells):
+            return cells == sorted(set(cells))  # a list of codes; a name such as `ISO` is out of order
         prefix = _PREFIX.match(self.cell)
         return bool(prefix and sum(other.startswith(prefix[0]) for other in self.below) > max(len(self.below) / 2, 2))
 
     @property
     def is_repeated(self) -> bool:
-        return self.below.count(self.cell) >= (1 if len(self.below) <= 4 else 2)
+        return self.below.count(self.cell) >= (1 if len(self.below) <= 4 else max(2, len(self.below) / 5))
 
 
 def _are_labels(columns: list[_Column], follows_name: bool) -> bool:
@@ -171,7 +176,7 @@ def _steps(cells: list[str]) -> list[float]:
 
 
 def _is_code(cell: str) -> bool:
-    """Whether text has digits other than the number or year at the end of a name."""
+    """Whether text begins with a number or has one after a hyphen, which is rare in names."""
     return re.search(r"^\W*[a-z]?\d|-\d", cell) is not None
 
 

@@ -66,6 +66,7 @@ _CLEAR_BYTES: Final = 12  # the bytes that are not ASCII, below which only _WEST
 _WESTERN_PRIOR: Final = 1.5  # where the detector is in doubt, the most common encoding is listed first
 _WESTERN_SHARE: Final = 0.75  # foreign names and typing errors make up the rest
 _FIELD: Final = re.compile(rb"[^\s,;\"']+")
+_INVISIBLE: Final = re.compile(r"[\u00a0\u00ad\u3000]")  # no-break space, soft hyphen, ideographic space
 _BEYOND_ASCII: Final = re.compile(r"[a-zA-Z]*[^\x00-\x7f](?:[a-zA-Z]|[^\x00-\x7f])*")
 _LATIN: Final = r"a-zA-Z\u00c0-\u024f"
 _LETTERS: Final = re.compile(r"[^\W\d_]+")
@@ -79,6 +80,7 @@ _SYMBOL_IN_WORD: Final = re.compile(
     r"[^\W\d_][^\w\x00-\x7f\u00a0\u0300-\u036f\u0e00-\u0e7f\u2013\u2014\u2019\u2026\u3000-\uffff][^\W\d_]"
 )
 _LATIN_AND_THAI: Final = re.compile(r"[a-zA-Z][\u0e00-\u0e7f]")  # whose vowel marks are not letters
+_ONLY_ACCENTS: Final = re.compile(r"[\u00c0-\u024f]{6}")  # another script, read as Latin
 _RARE_SYMBOL: Final = re.compile(
     r"[^\w\x00-\x7f\u00a0\u0300-\u036f\u0e00-\u0e7f\u2010-\u2027\u3000-\uffff«»€£¥°§©®™№¿¡±·]"
 )
@@ -126,7 +128,9 @@ def detect_encoding(sample: bytes, among: Iterable[str] = ENCODINGS) -> Encoding
     shares = {decoded: sum(map(_is_plausible, decoded)) / len(decoded) for decoded in by_words}
     best = max(shares.values())
     candidates = [candidate for candidate in by_words.values() if shares[candidate.words] >= _PLAUSIBLE * best]
-    if best >= _PLAUSIBLE and len(candidates) == 1 and _WESTERN in candidates[0].encodings:
+    is_from_mac = b"\r" in sample and b"\n" not in sample  # only classic Mac programs end lines with CR
+    expected = {_WESTERN, "mac-roman"} if is_from_mac else {_WESTERN}
+    if best >= _PLAUSIBLE and len(candidates) == 1 and not expected.isdisjoint(candidates[0].encodings):
         return EncodingDetection(candidates, is_clear=True)
     for candidate in by_words.values():
         if _WESTERN in candidate.encodings and _is_western(candidate, candidates):
@@ -134,7 +138,7 @@ def detect_encoding(sample: bytes, among: Iterable[str] = ENCODINGS) -> Encoding
 
     confidences = _confidences(words)
     candidates.sort(key=lambda one: -confidences[one.words] * (_WESTERN_PRIOR if _WESTERN in one.encodings else 1))
-    if b"\r" in sample and b"\n" not in sample:  # only classic Mac programs end lines with CR
+    if is_from_mac:
         candidates.sort(key=lambda candidate: "mac-roman" not in candidate.encodings)
     first, *others = candidates
     western = [one for one in by_words.values() if _WESTERN in one.encodings and one not in candidates]
@@ -191,7 +195,7 @@ def _decode(words: Sequence[bytes], encoding: str) -> tuple[str, ...] | None:
         decoded = tuple(codecs.getincrementaldecoder(encoding)().decode(word) for word in words)
     except UnicodeError:
         return None
-    return decoded if all(word.replace("\u00a0", "").replace("\u00ad", "").isprintable() for word in decoded) else None
+    return decoded if all(_INVISIBLE.sub("", word).isprintable() for word in decoded) else None
 
 
 def _is_plausible(word: str) -> bool:
@@ -199,7 +203,7 @@ def _is_plausible(word: str) -> bool:
     if word.isascii():
         return False
     word = _UNIT_SIGN.sub(" ", word)
-    if _RARE_SYMBOL.search(word) or _SYMBOL_IN_WORD.search(word) or _LATIN_AND_THAI.search(word):
+    if any(pattern.search(word) for pattern in (_RARE_SYMBOL, _SYMBOL_IN_WORD, _LATIN_AND_THAI, _ONLY_ACCENTS)):
         return False
     return all(
         run.isascii() or (_ONE_SCRIPT.fullmatch(run) and (run[1:] == run[1:].lower() or run.replace("ß", "").isupper()))

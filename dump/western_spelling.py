@@ -11,7 +11,10 @@ import re
 from typing import Final
 
 _ALPHABETS: Final = tuple(
-    map(frozenset, ("äöüßé", "àâçéèêëîïôùûœ", "áéíóúñü", "áàâãçéêíóôõú", "àèéìòù", "æøåé", "åäöéž", "àçèéíïòóúü"))
+    map(
+        frozenset,
+        ("äöüßé", "àâçéèêëîïôùûœ", "áéíóúñü", "áàâãçéêíóôõú", "àèéìòù", "æøåé", "åäöéž", "àçèéíïòóúü", "áðéíóúþæö"),
+    )
 )
 _VOWEL: Final = "[aeiouáéíóú]"
 _CONSONANT: Final = "[b-df-hj-np-tv-zç]"
@@ -33,7 +36,9 @@ _USUAL_POSITIONS: Final = (  # each with the letter of another code page that ha
     "ã(?=[oe])|(?<=nh|aç)ã|õ(?=es)",  # ă, ő
     r"(?:(?<=[oi])|(?<=\bper))ù\b",  # ů
     r"(?<=o)û|(?<=br)û(?=l)|(?<=\b[sm])û(?=re|r\b)",  # ű, ū
-    rf"(?<!{_VOWEL})(?!\bæ(?:[glms]|mol)\b)[æø](?!{_VOWEL})|ø(?=er(?:nes?)?\b|y)",  # ć, ř, and µ in MS-DOS
+    rf"(?<!{_VOWEL})(?!\bæ(?:[glms]|mol)\b)[æø](?={_CONSONANT})|ø(?=e[rn](?:nes?)?\b|y)",  # ć, ř, and µ in MS-DOS
+    r"(?<=ms|od|lj|sj|sn)ø\b|(?<=tr|kn)æ\b",  # ų, ę
+    r"\bþ(?=[óú])|(?:(?<=[óú])|(?<=[óú]r)|(?<=jör))ð",  # ş, ğ
     "(?<=d)ž(?=[aeiou])",
     "œ(?=u|il)",  # ś
 )

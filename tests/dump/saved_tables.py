@@ -1,7 +1,7 @@
 """Generates tables, and saves them as spreadsheets, databases and JSON exporters do.
 
 Two kinds of file are not generated, because no reader can tell them from another file: a table without a header whose
-first row has only words, and a JSON record whose only field is a list of objects.
+first row has only words and years, and a JSON record whose only field is a list of objects.
 """
 
 # ruff: noqa: RUF001
@@ -38,6 +38,7 @@ PUNCTUATED = ["{0}, {0}", "{0}; {0}", "{0}|{0}", "{0}\n{0}", " {}", "{} ", "#{}"
 DATES = ["{y}-{m:02}-{d:02}", "{y}/{m:02}/{d:02}", "{d:02}.{m:02}.{y}", "{m}/{d}/{y}", "{d:02}-Mar-{y}", "May {d}, {y}"]
 DATES += ["{y}{m:02}{d:02}", "{y}-{m:02}-{d:02}T08:30:00Z", "{d}.{m}.{y} 14:05", "{d}:{m:02}"]
 AMOUNTS = ["{n}", "-{n}.20", "{n},50", "1,{n:03}.00", "${n}", "{n} {unit}", "({n}.00)", "{n}e-3", "00{n}", "+49 30 {n}"]
+NUMBERS = [*range(1, 1800), *range(2101, 3000)]
 CODES = ["ORD-{n}", "t{n}", "user{n}@example.com", "https://example.com/{n}", "{n:08x}-0000-4000-8000-000000000000"]
 
 
@@ -68,7 +69,7 @@ def _column(rng, words, count, is_text):
     form, unit = rng.choice(rng.choice([DATES, AMOUNTS, CODES])), rng.choice(UNITS)
     return [
         form.format(y=rng.randint(1990, 2030), m=rng.randint(1, 12), d=rng.randint(1, 28), n=n, unit=unit)
-        for n in rng.sample(range(1, 3000), count)
+        for n in rng.sample(NUMBERS, count)
     ]
 
 

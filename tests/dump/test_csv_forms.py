@@ -78,6 +78,7 @@ def test_first_line_is_the_header(title, header, row):
         "Ann;1990;2012\nBob;1985;2007",
         "Ann;10;20;30\nBob;15;22;31",
         "Rent;2000\nFood;350",
+        "AT;Wien\nBE;Gent\nCH;Bern\nDE;Kiel\nES;Vigo\nFR;Metz",
         "1;2;3\n4;5;6",
         "Brot;2,50\nMilch;1,19",
         "01.03.2024;4,5;7,25\n02.03.2024;5,5;8,75",
@@ -141,6 +142,17 @@ def test_short_row_is_accepted_only_if_it_is_neither_shifted_nor_cut_off():
 @pytest.mark.parametrize("rest", ["\nNote\n2024-05-04,Shop,1.00\n", "\n2024-05-04;Shop;1.00\n", "2024-05-0"])
 def test_rows_are_not_skipped_as_notes(rest):
     assert "inconsistent number" in refusal(TABLE + rest).message
+
+
+def test_repeated_names_are_numbered_only_in_an_evident_header():
+    assert read("buy,unit,sell,unit\n1,A,2,B\n") == [{"buy": "1", "unit": "A", "sell": "2", "unit_2": "B"}]
+    assert "--no-header" in refusal("Save,Save\nColor,Colour\n").hint
+    assert "several lines" in refusal("North,,South,\nx,y,x,y\n1,2,3,4\n").message
+
+
+def test_table_within_a_quoted_field_is_text():
+    text = "x\na|b\n1|2\n3|4\n5|6"
+    assert read(f'id,text\n1,"{text}"\n') == [{"id": "1", "text": text}]
 
 
 def test_quotes_before_a_tab_enclose_the_field():

@@ -78,6 +78,11 @@ def test_one_word_in_several_fields_is_not_enough_evidence():
         read('a|b\n"The ""Gdańsk"" album"|1\nGdańsk|2\n'.encode("cp852"))
 
 
+def test_ideographic_space_is_text():
+    text = table(["やまだ\u3000たろう", "ゲーム", "大阪です"])
+    assert read(text.encode("cp932"))[0] == text
+
+
 def test_units_are_not_taken_for_letters():
     with pytest.raises(UnfitArchive, match="µg/m³"):
         read("dust (µg/m³),ozone (µg/m³)\n1,2\n".encode("cp850"))
@@ -100,7 +105,7 @@ def test_units_are_not_taken_for_letters():
         "(€)",
         "µg/m³",
         "°C",
-        "d’été",
+        "d\u2019été",
         "“so”",
     ],
 )

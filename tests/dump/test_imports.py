@@ -56,7 +56,7 @@ def test_format_follows_file_name_and_options(load, name, content, flags):
         ("t.json", '[{"id": 1e400}]', [], "infinity"),
         ("t.ndjson", "", [], "The file t.ndjson is empty."),
         ("t.csv", "id;a\n1;2\n", ["--delimiter", "|"], "--delimiter ';'"),
-        ("t.csv", b"id\nGen\xe8ve\n", [], "--encoding windows-1252"),
+        ("t.csv", b"id\nPlze\xf2\n", [], "--encoding windows-1252"),
         ("t.json", '[{" ID": 1}]', ["--pkey", "id"], "No row of t.json has the field 'id'. Use --pkey ' ID'."),
         ("t.json", '[{"id": "too long"}]', ["--max-document-size", 10], "has a row of"),
     ],
@@ -126,7 +126,7 @@ def test_only_record_of_a_list_of_records_is_never_unwrapped(load, name, form):
 @pytest.mark.parametrize(("flags", "count"), [("--rows-in data", 2), ("--format ndjson", 1)])
 def test_only_record_that_may_hold_several_rows_needs_an_option(load, name, form, flags, count):
     server, text = FakeServer(), form.format('{"data": [{"id": 1}, {"id": 2}]}')
-    assert flags in load(server, name, text, code=1).stderr
+    assert flags in load(server, name, text, code=1)
     load(server, name, text, *flags.split())
     assert server.run(r.table("t").count()) == count
 
