@@ -47,7 +47,8 @@ from rewinddb.migration.replication.documents import REPLICATED_TABLES, SOURCES
 from rewinddb.migration.replication.logins import SourceLogins
 from rewinddb.migration.replication.ownership import OWNERSHIP
 from rewinddb.migration.replication.service import create_replication
-from rewinddb.model.effect import Effect, Kind, encode
+from rewinddb.model.effect import Effect, encode
+from rewinddb.model.effect_types import CreateIndex, SystemEffect
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.issue import Issue
 from rewinddb.os_calls import monotonic_seconds
@@ -646,12 +647,12 @@ class Assembly:
     def _catalog_changed(self, effect: Effect) -> None:
         self.drivers.catalog_changed(effect)
         self.live.on_catalog(effect)
-        if effect[0] == Kind.CREATE_INDEX:
-            self.jobs_table.index_build_started(effect[2])
+        if index := CreateIndex.of(effect):
+            self.jobs_table.index_build_started(index.index_id)
             self.backups.restored_indexes.on_index_created(self.index_builds.wake)
             self.index_builds.wake()
-        elif effect[0] in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM):
-            self._document_changed(effect[1])
+        elif document := SystemEffect.of(effect):
+            self._document_changed(document.collection)
             self.context.cluster.catalog_changed(effect)
         self.feeds.poll()
 

@@ -13,7 +13,8 @@ from uuid import uuid4
 
 from rewinddb.conf.settings import Admin, Settings
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import CreateDatabase
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
 from rewinddb.model.users import USERS, with_credential
@@ -27,7 +28,7 @@ def initial_effects(catalog: Catalog, settings: Admin) -> Iterator[Effect]:
     """Yields the effects to write at startup, usually none. Raises BadSetting if the password cannot be read."""
     admin = USERS.get(catalog, "admin")
     if admin is None and "test" not in catalog.databases:
-        yield (int(Kind.CREATE_DATABASE), str(uuid4()), "test")
+        yield CreateDatabase(str(uuid4()), "test")
     is_given = bool(settings.initial_password or settings.initial_password_file)
     if admin is not None and admin.has_password:
         if is_given:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect_types import named
 
 
 @dataclass(slots=True)
@@ -66,7 +67,8 @@ class Catalog:
 
     def apply(self, effect: Effect) -> None:
         """Applies one catalog effect. Row effects must not be passed."""
-        _HANDLERS[effect[0]](self, *effect[1:])
+        change = named(effect)
+        _HANDLERS[change.kind](self, *change.values, *change.extra_items)
         self.revision += 1
 
     def _create_database(self, uuid: str, name: str) -> None:

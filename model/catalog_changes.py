@@ -9,7 +9,25 @@ from typing import Final, NamedTuple
 
 from rewinddb.model.catalog import Catalog, Database, Table
 from rewinddb.model.documents import is_job
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import (
+    AlterTable,
+    CreateDatabase,
+    CreateIndex,
+    CreateTable,
+    DatabaseEffect,
+    DeleteSystem,
+    DropIndex,
+    DropTable,
+    IndexEffect,
+    PutSystem,
+    RenameDatabase,
+    RenameIndex,
+    SetWriteHook,
+    SystemEffect,
+    TableEffect,
+    named,
+)
 from rewinddb.model.origin import external_change, is_catalog_mark
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.table_definition import SCHEMA, IndexDefinition, TableDefinition
@@ -64,10 +82,11 @@ class ChangeDescriber:
         """Call with each catalog effect before it is applied."""
         if (change := describe_change(catalog, effect)) is None:
             return
-        if effect[0] in (Kind.ALTER_TABLE, Kind.DROP_INDEX) and effect[1] not in self._before:
-            self._before[effect[1]] = TableDefinition.of(catalog.tables[effect[1]])
-        if effect[0] == Kind.DROP_INDEX:
-            index = self._before[effect[1]].indexes.get(change.name.split(".", 2)[2])
+        effect = named(effect)
+        if isinstance(effect, AlterTable | DropIndex) and effect.table_id not in self._before:
+            self._before[effect.table_id] = TableDefinition.of(catalog.tables[effect.table_id])
+        if isinstance(effect, DropIndex):
+            index = self._before[effect.table_id].indexes.get(change.name.split(".", 2)[2])
             is_failed_build = index and index.unique and index.unique.drops_index and index.unique.state != "ready"
             change = change._replace(definition=None if is_failed_build else index)
         elif change.what == INDEX:  # it takes the name of any index that the entry dropped
@@ -77,52 +96,53 @@ class ChangeDescriber:
 
 def describe_change(catalog: Catalog, effect: Effect) -> CatalogChange | None:
     """Describes `effect`, given the catalog before it. None for hidden objects, such as unfinished restores."""
-    kind = effect[0]
-    if kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM):
+    effect = named(effect)
+    if isinstance(effect, SystemEffect):
         return _describe_document(catalog, effect)
-    if kind in (Kind.CREATE_DATABASE, Kind.DROP_DATABASE, Kind.RENAME_DATABASE):
+    if isinstance(effect, DatabaseEffect):
         return _describe_database(catalog, effect)
-    if kind == Kind.CREATE_TABLE:
-        home = catalog.databases_by_uuid.get(effect[3])
+    if isinstance(effect, CreateTable):
+        home = catalog.databases_by_uuid.get(effect.database)
         if home is None or is_scratch(home):
             return None
-        return CatalogChange(CREATED, TABLE, f"{home.name}.{effect[4]}")
-    table = catalog.tables.get(effect[1])
+        return CatalogChange(CREATED, TABLE, f"{home.name}.{effect.name}")
+    assert isinstance(effect, TableEffect)
+    table = catalog.tables.get(effect.table_id)
     return None if table is None else _describe_table(catalog, table, effect)
 
 
-def _describe_document(catalog: Catalog, effect: Effect) -> CatalogChange | None:
-    collection, key = effect[1], effect[2]
+def _describe_document(catalog: Catalog, effect: SystemEffect) -> CatalogChange | None:
+    collection, key = effect.collection, effect.key
     if is_catalog_mark(effect):
         done = external_change(effect)
         return CatalogChange(done[0], done[1], done[2]) if done else None
     if collection in DERIVED_COLLECTIONS:
         return None
     before = catalog.documents(collection).get(key)
-    change = DROPPED if effect[0] == Kind.DELETE_SYSTEM else CREATED if before is None else CHANGED
-    if change == CHANGED and is_job(effect[3]) and collection != "undos":
+    change = DROPPED if isinstance(effect, DeleteSystem) else CREATED if before is None else CHANGED
+    document = effect.document if isinstance(effect, PutSystem) else before or {}
+    if change == CHANGED and is_job(document) and collection != "undos":
         return None  # a job records its state beside its effect. That of an undo is the only sign that it ran
-    named = (before or {}) if change == DROPPED else effect[3]
-    name = named.get("name")
+    name = document.get("name")
     return CatalogChange(change, collection, name if isinstance(name, str) and name else key)
 
 
-def _describe_database(catalog: Catalog, effect: Effect) -> CatalogChange | None:
-    database = catalog.databases_by_uuid.get(effect[1])
-    if effect[0] == Kind.CREATE_DATABASE:
-        return None if is_scratch(Database(effect[1], effect[2])) else CatalogChange(CREATED, DATABASE, effect[2])
+def _describe_database(catalog: Catalog, effect: DatabaseEffect) -> CatalogChange | None:
+    database = catalog.databases_by_uuid.get(effect.uuid)
+    if isinstance(effect, CreateDatabase):
+        return None if is_scratch(Database(effect.uuid, effect.name)) else CatalogChange(CREATED, DATABASE, effect.name)
     if database is None or is_scratch(database):
         return None
-    if effect[0] == Kind.RENAME_DATABASE:
-        return CatalogChange(RENAMED, DATABASE, effect[2])
+    if isinstance(effect, RenameDatabase):
+        return CatalogChange(RENAMED, DATABASE, effect.name)
     return CatalogChange(DROPPED, DATABASE, database.name)
 
 
-def _describe_table(catalog: Catalog, table: Table, effect: Effect) -> CatalogChange | None:
-    home, kind = catalog.databases_by_uuid[table.database], effect[0]
+def _describe_table(catalog: Catalog, table: Table, effect: TableEffect) -> CatalogChange | None:
+    home = catalog.databases_by_uuid[table.database]
     name = f"{home.name}.{table.name}"
-    if kind == Kind.ALTER_TABLE:
-        changes = effect[2]
+    if isinstance(effect, AlterTable):
+        changes = effect.changes
         if SCHEMA in changes:
             change = DROPPED if changes[SCHEMA] is None else CHANGED if table.options.get(SCHEMA) else CREATED
             return CatalogChange(change, SCHEMA, name)
@@ -133,16 +153,17 @@ def _describe_table(catalog: Catalog, table: Table, effect: Effect) -> CatalogCh
         return CatalogChange(RESTORED if is_scratch(home) else RENAMED, TABLE, new_name)
     if is_scratch(home):
         return None
-    if kind == Kind.DROP_TABLE:
+    if isinstance(effect, DropTable):
         return CatalogChange(DROPPED, TABLE, name)
-    if kind == Kind.SET_WRITE_HOOK:
-        change = DROPPED if effect[2] is None else CREATED if table.write_hook is None else CHANGED
+    if isinstance(effect, SetWriteHook):
+        change = DROPPED if effect.hook is None else CREATED if table.write_hook is None else CHANGED
         return CatalogChange(change, WRITE_HOOK, name)
-    if kind == Kind.CREATE_INDEX:
-        return CatalogChange(CREATED, INDEX, f"{name}.{effect[3]}")
-    index = next((index for index in table.indexes.values() if index.index_id == effect[2]), None)
+    if isinstance(effect, CreateIndex):
+        return CatalogChange(CREATED, INDEX, f"{name}.{effect.name}")
+    assert isinstance(effect, IndexEffect)
+    index = next((index for index in table.indexes.values() if index.index_id == effect.index_id), None)
     if index is None:
         return None
-    if kind == Kind.RENAME_INDEX:
-        return CatalogChange(RENAMED, INDEX, f"{name}.{effect[3]}")
+    if isinstance(effect, RenameIndex):
+        return CatalogChange(RENAMED, INDEX, f"{name}.{effect.name}")
     return CatalogChange(DROPPED, INDEX, f"{name}.{index.name}")

@@ -12,7 +12,8 @@ from dataclasses import asdict, dataclass
 from itertools import accumulate
 from typing import Any, Final
 
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import DeleteSystem, PutSystem
 
 CLOCK_STEPS: Final = "clock_steps"
 """The system collection of clock steps. Older versions preserve it and use timestamps as recorded."""
@@ -57,15 +58,15 @@ def parse_steps(documents: Iterable[Mapping[str, Any]]) -> list[ClockStep]:
 
 def merge_steps(effects: Iterable[Effect], known: Iterable[ClockStep] = ()) -> list[ClockStep]:
     """Merges `known` with the steps recorded by effects from the log or from a base backup's catalog."""
-    put = (effect[3] for effect in effects if effect[0] == Kind.PUT_SYSTEM and effect[1] == CLOCK_STEPS)
+    put = (one.document for one in PutSystem.among(effects) if one.collection == CLOCK_STEPS)
     return sorted({*known, *parse_steps(put)})
 
 
 def step_effects(known: Mapping[str, object], step: ClockStep) -> list[Effect]:
     """The effects that record `step` and prune the oldest of the existing documents `known`."""
     surplus = sorted(known)[: max(len(known) + 1 - MAX_STEPS, 0)]
-    put_step: Effect = (int(Kind.PUT_SYSTEM), CLOCK_STEPS, f"{step.last_index:016x}", asdict(step))
-    return [*((int(Kind.DELETE_SYSTEM), CLOCK_STEPS, key) for key in surplus), put_step]
+    put_step: Effect = PutSystem(CLOCK_STEPS, f"{step.last_index:016x}", asdict(step))
+    return [*(DeleteSystem(CLOCK_STEPS, key) for key in surplus), put_step]
 
 
 def skewed_ranges(steps: Sequence[ClockStep]) -> list[SkewedRange]:

@@ -13,7 +13,8 @@ import msgspec
 from msgspec.structs import replace
 
 from rewinddb.model.catalog import Index, Table
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import AlterTable, DropIndex
 
 UNIQUE: Final = "unique_indexes"  # the name of the option, and of the field of `table_config`
 EXPIRY: Final = "expiry"  # likewise
@@ -83,7 +84,7 @@ class Constraints(msgspec.Struct, frozen=True):
         """The effects that give `table` these constraints; none if it has them."""
         if self == Constraints.of(table.options):
             return []
-        return [(int(Kind.ALTER_TABLE), table.table_id, self.as_options())]
+        return [AlterTable(table.table_id, self.as_options())]
 
 
 NO_CONSTRAINTS: Final = Constraints()
@@ -103,7 +104,7 @@ def schema_of(table: Table) -> str | None:
 
 def schema_effects(table: Table, text: str | None) -> list[Effect]:
     """The effects that give `table` this schema; none if it has it."""
-    return [] if text == schema_of(table) else [(int(Kind.ALTER_TABLE), table.table_id, {SCHEMA: text})]
+    return [] if text == schema_of(table) else [AlterTable(table.table_id, {SCHEMA: text})]
 
 
 def indexes_by_id(table: Table) -> dict[int, Index]:
@@ -113,4 +114,4 @@ def indexes_by_id(table: Table) -> dict[int, Index]:
 def drop_index_effects(table: Table, index_id: int) -> list[Effect]:
     """Drops an index together with its constraints."""
     others = {one: one for one in indexes_by_id(table) if one != index_id}
-    return [*constraints_of(table).moved(others).effects(table), (int(Kind.DROP_INDEX), table.table_id, index_id)]
+    return [*constraints_of(table).moved(others).effects(table), DropIndex(table.table_id, index_id)]

@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 import msgspec
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import DeleteSystem, PutSystem
 
 if TYPE_CHECKING:  # type checkers validate the keyword arguments only of this one
     from dataclasses import replace as replace
@@ -113,8 +114,8 @@ def is_job(stored: Row) -> bool:
 
 
 def put_effect(collection: str, key: str, document: Row) -> Effect:
-    return (int(Kind.PUT_SYSTEM), collection, key, document)
+    return PutSystem(collection, key, document)
 
 
 def delete_effect(collection: str, key: str) -> Effect:
-    return (int(Kind.DELETE_SYSTEM), collection, key)
+    return DeleteSystem(collection, key)

@@ -4,7 +4,7 @@ An effect is a tuple whose first item is its kind. A `Batch` holds the effects o
 Replaying batches in log order gives the same state on every server and in every restore, without evaluating ReQL.
 
 Format version 1 (MessagePack) is [1, time_ms, [effect, ...]], where each effect is an array with the fields listed in
-`Kind`. Version 2 is used only for a single PUT_ROWS effect. Readers reject unknown versions.
+`effect_types`. Version 2 is used only for a single PUT_ROWS effect. Readers reject unknown versions.
 
 PUT_ROWS packs many PUT_ROW effects. `decode` expands it; `decode_stored` leaves it packed, for callers with a bulk
 path.
@@ -13,42 +13,20 @@ path.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Container
-from enum import IntEnum
+from collections.abc import Container, Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from rewinddb.model.effect_types import EFFECT_TYPES, RawEffect, RowEffect
+from rewinddb.model.effect_types import Effect as Effect
+from rewinddb.model.effect_types import Kind as Kind
 from rewinddb.model.errors import Corrupt
 from rewinddb.model.packed_rows import unpack_rows
 from rewinddb.model.undecodable import UNDECODABLE
 
-Effect = tuple[Any, ...]
-
 FORMAT_VERSION: Final = 1
 PACKED_FORMAT_VERSION: Final = 2
-
-
-class Kind(IntEnum):
-    """The first item of an effect, and the shape of the rest."""
-
-    PUT_ROW = 1  # table_id: int, key: bytes, row: bytes (JSON)
-    DELETE_ROW = 2  # table_id: int, key: bytes
-    PUT_ROWS = 3  # table_id: int, rows: bytes (model/packed_rows); alone in its entry
-    CREATE_DATABASE = 10  # uuid: str, name: str
-    DROP_DATABASE = 11  # uuid: str; its tables are dropped by effects of their own, before it
-    RENAME_DATABASE = 12  # uuid: str, name: str
-    CREATE_TABLE = 20  # table_id: int, uuid: str, database: uuid str, name: str, primary_key: str, options: dict
-    DROP_TABLE = 21  # table_id: int
-    ALTER_TABLE = 22  # table_id: int, changes: dict (name, database, and any key of Table.options)
-    SET_WRITE_HOOK = 23  # table_id: int, hook: dict | None
-    CREATE_INDEX = 30  # table_id: int, index_id: int, name: str, definition: dict
-    DROP_INDEX = 31  # table_id: int, index_id: int
-    RENAME_INDEX = (
-        32  # table_id: int, index_id: int, name: str (an index of that name is dropped before, by its own effect)
-    )
-    PUT_SYSTEM = 40  # collection: str, key: str, document: dict (users, permissions, vaults, schedules, ...)
-    DELETE_SYSTEM = 41  # collection: str, key: str
 
 
 PUT_ROW: Final = int(Kind.PUT_ROW)
@@ -63,23 +41,6 @@ class Batch(NamedTuple):
     effects: list[Effect]
 
 
-_ITEM_TYPES: Final[dict[int | None, tuple[Any, ...]]] = {
-    Kind.PUT_ROW: (int, bytes, bytes),
-    Kind.DELETE_ROW: (int, bytes),
-    Kind.PUT_ROWS: (int, bytes),
-    Kind.CREATE_DATABASE: (str, str),
-    Kind.DROP_DATABASE: (str,),
-    Kind.RENAME_DATABASE: (str, str),
-    Kind.CREATE_TABLE: (int, str, str, str, str, dict),
-    Kind.DROP_TABLE: (int,),
-    Kind.ALTER_TABLE: (int, dict),
-    Kind.SET_WRITE_HOOK: (int, dict | None),
-    Kind.CREATE_INDEX: (int, int, str, dict),
-    Kind.DROP_INDEX: (int, int),
-    Kind.RENAME_INDEX: (int, int, str),
-    Kind.PUT_SYSTEM: (str, str | int, dict),
-    Kind.DELETE_SYSTEM: (str, str | int),
-}
 _STORED_ITEMS: Final = 3  # of a PUT_ROWS effect
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
@@ -87,7 +48,7 @@ _PACKED_HEADER: Final = bytes((0x93, PACKED_FORMAT_VERSION))  # of an array of t
 _DECODER: Final = msgspec.msgpack.Decoder(tuple[int, int, list[tuple[Any, ...]]])
 _HEADER_DECODER: Final = msgspec.msgpack.Decoder(tuple[int, int, msgspec.Raw])
 _RAW_DECODER: Final = msgspec.msgpack.Decoder(tuple[int, int, list[msgspec.Raw]])
-_ROW_KINDS: Final = tuple(bytes((kind,)) for kind in (PUT_ROW, DELETE_ROW, PUT_ROWS))  # as encoded
+_ENCODED_ROW_KINDS: Final = tuple(bytes((kind,)) for kind in RowEffect.kinds)
 _MAX_BUFFER_BYTES: Final = 1 << 20  # larger buffers are not pooled
 
 
@@ -151,12 +112,12 @@ def decode_stored(payload: bytes) -> Batch:
     return Batch(time_ms, effects)
 
 
-def _check_effect(effect: Effect, version: int) -> None:
+def _check_effect(effect: RawEffect, version: int) -> None:
     """Raises Corrupt unless an effect has the fields of its kind. Extra items, such as origin marks, may follow."""
     kind = effect[0] if effect and effect[0].__class__ is int else None
-    types = _ITEM_TYPES.get(kind)
-    if types is None:
+    if kind not in EFFECT_TYPES:
         raise Corrupt(f"a log entry has an effect of the unknown kind {kind}", "A newer RewindDB may have written it.")
+    types = EFFECT_TYPES[kind].item_types
     is_allowed = kind != PUT_ROWS or version == PACKED_FORMAT_VERSION
     if not is_allowed or len(effect) <= len(types) or not all(map(isinstance, effect[1:], types)):
         raise Corrupt(f"a log entry has a malformed effect {Kind(effect[0]).name}")
@@ -167,19 +128,44 @@ def is_packed(payload: bytes) -> bool:
     return payload.startswith(_PACKED_HEADER)
 
 
-def expand_packed(effect: Effect) -> list[Effect]:
+def expand_packed(effect: RawEffect) -> list[Effect]:
     """Expands a PUT_ROWS effect into PUT_ROW effects. Raises Corrupt."""
     return [(PUT_ROW, effect[1], key, row) for key, row in zip(*packed_contents(effect), strict=True)]
 
 
-def with_rows(effect: Effect, keys: list[bytes], rows: list[bytes]) -> Effect:
+def with_rows(effect: RawEffect, keys: list[bytes], rows: list[bytes]) -> Effect:
     """Attaches the unpacked rows to a PUT_ROWS effect to avoid unpacking again. The result must not be stored."""
     return (*effect, keys, rows)
 
 
-def packed_contents(effect: Effect) -> tuple[list[bytes], list[bytes]]:
+def packed_contents(effect: RawEffect) -> tuple[list[bytes], list[bytes]]:
     """The keys and rows of a PUT_ROWS effect. Raises Corrupt."""
     return (effect[3], effect[4]) if len(effect) > _STORED_ITEMS else unpack_rows(effect[2])
+
+
+def row_changes(
+    effects: Iterable[RawEffect], table_ids: Container[int] | None = None
+) -> Iterator[tuple[int, bytes, bytes | None]]:
+    """Yields (table ID, key, new row) for each row that the effects write, packed or not. A deleted row is None."""
+    row_kinds = RowEffect.kinds
+    for effect in effects:
+        kind = effect[0]
+        if kind not in row_kinds or (table_ids is not None and effect[1] not in table_ids):
+            continue
+        if kind == PUT_ROWS:
+            yield from ((effect[1], key, row) for key, row in zip(*packed_contents(effect), strict=True))
+        else:
+            yield effect[1], effect[2], effect[3] if kind == PUT_ROW else None
+
+
+def payload_row_changes(payload: bytes, table_ids: Container[int]) -> Iterator[tuple[int, bytes, bytes | None]]:
+    """The `row_changes` of a log entry's payload, which may be empty. Raises Corrupt."""
+    return row_changes(decode_stored(payload).effects if payload else (), table_ids)
+
+
+def written_tables(effects: Iterable[RawEffect]) -> set[int]:
+    """The IDs of the tables in `row_changes`, without unpacking rows."""
+    return {effect[1] for effect in effects if effect[0] in RowEffect.kinds}
 
 
 def has_row_effects(payload: bytes) -> bool:
@@ -191,7 +177,7 @@ def has_row_effects(payload: bytes) -> bool:
         effects = _RAW_DECODER.decode(payload)[2]
     except UNDECODABLE as error:
         raise Corrupt(f"a log entry of {len(payload)} bytes is not a valid batch: {error}") from error
-    return bool(effects) and all(bytes(memoryview(one)[1:2]) in _ROW_KINDS for one in (effects[0], effects[-1]))
+    return bool(effects) and all(bytes(memoryview(one)[1:2]) in _ENCODED_ROW_KINDS for one in (effects[0], effects[-1]))
 
 
 def time_of(payload: bytes) -> int:

@@ -14,7 +14,16 @@ from typing import Final
 
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Collection, Document, replace
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import (
+    AlterTable,
+    CreateDatabase,
+    CreateTable,
+    DropTable,
+    PutSystem,
+    RenameDatabase,
+    named,
+)
 from rewinddb.model.erasure import KeyDigests
 from rewinddb.model.scratch_databases import SCRATCH_UUID
 
@@ -131,12 +140,9 @@ def forget_keys_effects(catalog: Catalog) -> Iterator[Effect]:
 
 def with_lineage_effects(catalog: Catalog, effects: list[Effect]) -> list[Effect]:
     """Extends an entry's effects with the records of the tables that it creates, renames or drops."""
-    if any(effect[0] in _NAMING_KINDS for effect in effects):
+    if any(isinstance(named(effect), CreateTable | AlterTable | DropTable | RenameDatabase) for effect in effects):
         return [*effects, *_LineageEffects(catalog, effects).additional_effects()]
     return effects
-
-
-_NAMING_KINDS: Final = (Kind.CREATE_TABLE, Kind.ALTER_TABLE, Kind.DROP_TABLE, Kind.RENAME_DATABASE)
 
 
 class _LineageEffects:
@@ -152,20 +158,22 @@ class _LineageEffects:
             self._read(effect)
 
     def _read(self, effect: Effect) -> None:
-        kind, catalog = effect[0], self._catalog
-        if kind in (Kind.CREATE_DATABASE, Kind.RENAME_DATABASE):
-            self._databases[effect[1]] = effect[2]
-            if (database := catalog.databases_by_uuid.get(effect[1])) is not None:
+        effect, catalog = named(effect), self._catalog
+        if isinstance(effect, CreateDatabase | RenameDatabase):
+            self._databases[effect.uuid] = effect.name
+            if (database := catalog.databases_by_uuid.get(effect.uuid)) is not None:
                 self._tables = {table.table_id: table for table in database.tables.values()} | self._tables
-        elif kind == Kind.CREATE_TABLE:
-            self._tables[effect[1]] = Table(*effect[1:7])
-        elif kind == Kind.PUT_SYSTEM and effect[1] == LINEAGE.name:
-            self._written[int(effect[2])] = LINEAGE.decode(effect[3])
-        elif kind in _NAMING_KINDS and (table := self._tables.get(effect[1]) or catalog.tables.get(effect[1])):
-            if kind == Kind.DROP_TABLE:
+        elif isinstance(effect, CreateTable):
+            self._tables[effect.table_id] = Table(*effect.values)
+        elif isinstance(effect, PutSystem) and effect.collection == LINEAGE.name:
+            self._written[int(effect.key)] = LINEAGE.decode(effect.document)
+        elif isinstance(effect, AlterTable | DropTable) and (
+            table := self._tables.get(effect.table_id) or catalog.tables.get(effect.table_id)
+        ):
+            if isinstance(effect, DropTable):
                 self._tables[table.table_id] = table
                 self._dropped.add(table.table_id)
-            elif place := {field: effect[2][field] for field in ("database", "name") if field in effect[2]}:
+            elif place := {field: effect.changes[field] for field in ("database", "name") if field in effect.changes}:
                 database, name = place.get("database", table.database), place.get("name", table.name)
                 self._tables[table.table_id] = Table(table.table_id, table.uuid, database, name, table.primary_key, {})
 

@@ -33,6 +33,7 @@ from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind
+from rewinddb.model.effect_types import DeleteSystem, RawEffect
 from rewinddb.model.errors import BadSetting
 
 WINDOW_ENTRIES: Final = 4096
@@ -244,24 +245,24 @@ def defines_for_later_entries(mark: Sequence[Any]) -> bool:
 def catalog_mark(query: WritingQuery, done: Sequence[str] = ()) -> Effect:
     """The marker that precedes a query's catalog effects, or by itself records `done` (change, what, name)."""
     key: list[Any] = [*query.client, query.text, query.entry, query.position, *([list(done)] if done else ())]
-    return (_DELETE_SYSTEM, ORIGINS, json.dumps(key, separators=(",", ":")))
+    return DeleteSystem(ORIGINS, json.dumps(key, separators=(",", ":")))
 
 
 OriginReaderState = tuple[int, dict[int, tuple[str, str]], dict[int, str]]
 """The state needed to resume reading: the next log index, and the clients and texts by number."""
 
 
-def is_catalog_mark(effect: Effect) -> bool:
+def is_catalog_mark(effect: RawEffect) -> bool:
     """Whether an effect only records the origin of the effects after it."""
     return bool(effect[0] == _DELETE_SYSTEM and effect[1] == ORIGINS)
 
 
-def origin_of(effect: Effect) -> Origin:
+def origin_of(effect: RawEffect) -> Origin:
     """The origin recorded in a catalog marker."""
     return Origin(*json.loads(effect[2])[:3])
 
 
-def external_change(effect: Effect) -> Sequence[str]:
+def external_change(effect: RawEffect) -> Sequence[str]:
     """The (change, what, name) recorded in a catalog marker, or an empty sequence."""
     items = json.loads(effect[2])
     return items[_MARK_ITEMS] if len(items) > _MARK_ITEMS else ()
@@ -285,7 +286,7 @@ class OriginReader:
         if first == self._next_index:
             self._next_index = following
 
-    def read(self, log_index: int, effects: Sequence[Effect]) -> list[QueryEffects]:
+    def read(self, log_index: int, effects: Sequence[RawEffect]) -> list[QueryEffects]:
         """Groups an entry's effects by query, in order. Packed rows count as one effect.
 
         Every entry must be read or skipped. After a gap, numbers are unknown until they are defined again.

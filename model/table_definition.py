@@ -18,7 +18,8 @@ from rewinddb.model.constraints import EXPIRY as EXPIRY
 from rewinddb.model.constraints import SCHEMA as SCHEMA
 from rewinddb.model.constraints import UNIQUE as UNIQUE
 from rewinddb.model.constraints import Constraints, Expiry, Unique, constraints_of, schema_effects, schema_of
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import AlterTable, CreateIndex, CreateTable, SetWriteHook
 from rewinddb.model.features import ROW_EXPIRY, SCHEMAS, UNIQUE_INDEXES
 from rewinddb.model.rethinkdb.function_blob import encode_index_function, from_func_term, normalized
 
@@ -156,14 +157,11 @@ class TableDefinition(Struct, frozen=True, kw_only=True):
     def create_effect(self, table_id: int, uuid: str, database: str, name: str) -> Effect:
         """The first step of a copy: a table that accepts any rows."""
         options = {**self.settings, "shards": self.shards}
-        return (int(Kind.CREATE_TABLE), table_id, uuid, database, name, self.primary_key, options)
+        return CreateTable(table_id, uuid, database, name, self.primary_key, options)
 
     def index_effects(self, table_id: int, allocate_id: Callable[[], int]) -> list[Effect]:
         """The second step, which is cheaper after the rows."""
-        return [
-            (int(Kind.CREATE_INDEX), table_id, allocate_id(), name, index.stored)
-            for name, index in self.indexes.items()
-        ]
+        return [CreateIndex(table_id, allocate_id(), name, index.stored) for name, index in self.indexes.items()]
 
     def finish_effects(self, copy: Table, database: str, name: str) -> list[Effect]:
         """The last step, which gives `copy` its name, constraints and write hook. Its expiry is paused."""
@@ -175,9 +173,9 @@ class TableDefinition(Struct, frozen=True, kw_only=True):
             if index.expiry is not None:
                 expiry = replace(index.expiry, index_id=index_id, paused=True)
         options = Constraints(tuple(unique) or None, expiry).as_options() if unique or expiry else {}
-        effects: list[Effect] = [(int(Kind.ALTER_TABLE), copy.table_id, {"database": database, "name": name} | options)]
+        effects: list[Effect] = [AlterTable(copy.table_id, {"database": database, "name": name} | options)]
         if self.write_hook is not None:
-            effects.append((int(Kind.SET_WRITE_HOOK), copy.table_id, self.write_hook))
+            effects.append(SetWriteHook(copy.table_id, self.write_hook))
         return effects + schema_effects(copy, self.schema)
 
 
@@ -222,13 +220,9 @@ def lifted_notice(table_name: str, lifted: Iterable[str]) -> str:
 def lifted_warnings(catalog: Catalog, effects: Iterable[Effect]) -> list[str]:
     """Describes the constraints that these effects would lift from tables that remain."""
     changes: dict[int, dict[str, Any]] = {}
-    for effect in effects:
-        if (
-            effect[0] == Kind.ALTER_TABLE
-            and effect[1] in catalog.tables
-            and {UNIQUE, EXPIRY, SCHEMA} & effect[2].keys()
-        ):
-            changes.setdefault(effect[1], {}).update(effect[2])
+    for effect in AlterTable.among(effects):
+        if effect.table_id in catalog.tables and {UNIQUE, EXPIRY, SCHEMA} & effect.changes.keys():
+            changes.setdefault(effect.table_id, {}).update(effect.changes)
     warnings = []
     for table_id, options in changes.items():
         table = catalog.tables[table_id]

@@ -19,7 +19,16 @@ import msgspec
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, Document, replace
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import (
+    CreateDatabase,
+    CreateTable,
+    DropDatabase,
+    DropTable,
+    PutSystem,
+    SystemEffect,
+    named,
+)
 from rewinddb.model.scratch_databases import SCRATCH_UUID
 from rewinddb.model.users import HISTORY, SYSTEM_DB_UUID, USERS, Scope, UserGrants, current_grants
 from rewinddb.reql.permissions import ADMIN, Permissions
@@ -195,13 +204,10 @@ def _is_system_table(table: str) -> bool:
 
 def with_permission_effects(catalog: Catalog, effects: list[Effect]) -> list[Effect]:
     """Extends an entry's effects with the permission changes for the objects that it drops or restores."""
-    if any(effect[0] in _DROPS or (effect[0] in _DOCUMENTS and effect[1] == USERS.name) for effect in effects):
+    has_drops = any(isinstance(named(effect), DropTable | DropDatabase | CreateDatabase) for effect in effects)
+    if has_drops or any(change.collection == USERS.name for change in SystemEffect.among(effects)):
         return [*effects, *_PermissionEffects(catalog, effects).additional_effects()]
     return effects
-
-
-_DROPS: Final = (Kind.DROP_TABLE, Kind.DROP_DATABASE, Kind.CREATE_DATABASE)
-_DOCUMENTS: Final = (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM)
 
 
 class _PermissionEffects:
@@ -238,21 +244,21 @@ class _PermissionEffects:
         return [*USERS.changes(self._after, self._users), *DROPPED_GRANTS.changes(self._after, self._records)]
 
     def _read(self, effect: Effect) -> None:
-        kind = effect[0]
-        if kind == Kind.DROP_TABLE:
-            table = self._catalog.tables.get(effect[1])
-            if table is not None and not table.database.startswith(SCRATCH_UUID):
-                self._dropped[table.uuid] = False
-        elif kind == Kind.DROP_DATABASE and not effect[1].startswith(SCRATCH_UUID):
-            self._dropped[effect[1]] = True
-        elif kind == Kind.CREATE_DATABASE:
-            self._created_databases.add(effect[1])
-        elif kind == Kind.CREATE_TABLE:
-            self._created_tables.add(effect[2])
-        elif kind in _DOCUMENTS and effect[1] in self._after.system:
-            self._after.apply(effect)
-            if effect[1] == USERS.name:
-                (self._written if kind == Kind.PUT_SYSTEM else self._deleted).add(effect[2])
+        match named(effect):
+            case DropTable(table_id):
+                table = self._catalog.tables.get(table_id)
+                if table is not None and not table.database.startswith(SCRATCH_UUID):
+                    self._dropped[table.uuid] = False
+            case DropDatabase(uuid) if not uuid.startswith(SCRATCH_UUID):
+                self._dropped[uuid] = True
+            case CreateDatabase(uuid):
+                self._created_databases.add(uuid)
+            case CreateTable(uuid=uuid):
+                self._created_tables.add(uuid)
+            case SystemEffect(collection, key) if collection in self._after.system:
+                self._after.apply(effect)
+                if collection == USERS.name:
+                    (self._written if PutSystem.includes(effect) else self._deleted).add(key)
 
     def _has_dropped_grants(self, grants: UserGrants) -> bool:
         """Kept cheap, since there may be many users."""

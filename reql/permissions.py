@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from rewinddb.model import datum as d
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import AlterTable, SystemEffect, named
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
 from rewinddb.model.features import HISTORY_PERMISSION
 from rewinddb.model.users import HISTORY, USERS, Scope, current_grants
@@ -27,8 +28,8 @@ MAX_CACHED_USERS: Final = 1000  # users whose permission checks are cached
 
 def affects_permissions(effect: Effect) -> bool:
     """Whether a catalog change may affect table permissions, so that changefeeds must check them again."""
-    kind = effect[0]
-    return kind == Kind.ALTER_TABLE or (kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM) and effect[1] == USERS.name)
+    change = named(effect)
+    return isinstance(change, AlterTable) or (isinstance(change, SystemEffect) and change.collection == USERS.name)
 
 
 class Permissions:

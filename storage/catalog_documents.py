@@ -12,7 +12,20 @@ from typing import Any, Final
 import msgspec
 
 from rewinddb.model.catalog import Catalog, Index, Table
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import (
+    AlterTable,
+    CreateDatabase,
+    CreateIndex,
+    CreateTable,
+    DatabaseEffect,
+    IndexEffect,
+    PutSystem,
+    SetWriteHook,
+    SystemEffect,
+    TableEffect,
+    named,
+)
 from rewinddb.model.errors import Corrupt
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.storage.engine import Reader, WriteSet, scan
@@ -41,8 +54,7 @@ def system_key(collection: str, key: str) -> bytes:
 
 
 def _table_effects(table: Table) -> list[Effect]:
-    made: Effect = (
-        Kind.CREATE_TABLE,
+    made: Effect = CreateTable(
         table.table_id,
         table.uuid,
         table.database,
@@ -50,11 +62,11 @@ def _table_effects(table: Table) -> list[Effect]:
         table.primary_key,
         table.options,
     )
-    return [made] if table.write_hook is None else [made, (Kind.SET_WRITE_HOOK, table.table_id, table.write_hook)]
+    return [made] if table.write_hook is None else [made, SetWriteHook(table.table_id, table.write_hook)]
 
 
 def _sindex_effects(table_id: int, index: Index) -> list[Effect]:
-    return [(Kind.CREATE_INDEX, table_id, index.index_id, index.name, index.definition)]
+    return [CreateIndex(table_id, index.index_id, index.name, index.definition)]
 
 
 def save_database(changes: WriteSet, catalog: Catalog, uuid: str) -> None:
@@ -63,7 +75,7 @@ def save_database(changes: WriteSet, catalog: Catalog, uuid: str) -> None:
     if database is None:
         changes.delete(database_key(uuid))
     else:
-        changes.put(database_key(uuid), _ENCODER.encode([(Kind.CREATE_DATABASE, uuid, database.name)]))
+        changes.put(database_key(uuid), _ENCODER.encode([CreateDatabase(uuid, database.name)]))
 
 
 def save_table(changes: WriteSet, catalog: Catalog, table_id: int) -> None:
@@ -91,21 +103,21 @@ def save_system(changes: WriteSet, catalog: Catalog, collection: str, key: str) 
     if document is None:
         changes.delete(system_key(collection, key))
     else:
-        encoded = _ENCODER.encode([(Kind.PUT_SYSTEM, collection, key, document)])
+        encoded = _ENCODER.encode([PutSystem(collection, key, document)])
         changes.put(system_key(collection, key), encoded)
 
 
 def save_changed(changes: WriteSet, catalog: Catalog, effect: Effect) -> None:
     """Stages the document changed by a catalog effect. A dropped table's document is deleted with its rows."""
-    kind = effect[0]
-    if kind in (Kind.CREATE_DATABASE, Kind.DROP_DATABASE, Kind.RENAME_DATABASE):
-        save_database(changes, catalog, effect[1])
-    elif kind in (Kind.CREATE_TABLE, Kind.ALTER_TABLE, Kind.SET_WRITE_HOOK):
-        save_table(changes, catalog, effect[1])
-    elif kind in (Kind.CREATE_INDEX, Kind.DROP_INDEX, Kind.RENAME_INDEX):
-        save_sindex(changes, catalog, effect[1], effect[2])
-    elif kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM):
-        save_system(changes, catalog, effect[1], effect[2])
+    match named(effect):
+        case DatabaseEffect(uuid):
+            save_database(changes, catalog, uuid)
+        case CreateTable(table_id) | AlterTable(table_id) | SetWriteHook(table_id):
+            save_table(changes, catalog, table_id)
+        case IndexEffect(table_id, index_id):
+            save_sindex(changes, catalog, table_id, index_id)
+        case SystemEffect(collection, key):
+            save_system(changes, catalog, collection, key)
 
 
 def save_next_id(changes: WriteSet, catalog: Catalog) -> None:
@@ -115,15 +127,15 @@ def save_next_id(changes: WriteSet, catalog: Catalog) -> None:
 
 def creation_effects(catalog: Catalog) -> list[Effect]:
     """The effects that rebuild `catalog` from an empty one, except for `next_id`."""
-    effects: list[Effect] = [(Kind.CREATE_DATABASE, uuid, d.name) for uuid, d in catalog.databases_by_uuid.items()]
+    effects: list[Effect] = [CreateDatabase(uuid, d.name) for uuid, d in catalog.databases_by_uuid.items()]
     for table_id in sorted(catalog.tables):
         table = catalog.tables[table_id]
         effects += _table_effects(table)
         for index in table.indexes.values():
             effects += _sindex_effects(table_id, index)
     for collection, documents in catalog.system.items():
-        effects += [(Kind.PUT_SYSTEM, collection, key, document) for key, document in documents.items()]
-    return effects
+        effects += [PutSystem(collection, key, document) for key, document in documents.items()]
+    return list(map(tuple, effects))  # a manifest stores them, and its encoder takes only plain tuples
 
 
 def copy_catalog(catalog: Catalog) -> Catalog:
@@ -177,24 +189,16 @@ def load_catalog(reader: Reader, catalog: Catalog) -> None:
 
 def is_obsolete(catalog: Catalog, effect: Effect) -> bool:
     """Whether a catalog effect's object is gone or already exists. Raises Corrupt for an unknown kind."""
-    try:
-        kind = Kind(effect[0])
-    except ValueError as error:
-        raise Corrupt(f"an effect has the unknown kind {effect[0]}", "Use a newer version of RewindDB.") from error
-    if kind == Kind.CREATE_DATABASE:
-        return effect[1] in catalog.databases_by_uuid
-    if kind in (Kind.DROP_DATABASE, Kind.RENAME_DATABASE):
-        return effect[1] not in catalog.databases_by_uuid
-    if kind == Kind.CREATE_TABLE:
-        return effect[1] in catalog.tables or effect[3] not in catalog.databases_by_uuid
-    if kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM):
-        return False
-    table = catalog.tables.get(effect[1])
-    if table is None:
-        return True
-    if kind == Kind.ALTER_TABLE:
-        return effect[2].get("database", table.database) not in catalog.databases_by_uuid
-    if kind in (Kind.DROP_TABLE, Kind.SET_WRITE_HOOK):
-        return False
-    has_index = any(index.index_id == effect[2] for index in table.indexes.values())
-    return has_index == (kind == Kind.CREATE_INDEX)
+    match named(effect):
+        case DatabaseEffect(uuid):
+            return (uuid in catalog.databases_by_uuid) == CreateDatabase.includes(effect)
+        case CreateTable(table_id, database=database):
+            return table_id in catalog.tables or database not in catalog.databases_by_uuid
+        case TableEffect(table_id) if table_id not in catalog.tables:
+            return True
+        case AlterTable(table_id, changes):
+            return changes.get("database", catalog.tables[table_id].database) not in catalog.databases_by_uuid
+        case IndexEffect(table_id, index_id):
+            has_index = any(index.index_id == index_id for index in catalog.tables[table_id].indexes.values())
+            return has_index == CreateIndex.includes(effect)
+    return False

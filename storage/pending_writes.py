@@ -22,7 +22,8 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect
+from rewinddb.model.effect_types import DropDatabase, DropTable, RawEffect, named
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.packed_rows import unpack_rows
 from rewinddb.storage.catalog_documents import copy_catalog, is_obsolete
@@ -121,7 +122,7 @@ class PendingWrites:
         """The unapplied effects that do not write rows."""
         return [effect for _, effect in self._catalog_effects]
 
-    def stage(self, log_index: int, effects: Sequence[Effect]) -> None:
+    def stage(self, log_index: int, effects: Sequence[RawEffect]) -> None:
         """Adds the effects of an entry that the leader has appended. Log indexes must increase."""
         names: list[RowId] = []
         dropped: list[int] = []
@@ -137,10 +138,11 @@ class PendingWrites:
             if kind == PUT_ROWS:
                 self._packed.setdefault(effect[1], []).append((log_index, names, effect[2]))
                 continue
-            if kind == Kind.DROP_TABLE:
-                dropped.append(effect[1])
-            elif kind == Kind.DROP_DATABASE:
-                dropped += [table.table_id for table in self._tables_of(effect[1])]
+            match named(effect):
+                case DropTable(table_id):
+                    dropped.append(table_id)
+                case DropDatabase(uuid):
+                    dropped += [table.table_id for table in self._tables_of(uuid)]
             self._catalog_effects.append((log_index, effect))
         for table_id in dropped:
             self.dropped[table_id] = log_index

@@ -12,7 +12,18 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final, NotRequired, TypedDict
 
-from rewinddb.model.effect import Effect, Kind, decode
+from rewinddb.model.effect import Effect, decode
+from rewinddb.model.effect_types import (
+    AlterTable,
+    CreateDatabase,
+    CreateTable,
+    PutRow,
+    RenameDatabase,
+    SingleRowEffect,
+    SystemEffect,
+    TableEffect,
+    named,
+)
 from rewinddb.model.errors import Corrupt, RewindError, ToolFailed
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.wal.files import Files, OsFiles
@@ -25,8 +36,6 @@ from rewinddb.wal.synced_end import read_synced_end
 
 _ATTEMPTS: Final = 4
 _CHUNK_BYTES: Final = 1 << 20
-_ROW_KINDS: Final = (Kind.PUT_ROW, Kind.DELETE_ROW)
-_OF_TABLE: Final = frozenset(range(Kind.CREATE_TABLE, Kind.PUT_SYSTEM)) | set(_ROW_KINDS)
 
 
 class EffectRow(TypedDict):
@@ -134,14 +143,14 @@ class _Names:
         self._tables: dict[int, tuple[str, str]] = {}
 
     def add_effect(self, effect: Effect) -> None:
-        kind, first, *rest = effect
-        if kind in (Kind.CREATE_DATABASE, Kind.RENAME_DATABASE):
-            self._databases[first] = rest[0]
-        elif kind == Kind.CREATE_TABLE:
-            self._tables[first] = (rest[1], rest[2])
-        elif kind == Kind.ALTER_TABLE and first in self._tables:
-            database, name = self._tables[first]
-            self._tables[first] = (rest[0].get("database", database), rest[0].get("name", name))
+        effect = named(effect)
+        if isinstance(effect, CreateDatabase | RenameDatabase):
+            self._databases[effect.uuid] = effect.name
+        elif isinstance(effect, CreateTable):
+            self._tables[effect.table_id] = (effect.database, effect.name)
+        elif isinstance(effect, AlterTable) and effect.table_id in self._tables:
+            database, name = self._tables[effect.table_id]
+            self._tables[effect.table_id] = (effect.changes.get("database", database), effect.changes.get("name", name))
 
     def table(self, table_id: int) -> str | int:
         if table_id not in self._tables:
@@ -174,17 +183,17 @@ def _lines(record: Record, names: _Names) -> Iterator[EffectRow]:
 
 
 def _effect_row(entry: EffectRow, effect: Effect, names: _Names) -> EffectRow:
-    kind = Kind(effect[0])
-    table = names.table(effect[1]) if kind in _OF_TABLE else None
+    effect = named(effect)
+    table = names.table(effect.table_id) if isinstance(effect, TableEffect) else None
     row = entry.copy()
-    row["kind"], row["table"], row["bytes"] = kind.name.lower(), table, 0
-    if kind in _ROW_KINDS:
-        row["key"], row["bytes"] = _printable(effect[2]), len(effect[3]) if kind == Kind.PUT_ROW else 0
-    elif kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM):
+    row["kind"], row["table"], row["bytes"] = effect.kind.name.lower(), table, 0
+    if isinstance(effect, SingleRowEffect):
+        row["key"], row["bytes"] = _printable(effect.key), len(effect.row) if isinstance(effect, PutRow) else 0
+    elif isinstance(effect, SystemEffect):
         # Never show the document: it may contain vault keys and password verifiers.
-        row["key"], row["detail"] = effect[2], {"collection": effect[1]}
+        row["key"], row["detail"] = effect.key, {"collection": effect.collection}
     else:
-        row["detail"] = {"fields": list(effect[1:])}
+        row["detail"] = {"fields": list(effect.values)}
     return row
 
 

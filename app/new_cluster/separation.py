@@ -35,7 +35,8 @@ from rewinddb.consensus.messages import (
 )
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import put_effect, replace, to_datum
-from rewinddb.model.effect import Effect, Kind, time_of
+from rewinddb.model.effect import Effect, time_of
+from rewinddb.model.effect_types import DeleteSystem
 from rewinddb.model.formatting import format_time
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.table_definition import pause_effects
@@ -179,7 +180,7 @@ def separation_effects(
                 resolved = replace(alert, cluster_id=alert.cluster_id or predecessor, until_ms=alert.until_ms or now_ms)
                 effects.append(ALERTS.put(catalog, key, resolved))
         else:
-            effects += [(int(Kind.DELETE_SYSTEM), collection, key) for key in catalog.documents(collection)]
+            effects += [DeleteSystem(collection, key) for key in catalog.documents(collection)]
     vaults = VAULTS.all(catalog)
     for key, vault in vaults.items():
         url = cluster_location(vault.url, cluster_id, predecessor)

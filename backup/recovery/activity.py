@@ -25,7 +25,8 @@ from rewinddb.backup.recovery.query_scan import (
     QueryScan,
 )
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind, decode_stored, packed_contents
+from rewinddb.model.effect import decode_stored, row_changes
+from rewinddb.model.effect_types import CreateDatabase, CreateTable, named
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import OriginReader
@@ -37,7 +38,6 @@ MINUTE_MS: Final = 60_000
 TIME_LIMIT_S: Final = 8.0  # time limit of one run; the next one resumes
 MAX_STEPS: Final = 2000
 CACHE_VERSION: Final = 4  # format version of `ActivityCache`; a cache of another version is rebuilt
-CACHED_KINDS: Final = (Kind.CREATE_DATABASE, Kind.CREATE_TABLE)
 
 
 class TableDrop(msgspec.Struct, array_like=True):
@@ -85,7 +85,9 @@ class ActivityCounter:
                 cache.gaps.append((cache.time_ms, image.time_ms))
             if is_placeholder(image):
                 image = with_known_tables(span, image_catalog(replace(image, catalog=tuple(cache.catalog)))).plan.image
-            cache.catalog = [effect for effect in image.catalog if effect[0] in CACHED_KINDS]
+            cache.catalog = [
+                effect for effect in image.catalog if isinstance(named(effect), CreateDatabase | CreateTable)
+            ]
             cache.log_index, cache.time_ms = image.log_index, image.time_ms
             if not cache.since_ms:
                 cache.since_ms, cache.since_index = image.time_ms, image.log_index
@@ -113,7 +115,11 @@ class ActivityCounter:
                     is_complete = False
                     break
         cache.log_index, cache.time_ms, cache.large.origins = scan.walk.log_index, scan.walk.time_ms, origins.known
-        cache.catalog = [effect for effect in creation_effects(scan.catalog) if effect[0] in CACHED_KINDS]
+        cache.catalog = [
+            effect
+            for effect in creation_effects(scan.catalog)
+            if isinstance(named(effect), CreateDatabase | CreateTable)
+        ]
         return is_complete
 
     def _count(self, log_index: int, time_ms: int, effects: Sequence[Any]) -> None:
@@ -129,13 +135,11 @@ class ActivityCounter:
 def _count_rows(effects: Sequence[Any]) -> tuple[int, int]:
     """Returns the numbers of rows that an entry's effects write and delete."""
     written = deleted = 0
-    for effect in effects:
-        if effect[0] == PUT_ROW:
+    for _, key, row in row_changes(effects):
+        if row is not None:
             written += 1
-        elif effect[0] == DELETE_ROW and effect[2] != HIDDEN_KEY:
+        elif key != HIDDEN_KEY:
             deleted += 1
-        elif effect[0] == PUT_ROWS:
-            written += len(packed_contents(effect)[0])
     return written, deleted
 
 

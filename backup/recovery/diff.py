@@ -35,7 +35,8 @@ from rewinddb.backup.vaults.row_filter import rows_of
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.catalog import Table
-from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, decode_stored, packed_contents
+from rewinddb.model.effect import decode_stored, row_changes
+from rewinddb.model.effect_types import AlterTable, CreateTable, DropTable
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import key_from_bytes
@@ -301,12 +302,12 @@ class _Comparison:
         position = 0
         for entry in walk:
             is_later = entry.log_index > self._first_index
-            known.update(effect[1] for effect in entry.catalog_effects if effect[0] == Kind.CREATE_TABLE)
-            for table_id, key, row in _row_writes(entry.effects, pair_of):
+            known.update(one.table_id for one in CreateTable.among(entry.catalog_effects))
+            for table_id, key, row in row_changes(entry.effects, pair_of):
                 position += 1
                 sorter.add((pair_of[table_id], key, position, row and _digest(row), table_id, is_later))
             if is_later:
-                altered.update(one[1] for one in entry.effects if one[0] in (Kind.ALTER_TABLE, Kind.DROP_TABLE))
+                altered.update(one.table_id for kind in (AlterTable, DropTable) for one in kind.among(entry.effects))
         return len(altered - known)
 
     def _count_batch(self, pair: _Pair, batch: dict[bytes, dict[int, bytes | None]], page: DiffPage) -> None:
@@ -339,7 +340,7 @@ class _Comparison:
         table_ids = {table_id for _, table_id in handles}
         only = rows_of(table_ids, {key for rows in handles.values() for key in rows})
         for log_index, _, _, payload in self._source.read(replace(self._source.plan, only=only)) if handles else ():
-            for table_id, key, row in _row_writes(decode_stored(payload).effects if payload else (), table_ids):
+            for table_id, key, row in row_changes(decode_stored(payload).effects if payload else (), table_ids):
                 for side in (NEW,) if log_index > self._first_index else (OLD, NEW):
                     if key in (rows := handles.get((side, table_id), {})):
                         rows[key] = row and spilled.put(row)
@@ -348,15 +349,6 @@ class _Comparison:
             for key, _ in diff.keys:
                 was, now = handles[OLD, old][key], handles[NEW, new][key]
                 diff.rows[key] = (was and spilled.get(was), now and spilled.get(now))
-
-
-def _row_writes(effects: Iterable[Effect], table_ids: Collection[int]) -> Iterator[tuple[int, bytes, bytes | None]]:
-    """Yields (table, key, row or None for a delete) for the writes to some tables."""
-    for effect in effects:
-        if effect[0] == PUT_ROWS and effect[1] in table_ids:
-            yield from ((effect[1], key, row) for key, row in zip(*packed_contents(effect), strict=True))
-        elif effect[0] < PUT_ROWS and effect[1] in table_ids:
-            yield effect[1], effect[2], effect[3] if effect[0] == PUT_ROW else None
 
 
 def _last_writes(pair: _Pair, writes: Iterable[RowWrite]) -> dict[int, bytes | None] | None:

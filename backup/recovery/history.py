@@ -19,7 +19,8 @@ from rewinddb.backup.vaults.row_filter import RowFilter, rows_of
 from rewinddb.backup.vaults.vault_time import with_corrected_times
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.clock_steps import ClockStep
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind, decode_for_tables
+from rewinddb.model.effect import payload_row_changes
+from rewinddb.model.effect_types import CreateDatabase, CreateTable
 from rewinddb.storage.catalog_documents import creation_effects
 
 OLDER_TABLES_UNKNOWN: Final = "Tables older than this server's log are unknown."
@@ -36,9 +37,9 @@ def documents_at(
     plan = replace(narrow_plan(source, scan, [table.table_id]), only=rows_of([table.table_id], keys))
     with rejecting_malformed_effects():
         for _, _, _, payload in source.read(plan):
-            for effect in decode_for_tables(payload, (table.table_id,)).effects if payload else ():
-                if effect[0] in (PUT_ROW, DELETE_ROW) and effect[1] == table.table_id and effect[2] in rows:
-                    rows[effect[2]] = keep(effect[3]) if effect[0] == PUT_ROW else None
+            for _, key, row in payload_row_changes(payload, (table.table_id,)):
+                if key in rows:
+                    rows[key] = None if row is None else keep(row)
     return rows
 
 
@@ -186,7 +187,7 @@ def with_known_tables(span: HistorySpan, known: Catalog) -> HistorySpan:
     They may have been renamed or dropped meanwhile; a version after a gap is flagged as such.
     """
     image = span.plan.image
-    databases = {effect[1] for effect in image.catalog}
-    tables = [made for made in creation_effects(known) if made[0] == Kind.CREATE_TABLE and made[3] in databases]
+    databases = {made.uuid for made in CreateDatabase.among(image.catalog)}
+    tables = [made for made in CreateTable.among(creation_effects(known)) if made.database in databases]
     described = replace(image, catalog=(*image.catalog, *tables))
     return replace(span, source=replace(span.source, plan=replace(span.plan, image=described)))

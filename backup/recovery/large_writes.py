@@ -16,12 +16,12 @@ import msgspec
 from rewinddb.backup.recovery.query_scan import (
     CHANGED,
     DELETED,
-    ROW_KINDS,
     count_rows,
     table_name,
     total_rows,
 )
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect_types import SingleRowEffect
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import UNMARKED, Origin, OriginReaderState, QueryEffects, displayed
 from rewinddb.model.scratch_databases import is_scratch
@@ -126,7 +126,7 @@ class LargeWriteDetector:
         for part in queries:
             if part.origin == UNMARKED:
                 continue  # older logs record neither the query nor which rows were new
-            if part.query.entry == log_index and len(part.effects) == 1 and part.effects[0][0] in ROW_KINDS:
+            if part.query.entry == log_index and len(part.effects) == 1 and SingleRowEffect.includes(part.effects[0]):
                 if not part.new and isinstance(part.origin, Origin):
                     self._extend_loop(log_index, time_ms, part, part.origin, catalog)
                 continue  # the common case; a query that continues is picked up at its next write
@@ -172,7 +172,7 @@ def _add(tables: dict[str, list[int]], part: QueryEffects, catalog: Catalog) -> 
     """Adds a query's rows in one entry, except those of unknown tables and unfinished restores."""
     visible = {
         table_id: str(table_name(catalog, table))
-        for table_id in {effect[1] for effect in part.effects if effect[0] in ROW_KINDS}
+        for table_id in {write.table_id for write in SingleRowEffect.among(part.effects)}
         if (table := catalog.tables.get(table_id)) and not is_scratch(catalog.databases_by_uuid[table.database])
     }
     for table_id, counts in count_rows(part, visible.__contains__).items():

@@ -28,7 +28,8 @@ from rewinddb.backup.vaults.plan import IdleMark, ReplayPlan, ReplayStep
 from rewinddb.backup.vaults.row_filter import EntryRun, skip_runs
 from rewinddb.backup.vaults.vault_contents import VaultContents
 from rewinddb.model.clock_steps import ClockStep
-from rewinddb.model.effect import Effect, Kind, time_of
+from rewinddb.model.effect import Effect, time_of
+from rewinddb.model.effect_types import CreateDatabase
 from rewinddb.model.erasure import Erasure, ErasureList
 from rewinddb.model.errors import RewindError
 from rewinddb.storage.catalog_documents import creation_effects
@@ -200,7 +201,7 @@ def local_history(info: LocalLogInfo, without: Collection[str] = ()) -> Availabl
     before = log.first_index - 1
     if before < min((image.log_index for image in images), default=before + 1):
         databases = info.databases if before else ()
-        catalog: tuple[Effect, ...] = tuple((int(Kind.CREATE_DATABASE), uuid, name) for uuid, name in databases)
+        catalog: tuple[Effect, ...] = tuple(CreateDatabase(uuid, name) for uuid, name in databases)
         first = _manifest(
             OWN_LOG, Checkpoint(before, log.term(before) or 0, log.first_time_ms() if before else 0), info.cluster_id
         )

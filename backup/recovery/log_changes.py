@@ -23,7 +23,8 @@ from rewinddb.backup.vaults.manifest import ImageManifest, SliceName
 from rewinddb.backup.vaults.plan import LogEndsEarly, LogGap, ReplayPlan, ReplayStep, StopPoint, plan_restore
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind, decode_for_tables
+from rewinddb.model.effect import decode_for_tables, row_changes
+from rewinddb.model.effect_types import PutSystem, SystemEffect
 
 COMPARED_ENTRIES: Final = 16  # more than one, because Raft's own entries look the same in every history
 RECENT_KEYS: Final = 100_000  # remembered so that frequently written rows reach the sorter rarely
@@ -89,23 +90,20 @@ def collect_changed_keys(
         catalog: the checkpoint's, which is the state after `entries`.
         on_read: called with the size of each entry.
     """
-    documents = {(effect[1], effect[2]) for effect in parent.catalog if effect[0] == Kind.PUT_SYSTEM}
+    documents = {(put.collection, put.key) for put in PutSystem.among(parent.catalog)}
     recent: set[tuple[int, bytes]] = set()
     remaining_bytes = _log_limit(parent.row_bytes)
     for _, _, _, payload in entries:
         on_read(len(payload))
         if (remaining_bytes := remaining_bytes - len(payload)) < 0:
             raise NeedsFullBackup(TOO_MUCH_LOG)
-        for effect in decode_for_tables(payload, table_ids).effects if payload else ():
-            kind = effect[0]
-            if kind in (PUT_ROW, DELETE_ROW):
-                if effect[1] in table_ids and effect[2] and (row := (effect[1], effect[2])) not in recent:
-                    recent.add(row)
-                    sorter.add((*row, 0, None, 0, False))
-            elif kind == Kind.PUT_SYSTEM:
-                documents.add((effect[1], effect[2]))
-            elif kind == Kind.DELETE_SYSTEM:
-                documents.discard((effect[1], effect[2]))
+        effects = decode_for_tables(payload, table_ids).effects if payload else []
+        for table_id, key, _ in row_changes(effects, table_ids):
+            if key and (row := (table_id, key)) not in recent:
+                recent.add(row)
+                sorter.add((*row, 0, None, 0, False))
+        for change in SystemEffect.among(effects):
+            (documents.add if isinstance(change, PutSystem) else documents.discard)((change.collection, change.key))
         if len(recent) > RECENT_KEYS:
             recent.clear()
     if documents != {(collection, key) for collection, stored in catalog.system.items() for key in stored}:

@@ -24,7 +24,8 @@ from rewinddb.backup.vaults.recovery_target import RecoveryTarget, plan_recovery
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_contents, without_wrong_rows
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import TableEffect
 from rewinddb.model.users import USERS
 from rewinddb.storage.bulk_load import BulkLoad
 from rewinddb.storage.catalog_documents import creation_effects
@@ -148,8 +149,7 @@ def _effects(catalog: Catalog, tables: Sequence[Table]) -> Iterator[Effect]:
     """Yields the effects that create a catalog's databases and system documents, and the given tables."""
     ids = {table.table_id for table in tables}
     for effect in creation_effects(catalog):
-        is_of_table = effect[0] in (Kind.CREATE_TABLE, Kind.SET_WRITE_HOOK, Kind.CREATE_INDEX)
-        if not is_of_table or effect[1] in ids:
+        if (of_table := TableEffect.of(effect)) is None or of_table.table_id in ids:
             yield effect
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from rewinddb.backup.recovery.log_entries import LogEntry
 from rewinddb.backup.vaults.plan import ReplayPlan
@@ -11,14 +11,14 @@ from rewinddb.backup.vaults.recovery_target import LogWalk
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.catalog_changes import CatalogChange, ChangeDescriber
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, packed_contents
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, packed_contents
+from rewinddb.model.effect_types import DropDatabase, DropTable, RawEffect, RowEffect
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.origin import OriginReader, QueryEffects
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
 
 PROGRESS_EVERY: Final = 1000  # entries between progress reports
-ROW_KINDS: Final = (PUT_ROW, DELETE_ROW)
 INSERTED, CHANGED, DELETED = range(3)  # positions in the lists of `count_rows`
 
 
@@ -90,10 +90,10 @@ class QueryScan:
         catalog = self.catalog
         if self._describe_changes:
             self._describer.add(catalog, effect)
-        if effect[0] == Kind.DROP_TABLE:
-            tables = [catalog.tables[effect[1]]]
-        elif effect[0] == Kind.DROP_DATABASE:
-            tables = list(catalog.databases_by_uuid[effect[1]].tables.values())
+        if drop := DropTable.of(effect):
+            tables = [catalog.tables[drop.table_id]]
+        elif database_drop := DropDatabase.of(effect):
+            tables = list(catalog.databases_by_uuid[database_drop.uuid].tables.values())
         else:
             return
         for table in tables:
@@ -113,9 +113,9 @@ def count_rows(query: QueryEffects, includes: Callable[[int], bool], key: bytes 
     """
     counts: dict[int, list[int]] = {}
     new = query.new
-    for effect in query.effects:
+    for effect in cast("list[RawEffect]", query.effects):
         kind = effect[0]
-        if kind >= Kind.CREATE_DATABASE:
+        if kind not in RowEffect.kinds:
             continue
         if not includes(effect[1]) or effect[2] == HIDDEN_KEY:
             new -= (kind == PUT_ROW or effect[2] == HIDDEN_KEY) and new > 0

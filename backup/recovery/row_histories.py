@@ -26,7 +26,6 @@ from rewinddb.backup.recovery.key_sorter import ITEM_BYTES, KeySorter, RowWrite
 from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.query_scan import (
     PROGRESS_EVERY,
-    ROW_KINDS,
 )
 from rewinddb.backup.recovery.restore_plan import reporting_damaged_images
 from rewinddb.backup.recovery.row_chunks import RowChunk
@@ -42,7 +41,8 @@ from rewinddb.backup.recovery.undo_targets import (
 from rewinddb.backup.vaults.plan import StopPoint
 from rewinddb.backup.vaults.row_filter import rows_of
 from rewinddb.model import datum as d
-from rewinddb.model.effect import PUT_ROW, Effect, Kind, decode_for_tables
+from rewinddb.model.effect import Effect, decode_for_tables, row_changes
+from rewinddb.model.effect_types import PutSystem, SingleRowEffect
 from rewinddb.model.formatting import format_time
 from rewinddb.model.packed_rows import encode_rows
 from rewinddb.model.undo_rules import HistoryBuilder, Reverted, RowHistory
@@ -115,9 +115,8 @@ def encode_reverted(by_row: Iterable[Iterable[Reverted]]) -> str:
 
 def _decode_reverted(effects: Sequence[Effect]) -> list[list[list[Any]]]:
     """Decodes what `encode_reverted` stored in an entry. Returns [] unless an undo wrote it."""
-    last = effects[-1]
-    is_undo = last[0] == Kind.PUT_SYSTEM and last[1] == UNDOS and REVERTED in last[3]
-    return list(d.loads(last[3][REVERTED])) if is_undo else []
+    last = PutSystem.of(effects[-1])
+    return list(d.loads(last.document.get(REVERTED, b"[]"))) if last and last.collection == UNDOS else []
 
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
@@ -174,15 +173,13 @@ def _sort_writes(
             for log_index, _, _, payload in span.entries(only):
                 effects = decode_for_tables(payload, family_of).effects if payload else ()
                 reverted = _decode_reverted(effects) if effects else ()
-                rows = (effect for effect in effects if effect[0] in ROW_KINDS)
+                rows = row_changes(filter(SingleRowEffect.includes, effects))
                 begin = write_position(log_index, 0)
-                for position, effect in enumerate(rows, begin):
+                for position, (table_id, key, row) in enumerate(rows, begin):
                     is_target = position == following
                     if is_target:
                         following = next(places, 0)
-                    table_id, key = effect[1], effect[2]
                     if table_id in family_of and targets.touched.may_contain(key):
-                        row = effect[3] if effect[0] == PUT_ROW else None
                         sorter.add((family_of[table_id], key, position, row, table_id, is_target))
                         if reverted:
                             record = d.dumps(reverted[position - begin])

@@ -9,7 +9,7 @@ from rewinddb.backup.recovery.query_scan import (
     ScannedEntry,
 )
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Kind
+from rewinddb.model.effect_types import AlterTable, CreateTable, PutSystem, named
 from rewinddb.model.scratch_databases import is_scratch
 
 RESTORES: Final = "restores"
@@ -46,11 +46,12 @@ class TableLineage:
     def add_entry(self, entry: ScannedEntry, catalog: Catalog) -> None:
         """Processes an entry. `catalog` is the catalog after it."""
         for effect in entry.catalog_effects:
-            is_new = effect[0] in (Kind.CREATE_TABLE, Kind.ALTER_TABLE) and self._add_table(effect[1], catalog)
-            if is_new and effect[0] == Kind.ALTER_TABLE:
-                self._restores.append(InPlaceRestore(entry.log_index, effect[1]))
-            elif effect[0] == Kind.PUT_SYSTEM and effect[1] == RESTORES and effect[3].get("finished"):
-                source_index = effect[3].get("log_index") or 0  # restores run one at a time
+            change = named(effect)
+            if isinstance(change, CreateTable | AlterTable):
+                if self._add_table(change.table_id, catalog) and isinstance(change, AlterTable):
+                    self._restores.append(InPlaceRestore(entry.log_index, change.table_id))
+            elif isinstance(change, PutSystem) and change.collection == RESTORES and change.document.get("finished"):
+                source_index = change.document.get("log_index") or 0  # restores run one at a time
                 unfinished = self._restores[self._unfinished :]
                 self._restores[self._unfinished :] = [one._replace(source_index=source_index) for one in unfinished]
                 self._unfinished = len(self._restores)

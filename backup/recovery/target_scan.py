@@ -20,7 +20,8 @@ from rewinddb.backup.vaults.plan import ReplayPlan
 from rewinddb.backup.vaults.recovery_target import LogWalk
 from rewinddb.backup.vaults.row_filter import RowFilter, rows_of
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind
+from rewinddb.model.effect import written_tables
+from rewinddb.model.effect_types import DropTable
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
@@ -105,12 +106,11 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
         for step in walk:
             if step.catalog_effects:
                 catalog_buckets.add(step.log_index // BUCKET_ENTRIES)
-            for effect in step.effects:
-                if effect[0] in (PUT_ROW, DELETE_ROW, PUT_ROWS):
-                    touched.setdefault(effect[1], set()).add(step.log_index // BUCKET_ENTRIES)
-                    last_written[effect[1]] = step.log_index
-                elif effect[0] == Kind.DROP_TABLE:
-                    dropped.add(effect[1])
+            for table_id in written_tables(step.effects):
+                touched.setdefault(table_id, set()).add(step.log_index // BUCKET_ENTRIES)
+                last_written[table_id] = step.log_index
+            for drop in DropTable.among(step.effects):
+                dropped.add(drop.table_id)
         for table_id, log_index in skipped_writes.items():
             last_written[table_id] = max(last_written.get(table_id, 0), log_index)
         return TargetScan(final_state(walk), touched, dropped, catalog_buckets, last_written)

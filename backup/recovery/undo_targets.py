@@ -20,7 +20,6 @@ from rewinddb.backup.recovery.history import HistorySpan
 from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.query_scan import (
     PROGRESS_EVERY,
-    ROW_KINDS,
     QueryScan,
     ScannedEntry,
     table_name,
@@ -31,7 +30,7 @@ from rewinddb.backup.vaults.key_filters import KeyFilter
 from rewinddb.backup.vaults.row_filter import MAX_HASHES, RowFilter
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.clock_steps import SkewedRange
-from rewinddb.model.effect import PUT_ROWS, Effect
+from rewinddb.model.effect_types import PutRows, SingleRowEffect
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_time
@@ -262,16 +261,16 @@ class UndoTargets:
             return
         position = write_position(entry.log_index, 0)
         for part, names in zip(parts, matches, strict=True):
-            rows = list(enumerate((effect for effect in part.effects if effect[0] in ROW_KINDS), position))
+            rows = list(enumerate(SingleRowEffect.among(part.effects), position))
             position += len(rows)
-            rows = [row for row in rows if row[1][2] != HIDDEN_KEY]
+            rows = [row for row in rows if row[1].key != HIDDEN_KEY]
             if names:
                 self._check_owner(part)
             if self._filter.names:
                 self._seen.update(names)
-                if part.effects and part.effects[0][0] == PUT_ROWS:
+                if part.effects and PutRows.includes(part.effects[0]):
                     self._packed.update(names)
-            targeted: dict[int, Effect] = {}
+            targeted: dict[int, SingleRowEffect] = {}
             for name in names:
                 found = self._matching_rows(name, rows, entry.log_index, catalog)
                 if found and part.is_atomic and self._filter.atomic_rows:
@@ -288,11 +287,11 @@ class UndoTargets:
             self.positions.extend(sorted(targeted))
             self._touch(targeted.values(), catalog, part.query)
             if targeted and attribute(part.origin, EXPIRY_USER) is Attribution.MATCH:
-                self._expired_tables.update(effect[1] for effect in targeted.values())
+                self._expired_tables.update(effect.table_id for effect in targeted.values())
 
     def _whole_unit(
-        self, query: QueryId, rows: list[tuple[int, Effect]], selected: int, catalog: Catalog
-    ) -> list[tuple[int, Effect]]:
+        self, query: QueryId, rows: list[tuple[int, SingleRowEffect]], selected: int, catalog: Catalog
+    ) -> list[tuple[int, SingleRowEffect]]:
         """Selects all writes of an atomic query. Raises BadSetting if the filter's tables or keys exclude some."""
         if selected < len(rows):
             if len(self._matching_rows(None, rows, query.entry, catalog)) < len(rows):
@@ -330,9 +329,9 @@ class UndoTargets:
         return (part.origin,) if attribution is Attribution.MATCH and displayed(part.origin).user else ()
 
     def _count_unknown(self, part: QueryEffects, log_index: int, catalog: Catalog) -> None:
-        rows = [(0, effect) for effect in part.effects if effect[0] in ROW_KINDS and effect[2] != HIDDEN_KEY]
+        rows = [(0, effect) for effect in SingleRowEffect.among(part.effects) if effect.key != HIDDEN_KEY]
         for _, effect in self._matching_rows(None, rows, log_index, catalog):
-            table = catalog.tables.get(effect[1])
+            table = catalog.tables.get(effect.table_id)
             self._unknown_origin["" if table is None else table.uuid] += 1
 
     def _check_owner(self, part: QueryEffects) -> None:
@@ -343,18 +342,18 @@ class UndoTargets:
             raise NotInLog(f"The user of query {part.query} is unknown.", "Only `admin` may undo it.")
 
     def _matching_rows(
-        self, name: Hashable, rows: list[tuple[int, Effect]], log_index: int, catalog: Catalog
-    ) -> list[tuple[int, Effect]]:
+        self, name: Hashable, rows: list[tuple[int, SingleRowEffect]], log_index: int, catalog: Catalog
+    ) -> list[tuple[int, SingleRowEffect]]:
         """Filters a query's (position, effect) pairs by the limits of its ID and of the filter."""
         undo_filter = self._filter
         if isinstance(name, QueryId):
             if name.tables or name.key or name.entries:
-                rows = [row for row in rows if name.includes(log_index, row[1][1], row[1][2])]
+                rows = [row for row in rows if name.includes(log_index, row[1].table_id, row[1].key)]
             if rows:
                 self._with_rows.add(name)
         if undo_filter.keys:
-            rows = [row for row in rows if row[1][2] in undo_filter.keys]
-        return [row for row in rows if self._has_table(row[1][1], catalog)] if undo_filter.tables else rows
+            rows = [row for row in rows if row[1].key in undo_filter.keys]
+        return [row for row in rows if self._has_table(row[1].table_id, catalog)] if undo_filter.tables else rows
 
     def _has_table(self, table_id: int, catalog: Catalog) -> bool:
         if table_id not in self._selected:
@@ -380,15 +379,15 @@ class UndoTargets:
         summary.queries += is_new
         summary.rows += rows
 
-    def _touch(self, rows: Iterable[Effect], catalog: Catalog, query: QueryId) -> None:
+    def _touch(self, rows: Iterable[SingleRowEffect], catalog: Catalog, query: QueryId) -> None:
         for effect in rows:
-            self.touched.add(effect[2])
-            if effect[1] not in self.tables:
-                table = catalog.tables.get(effect[1])
+            self.touched.add(effect.key)
+            if effect.table_id not in self.tables:
+                table = catalog.tables.get(effect.table_id)
                 if table is None:
                     raise NotInLog(f"The rows before query {query} are not in the available history.")
                 name = table_name(catalog, table)
-                self.tables[effect[1]] = WrittenTable(table.uuid, table.database, name, table.primary_key)
+                self.tables[effect.table_id] = WrittenTable(table.uuid, table.database, name, table.primary_key)
 
     def _not_found(self, name: QueryId) -> NotInLog:
         if name in self._seen:

@@ -34,7 +34,8 @@ from rewinddb.backup.vaults.recovery_target import LogWalk
 from rewinddb.backup.vaults.row_filter import RowFilter, rows_of
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, packed_contents
+from rewinddb.model.effect import Effect, row_changes
+from rewinddb.model.effect_types import RowEffect, SingleRowEffect
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import UNMARKED, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects, UnknownOrigin, displayed
 from rewinddb.model.scratch_databases import is_scratch
@@ -45,7 +46,6 @@ CREATED: Final = "created"
 CHANGED: Final = "changed"
 DELETED: Final = "deleted"
 DROPPED: Final = "table dropped"
-_ROW_KINDS: Final = (PUT_ROW, DELETE_ROW, PUT_ROWS)
 
 UNCERTAIN_VERSIONS: Final = 2
 """The number of versions that may be wrong when a table's writes are read from the middle of its history.
@@ -180,8 +180,8 @@ def _run_survey(survey: _Survey, name: TableName, key: bytes, places: int) -> Lo
         if entry.catalog_effects:
             table_ids.update(_ids_named(scan.catalog, name))
             survey.dropped.update((table.table_id, entry.log_index) for table, _, _ in entry.dropped)
-        rows = (effect for effect in entry.effects if effect[0] < PUT_ROWS)
-        note_writes(entry.log_index, any(effect[2] == key and effect[1] in table_ids for effect in rows))
+        rows = row_changes(filter(SingleRowEffect.includes, entry.effects), table_ids)
+        note_writes(entry.log_index, any(written == key for _, written, _ in rows))
     survey.dropped.update((table_id, sys.maxsize) for table_id in table_ids if table_id in scan.catalog.tables)
     return scan.walk
 
@@ -293,8 +293,8 @@ def _writes_in(
     for part in entry.queries:
         for position, effect in enumerate(part.effects):
             if (
-                effect[0] not in _ROW_KINDS
-                or (table_id := effect[1]) not in table_ids
+                (write := RowEffect.of(effect)) is None
+                or (table_id := write.table_id) not in table_ids
                 or table_id not in catalog.tables
             ):
                 continue
@@ -310,10 +310,7 @@ def _writes_in(
 
 def _rows_under(key: bytes, effect: Effect) -> Iterator[bytes | None]:
     """Yields the rows that an effect writes under `key`, or None for a delete."""
-    if effect[0] == PUT_ROWS:
-        yield from (row for other, row in zip(*packed_contents(effect), strict=True) if other == key)
-    elif effect[2] == key:
-        yield effect[3] if effect[0] == PUT_ROW else None
+    return (row for _, written, row in row_changes([effect]) if written == key)
 
 
 def _ids_named(catalog: Catalog, name: TableName) -> list[int]:

@@ -29,7 +29,8 @@ from rewinddb.backup.vaults.plan import NoBaseImage, StopPoint
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE, CatalogChange
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
-from rewinddb.model.effect import PUT_ROWS, Effect, Kind, has_row_effects
+from rewinddb.model.effect import Effect, has_row_effects, written_tables
+from rewinddb.model.effect_types import AlterTable, CreateTable, PutRows, RenameDatabase, SingleRowEffect, named
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import (
@@ -278,8 +279,8 @@ class WriteSearch:
             self._since_index = entry.log_index
         for part in entry.queries:
             form = QueryShape.ONE_ROW if len(part.effects) == 1 else QueryShape.MANY_ROWS
-            if part.effects and part.effects[0][0] == PUT_ROWS:
-                query, origin = self._bulk.get(part.effects[0][1], (None, UNMARKED))
+            if part.effects and (packed := PutRows.of(part.effects[0])):
+                query, origin = self._bulk.get(packed.table_id, (None, UNMARKED))
                 part = part._replace(query=query or part.query, origin=origin)
                 form = QueryShape.PACKED if query is None else QueryShape.ALONE
             elif entry.catalog_effects or not displayed(part.origin).user:
@@ -307,11 +308,10 @@ class WriteSearch:
 
     def _record_bulk_writer(self, part: QueryEffects) -> None:
         """Records who writes a table's packed rows: the restore that created it, or the replication that wrote it."""
-        for effect in part.effects:
-            if effect[0] == Kind.CREATE_TABLE:
-                self._bulk[effect[1]] = part.query, part.origin
-            elif effect[0] < Kind.CREATE_DATABASE and part.origin != UNMARKED:
-                self._bulk[effect[1]] = None, part.origin
+        for made in CreateTable.among(part.effects):
+            self._bulk[made.table_id] = part.query, part.origin
+        for table_id in written_tables(part.effects) if part.origin != UNMARKED else ():
+            self._bulk[table_id] = None, part.origin
 
     def _count_query(self, part: QueryEffects, entry: ScannedEntry, form: QueryShape) -> None:
         """Counts what a query did in an entry."""
@@ -324,7 +324,7 @@ class WriteSearch:
             group.count(log_index, time_ms, counts, listed)
             group.is_truncated |= part.query.entry < self._since_index
         if writes_filter.tables or writes_filter.key is not None or writes_filter.readable is not None:
-            rows = sum(effect[0] < PUT_ROWS for effect in part.effects)
+            rows = sum(map(SingleRowEffect.includes, part.effects))
             if sum(map(sum, counts.values())) < rows:
                 self._groups.hide(part.query, origin, part.query.entry == log_index and not counts and not listed)
 
@@ -361,7 +361,8 @@ class WriteSearch:
 def _renamed_by(effects: Iterable[Effect], catalog: Catalog) -> Iterator[Table]:
     """Yields the tables of `catalog` that these effects may have given a name."""
     for effect in effects:
-        if effect[0] in (Kind.CREATE_TABLE, Kind.ALTER_TABLE) and effect[1] in catalog.tables:
-            yield catalog.tables[effect[1]]
-        elif effect[0] == Kind.RENAME_DATABASE and effect[1] in catalog.databases_by_uuid:
-            yield from catalog.databases_by_uuid[effect[1]].tables.values()
+        match named(effect):
+            case CreateTable(table_id) | AlterTable(table_id) if table_id in catalog.tables:
+                yield catalog.tables[table_id]
+            case RenameDatabase(uuid) if uuid in catalog.databases_by_uuid:
+                yield from catalog.databases_by_uuid[uuid].tables.values()

@@ -15,13 +15,14 @@ import json
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Sequence
-from typing import Any, Final
+from typing import Any, Final, cast
 from zlib import crc32
 
 import msgspec
 
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, decode_stored, encode, packed_contents
+from rewinddb.model.effect_types import RawEffect, RowEffect
 from rewinddb.model.errors import Corrupt
 from rewinddb.model.origin import defines_for_later_entries, is_catalog_mark
 from rewinddb.model.undecodable import UNDECODABLE
@@ -121,9 +122,9 @@ class _Builder:
         tables, seeds, add_hash = self.tables, self._seeds, self.hashes.append
         others: list[Effect] = []
         definitions: list[Effect] = []
-        for effect in effects:
+        for effect in cast("list[RawEffect]", effects):
             kind, table_id = effect[0], effect[1]
-            if kind > PUT_ROWS:
+            if kind not in RowEffect.kinds:
                 others.append(effect)
                 if is_catalog_mark(effect):
                     self._note_query(json.loads(effect[2]))

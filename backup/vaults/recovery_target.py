@@ -22,7 +22,17 @@ from rewinddb.backup.vaults.restorable import (
 from rewinddb.backup.vaults.vault_contents import VaultContents
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.digits import parse_digits
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, decode, decode_stored
+from rewinddb.model.effect import Effect, decode, decode_stored, written_tables
+from rewinddb.model.effect_types import (
+    AlterTable,
+    CreateDatabase,
+    CreateTable,
+    DropDatabase,
+    DropTable,
+    RenameDatabase,
+    RowEffect,
+    named,
+)
 from rewinddb.model.errors import BadSetting, Corrupt, RewindError, UnfitArchive
 from rewinddb.model.formatting import format_time, parse_duration_ms
 from rewinddb.model.origin import OriginReader, QueryId
@@ -37,8 +47,6 @@ TARGET_FORMS: Final = (
 MAX_TIME_MS: Final = 253_402_300_799_999  # end of the year 9999
 _DAY_IN_ZONE: Final = re.compile(r"^(\d{4}-?\d\d-?\d\d)(Z|[+-]\d\d:?\d\d)$")
 _NAMED_ZONE: Final = re.compile(r"(.{1,100}?)\s+([A-Za-z][A-Za-z0-9_+-]*(?:/[A-Za-z0-9_+-]+)*)\Z")
-_ROW_KINDS: Final = (PUT_ROW, DELETE_ROW, PUT_ROWS)
-_FILLING_KINDS: Final = (*_ROW_KINDS, Kind.CREATE_TABLE, Kind.ALTER_TABLE)
 MAX_DROP_INTERVAL_MS: Final = 60_000  # the longest pause between table drops that empty a database together
 
 
@@ -175,14 +183,14 @@ class _AssumedCatalog:
 
     def correct(self, effect: Effect) -> None:
         """Adjusts the catalog so that `effect` can be applied next."""
-        kind = effect[0]
-        if kind in (Kind.CREATE_TABLE, Kind.ALTER_TABLE):
-            database = effect[3] if kind == Kind.CREATE_TABLE else effect[2].get("database")
+        effect = named(effect)
+        if isinstance(effect, CreateTable | AlterTable):
+            database = effect.database if isinstance(effect, CreateTable) else effect.changes.get("database", "")
             if database in self._absent:
                 self._add(database)
-        elif kind in (Kind.CREATE_DATABASE, Kind.RENAME_DATABASE):
-            uuid, name = effect[1:3]
-            if kind == Kind.CREATE_DATABASE:
+        elif isinstance(effect, CreateDatabase | RenameDatabase):
+            uuid, name = effect.uuid, effect.name
+            if isinstance(effect, CreateDatabase):
                 self._absent.discard(uuid)
                 if uuid in self._present:
                     self._remove(uuid)
@@ -191,7 +199,7 @@ class _AssumedCatalog:
             holder = self._catalog.databases.get(name)
             if holder is not None and holder.uuid != uuid and holder.uuid in self._present:
                 if holder.tables:
-                    self._catalog.apply((int(Kind.RENAME_DATABASE), holder.uuid, holder.uuid))
+                    self._catalog.apply(RenameDatabase(holder.uuid, holder.uuid))
                 else:
                     self._remove(holder.uuid)
                     self._absent.add(holder.uuid)
@@ -199,11 +207,11 @@ class _AssumedCatalog:
     def _add(self, uuid: str) -> None:
         """Adds a database that must have existed. Its UUID serves as its name until the log supplies one."""
         self._absent.discard(uuid)
-        self._catalog.apply((int(Kind.CREATE_DATABASE), uuid, uuid))
+        self._catalog.apply(CreateDatabase(uuid, uuid))
 
     def _remove(self, uuid: str) -> None:
         self._present.discard(uuid)
-        self._catalog.apply((int(Kind.DROP_DATABASE), uuid))
+        self._catalog.apply(DropDatabase(uuid))
 
 
 class LogWalk:
@@ -236,7 +244,7 @@ class LogWalk:
             try:
                 effects = self._decode(payload).effects if payload else []
                 changing = [
-                    effect for effect in effects if effect[0] not in _ROW_KINDS and self._apply(log_index, effect)
+                    effect for effect in effects if not RowEffect.includes(effect) and self._apply(log_index, effect)
                 ]
             except (Corrupt, LookupError, TypeError, ValueError, AttributeError) as error:
                 raise UnfitArchive(f"Log entry {log_index} holds an invalid effect: {error!r}.") from error
@@ -295,12 +303,12 @@ def find_drops(walk: LogWalk) -> Iterator[DropEntry]:
     written: set[str] = set()
 
     def before(log_index: int, effect: Effect) -> None:
-        kind, catalog = effect[0], walk.catalog
-        if kind == Kind.DROP_TABLE:
-            dropped = [catalog.tables[effect[1]]]
-        elif kind == Kind.DROP_DATABASE:
-            dropped = list(catalog.databases_by_uuid[effect[1]].tables.values())
-            databases.append(catalog.databases_by_uuid[effect[1]].name)
+        effect, catalog = named(effect), walk.catalog
+        if isinstance(effect, DropTable):
+            dropped = [catalog.tables[effect.table_id]]
+        elif isinstance(effect, DropDatabase):
+            dropped = list(catalog.databases_by_uuid[effect.uuid].tables.values())
+            databases.append(catalog.databases_by_uuid[effect.uuid].name)
         else:
             return
         for table in dropped:
@@ -318,7 +326,8 @@ def find_drops(walk: LogWalk) -> Iterator[DropEntry]:
             written -= affected
             found.clear()
             databases.clear()
-        for table_id in {effect[1] for effect in step.effects if effect[0] in _FILLING_KINDS}:
+        placed = {one.table_id for kind in (CreateTable, AlterTable) for one in kind.among(step.effects)}
+        for table_id in written_tables(step.effects) | placed:
             if (table := walk.catalog.tables.get(table_id)) is not None:
                 written.add(walk.catalog.databases_by_uuid[table.database].name)
 

@@ -16,7 +16,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import DeleteSystem, PutSystem, SystemEffect
 from rewinddb.model.table_definition import GapPeriod
 
 MAX_LISTED_GAPS: Final = 3  # maximum gaps listed per table; more are summarized
@@ -54,10 +55,11 @@ class ReplicationGaps:
     def note(self, time_ms: int, effects: Iterable[Effect]) -> None:
         """Processes the effects of the next log entry."""
         for effect in effects:
-            if effect[0] == Kind.PUT_SYSTEM and effect[1] == COPY_STATES:
-                self._record(effect[2], effect[3])
-            elif effect[0] == Kind.DELETE_SYSTEM and effect[1] == COPY_STATES:
-                self._close(effect[2], time_ms)
+            match SystemEffect.of(effect):
+                case PutSystem(collection, key, document) if collection == COPY_STATES:
+                    self._record(key, document)
+                case DeleteSystem(collection, key) if collection == COPY_STATES:
+                    self._close(key, time_ms)
 
     def between(self, table_id: int, first_ms: int, last_ms: int) -> list[ReplicationGap]:
         """Returns a table's gaps that overlap a time interval, which may be a single instant."""

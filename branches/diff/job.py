@@ -19,7 +19,7 @@ from rewinddb.branches.diff.report import DiffBranches, Differences, LogRange, T
 from rewinddb.branches.diff.rows import RowComparer, TableRows
 from rewinddb.branches.diff.schema import database_changes, pair_tables, schema_changes
 from rewinddb.model.catalog import Table
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode_for_tables
+from rewinddb.model.effect import payload_row_changes
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.server.jobs.pipe import SimplePipe
@@ -86,7 +86,6 @@ def _written_keys(
         history, first, last = local_history(part.log), part.after_index + 1, part.last_index
         step = ReplayStep(LocalSegment(first, last, 0, 0), first, last)
         for _, _, _, payload in history.read(ReplayPlan(history.contents.images[0], (step,), None)):
-            for effect in decode_for_tables(payload, table_ids).effects if payload else ():
-                if effect[0] in (PUT_ROW, DELETE_ROW) and effect[1] in table_ids:
-                    sorter.add((effect[1], effect[2], 0, None, effect[1], False))
+            for table_id, key, _ in payload_row_changes(payload, table_ids):
+                sorter.add((table_id, key, 0, None, table_id, False))
     return sorter.rows()

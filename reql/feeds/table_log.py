@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind, decode_for_tables
+from rewinddb.model.effect import Effect, decode_for_tables, row_changes
+from rewinddb.model.effect_types import AlterTable, CreateTable, TableEffect
 from rewinddb.model.origin import OriginReader
 from rewinddb.reql.env import Env
 from rewinddb.reql.feeds.positions import refusal
@@ -33,10 +34,9 @@ def row_writes(env: Env, table_id: int, low: int, high: int) -> Iterator[tuple[i
     """Yields (log index, writes) for the entries from `low` to `high` that write to the table."""
     for log_index, effects in _entries(env, table_id, low, high):
         writes = [
-            RowWrite(effect[2], effect[3] if effect[0] == PUT_ROW else None, query.new == len(query.effects))
+            RowWrite(key, row, query.new == len(query.effects))
             for query in OriginReader().read(log_index, effects)
-            for effect in query.effects
-            if effect[0] in (PUT_ROW, DELETE_ROW) and effect[1] == table_id
+            for _, key, row in row_changes(query.effects, (table_id,))
         ]
         if writes:
             yield log_index, writes
@@ -45,10 +45,11 @@ def row_writes(env: Env, table_id: int, low: int, high: int) -> Iterator[tuple[i
 def got_its_name(env: Env, table_id: int, low: int, high: int) -> bool:
     """Whether an entry from `low` to `high` creates, renames or moves the table."""
     return any(
-        effect[0] == Kind.CREATE_TABLE or (effect[0] == Kind.ALTER_TABLE and effect[2].keys() & {"name", "database"})
+        isinstance(effect, CreateTable)
+        or (isinstance(effect, AlterTable) and effect.changes.keys() & {"name", "database"})
         for _, effects in _entries(env, table_id, low, high)
-        for effect in effects
-        if effect[1] == table_id
+        for effect in TableEffect.among(effects)
+        if effect.table_id == table_id
     )
 
 

@@ -8,7 +8,7 @@ from typing import Any
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Kind
+from rewinddb.model.effect_types import CreateDatabase, CreateTable, DropDatabase, DropTable
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.users import SYSTEM_DB_UUID, USERS
 from rewinddb.reql.env import Env
@@ -44,7 +44,7 @@ def db_create(env: Env, name: str) -> dict[str, Any]:
     def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], None]:
         if name in catalog.databases:
             raise ReqlOpFailedError(f"Database `{name}` already exists.")
-        return [(int(Kind.CREATE_DATABASE), uuid, name)], None
+        return [CreateDatabase(uuid, name)], None
 
     env.change_catalog(change)
     return {"dbs_created": 1, "config_changes": [{"old_val": None, "new_val": {"id": uuid, "name": name}}]}
@@ -61,8 +61,8 @@ def db_drop(env: Env, name: str) -> dict[str, Any]:
         if database is None:
             raise ReqlOpFailedError(f"Database `{name}` does not exist.")
         require_config_of_all(env, database.uuid, [table.uuid for table in database.tables.values()])
-        effects: list[Any] = [(int(Kind.DROP_TABLE), table.table_id) for table in database.tables.values()]
-        effects.append((int(Kind.DROP_DATABASE), database.uuid))
+        effects: list[Any] = [DropTable(table.table_id) for table in database.tables.values()]
+        effects.append(DropDatabase(database.uuid))
         return effects, (database.uuid, len(database.tables))
 
     uuid, tables = env.change_catalog(change)
@@ -126,7 +126,7 @@ def table_create(env: Env, *arguments: Any, **optargs: Any) -> dict[str, Any]:
         layout.check(env.world.system.servers(catalog))
         table_id = allocate_id()
         primary_key = optargs.get("primary_key", "id")
-        return [(int(Kind.CREATE_TABLE), table_id, uuid, database.uuid, name, primary_key, options)], table_id
+        return [CreateTable(table_id, uuid, database.uuid, name, primary_key, options)], table_id
 
     table_id = env.change_catalog(change)
     created = env.data.catalog.tables.get(table_id)
@@ -146,7 +146,7 @@ def table_drop(env: Env, *arguments: Any, **optargs: Any) -> dict[str, Any]:
         if table is None:
             raise ReqlOpFailedError(f"Table `{database.name}.{name}` does not exist.")
         require_config(env, database.uuid, table.uuid)
-        return [(int(Kind.DROP_TABLE), table.table_id)], env.world.system.table_config_row(env, table)
+        return [DropTable(table.table_id)], env.world.system.table_config_row(env, table)
 
     row = env.change_catalog(change)
     return {"tables_dropped": 1, "config_changes": [{"old_val": row, "new_val": None}]}

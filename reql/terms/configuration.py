@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog import Table as CatalogTable
-from rewinddb.model.effect import Kind
+from rewinddb.model.effect_types import AlterTable
 from rewinddb.model.errors import NO_LEADER, ReqlOpFailedError
 from rewinddb.model.users import SYSTEM_DB_UUID
 from rewinddb.reql.env import Env
@@ -132,7 +132,7 @@ def _reconfigure(env: Env, table: CatalogTable, layout: Layout, dry_run: bool) -
         )
         if dry_run or found.options.get("shards", 1) == layout.shards:
             return [], rows
-        return [(int(Kind.ALTER_TABLE), found.table_id, {"shards": layout.shards})], rows
+        return [AlterTable(found.table_id, {"shards": layout.shards})], rows
 
     old, new, old_status = env.change_catalog(change)
     changes = [{"old_val": old, "new_val": new}]

@@ -12,7 +12,8 @@ from rewinddb.model.catalog import Catalog, Index
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.constraints import Unique, constraints_of, drop_index_effects, indexes_by_id
 from rewinddb.model.documents import Number
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import CreateIndex, DropIndex, RenameIndex, SetWriteHook
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQueryLogicError, UnfitArchive
 from rewinddb.model.expected_constraints import Expected, change_effects
 from rewinddb.model.features import UNIQUE_INDEXES
@@ -123,7 +124,7 @@ def index_create(env: Env, table: Table, name: Any, *source: Any, **optargs: Any
         if name in found.indexes:
             raise ReqlOpFailedError(f"Index `{name}` already exists on table `{display_name(table)}`.")
         index_id = allocate_id()
-        effects: list[Effect] = [(int(Kind.CREATE_INDEX), table_id, index_id, name, definition)]
+        effects: list[Effect] = [CreateIndex(table_id, index_id, name, definition)]
         if not (source and d.is_ptype(source[0], "BINARY")):  # a copied function says nothing about constraints
             effects += change_effects(catalog, found, lifted=Expected(unique=(name,), expiry=name))
         if is_unique:
@@ -209,7 +210,7 @@ def index_rename(env: Env, table: Table, old: str, new: str, overwrite: bool = F
         effects: list[Any] = []
         if new in indexes:
             effects += _overwrite_effects(found, indexes[new], indexes[old])
-        effects.append((int(Kind.RENAME_INDEX), table_id, indexes[old].index_id, new))
+        effects.append(RenameIndex(table_id, indexes[old].index_id, new))
         return _with_warnings(catalog, effects, {"renamed": 1})
 
     result: dict[str, Any] = env.change_catalog(change)
@@ -234,7 +235,7 @@ def _overwrite_effects(table: CatalogTable, replaced: Index, successor: Index) -
     if other is not None:
         constraints = constraints.with_unique(one for one in constraints.unique.values() if one != own)
     moved = constraints.moved(index_ids | {replaced.index_id: successor.index_id})
-    return [*moved.effects(table), (int(Kind.DROP_INDEX), table.table_id, replaced.index_id)]
+    return [*moved.effects(table), DropIndex(table.table_id, replaced.index_id)]
 
 
 def _function_blob(index: Index) -> Any:
@@ -339,7 +340,7 @@ def set_write_hook(env: Env, table: Table, source: Any) -> dict[str, int]:
     def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], str]:
         found = _require_table(catalog, table, table_id)
         message = "deleted" if hook is None else "replaced" if found.write_hook is not None else "created"
-        return [(int(Kind.SET_WRITE_HOOK), table_id, hook)], message
+        return [SetWriteHook(table_id, hook)], message
 
     return {env.change_catalog(change): 1}
 

@@ -20,6 +20,7 @@ from rewinddb.consensus.messages import ConfChange, ConfState
 from rewinddb.consensus.node import Node
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import SystemEffect
 from rewinddb.model.errors import NotLeader, RewindError
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, Forwarder
@@ -353,7 +354,7 @@ class Cluster:
 
     def catalog_changed(self, effect: Effect) -> None:
         """Called for each catalog change."""
-        if effect[1] == MEMBERS:
+        if (change := SystemEffect.of(effect)) and change.collection == MEMBERS:
             self.connect()
             self._check_own_removal()
 

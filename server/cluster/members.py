@@ -19,7 +19,8 @@ from typing import Any, Final
 from rewinddb.consensus.messages import ChangeKind, ConfState, MemberChange
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.digits import parse_port
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import DeleteSystem, PutSystem
 from rewinddb.model.features import GATED_FEATURES
 from rewinddb.server.system_tables.server_info import SERVERS
 
@@ -71,7 +72,7 @@ class Member:
         """Returns the effect that writes this document."""
         document = {**asdict(self), "features": list(self.features), "about": dict(self.about)}
         del document["first_name"]
-        return (int(Kind.PUT_SYSTEM), MEMBERS, str(self.member_id), document)
+        return PutSystem(MEMBERS, str(self.member_id), document)
 
 
 def current_members(catalog: Catalog, cluster_id: str) -> dict[int, Member]:
@@ -105,9 +106,7 @@ def delete_foreign_members(catalog: Catalog, cluster_id: str) -> list[Effect]:
     documents = catalog.documents(MEMBERS).items()
     foreign = [key for key, document in documents if document.get("cluster_id") != cluster_id]
     invitations = list(catalog.documents(INVITATIONS)) if foreign else []
-    return [(int(Kind.DELETE_SYSTEM), MEMBERS, key) for key in foreign] + [
-        (int(Kind.DELETE_SYSTEM), INVITATIONS, key) for key in invitations
-    ]
+    return [*(DeleteSystem(MEMBERS, key) for key in foreign), *(DeleteSystem(INVITATIONS, key) for key in invitations)]
 
 
 def next_member_id(members: Mapping[int, Member], conf: ConfState) -> int:

@@ -12,7 +12,8 @@ from typing import Final
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, HardState, Snapshot
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect, Kind, encode
+from rewinddb.model.effect import Effect, encode
+from rewinddb.model.effect_types import DeleteSystem, PutSystem
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.server.cluster.members import delete_foreign_members
@@ -52,11 +53,11 @@ def copy_effects(catalog: Catalog, cluster_id: str, keeps_schedules: bool = True
         *job_collections(catalog),
         *(() if keeps_schedules else DISABLED_COLLECTIONS),
     ):
-        effects += [(int(Kind.DELETE_SYSTEM), collection, key) for key in catalog.documents(collection)]
+        effects += [DeleteSystem(collection, key) for key in catalog.documents(collection)]
     if keeps_schedules:
         for collection in DISABLED_COLLECTIONS:
             for key, document in catalog.documents(collection).items():
-                effects.append((int(Kind.PUT_SYSTEM), collection, key, {**document, "enabled": False}))
+                effects.append(PutSystem(collection, key, {**document, "enabled": False}))
     return effects
 
 

@@ -14,9 +14,10 @@ Runs on the reactor thread.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final, Protocol
+from typing import Protocol
 
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, with_rows
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, with_rows, written_tables
+from rewinddb.model.effect_types import DeleteRow, PutRows, RowEffect
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.commit import TABLE_DROPPED, JobEffects, RowBatch, Subscribe, TableDropped, WriteDeclined
@@ -25,8 +26,6 @@ from rewinddb.reql.row_check import Refusals, RowCheck
 from rewinddb.server.data.constraints import EnforcedConstraints
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
 from rewinddb.server.data.transactions import Transactions
-
-_ROW_KINDS: Final = frozenset((PUT_ROW, DELETE_ROW, PUT_ROWS))
 
 Submit = Callable[[list[Effect], str, WritingQuery, int, bool], Subscribe | None]
 """Proposes (effects, durability, query, number of new rows, whether it is the query's last write)."""
@@ -40,7 +39,7 @@ class SubmitAlone(Protocol):
 
 def refuse_row_effects(effects: Iterable[Effect]) -> None:
     """Guards the ways into the log that bypass the gate."""
-    if any(effect[0] in _ROW_KINDS for effect in effects):
+    if any(map(RowEffect.includes, effects)):
         raise AssertionError("rows must be written through the commit gate")
 
 
@@ -133,8 +132,8 @@ class CommitGate:
         has_waited = False
         while True:
             effects = plan()
-            refuse_row_effects(effect for effect in effects if effect[0] != DELETE_ROW)
-            tables = {effect[1] for effect in effects if effect[0] == DELETE_ROW}
+            refuse_row_effects(effect for effect in effects if not DeleteRow.includes(effect))
+            tables = written_tables(effects)
             if has_waited or tables.isdisjoint(self._reserved):
                 break
             self._transactions.wait_until_writable(min(tables & self._reserved))
@@ -189,7 +188,7 @@ class GatedBatch(RowBatch):
         assert not self.effects
         if self._check is not None:
             _check_together(self._check, dict(zip(keys, rows, strict=True)))
-        effect = (PUT_ROWS, self._table_id, packed)
+        effect = PutRows(self._table_id, packed)
         self.effects.append(effect)
         self._unpacked = [with_rows(effect, keys, rows)]
 

@@ -11,7 +11,8 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.consensus.ports import StateMachine
 from rewinddb.model.catalog import Table
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode_stored
+from rewinddb.model.effect import decode_stored, row_changes
+from rewinddb.model.effect_types import SingleRowEffect
 from rewinddb.model.errors import Corrupt, Overloaded
 from rewinddb.model.keys import prefix_range
 from rewinddb.reql.disk import Load, RowChange, ScanChunk
@@ -159,10 +160,9 @@ class DiskReads:
     def plan_entries(self, payloads: Sequence[bytes]) -> Load | None:
         """Plans the load of the rows that log entries replace."""
         keys = [
-            table_prefix(effect[1]) + effect[2]
+            table_prefix(table_id) + key
             for payload in payloads
-            for effect in decode_stored(payload)[1]
-            if effect[0] in (PUT_ROW, DELETE_ROW)
+            for table_id, key, _ in row_changes(filter(SingleRowEffect.includes, decode_stored(payload).effects))
         ]
         return self._plan_keys(keys)
 

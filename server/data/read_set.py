@@ -12,7 +12,8 @@ from math import inf
 from typing import Final, NamedTuple
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import DropDatabase, PutRows, RenameDatabase, SingleRowEffect, TableEffect, named
 from rewinddb.server.data.overlay import PRIMARY, EntriesOf, Span
 
 MAX_TRACKED_BYTES: Final = 16 << 20  # for the reads of an attempt, and again for the foreign writes
@@ -43,18 +44,18 @@ class ForeignWrite(NamedTuple):
         tables: set[int] = set()
         redefined: set[int] = set()
         for effect in effects:
-            kind = effect[0]
-            if kind in (PUT_ROW, DELETE_ROW):
-                rows.append((effect[1], effect[2]))
-                size += ITEM_BYTES + len(effect[2])
-                tables.add(effect[1])
-            elif kind == PUT_ROWS:
-                size = inf
-                tables.add(effect[1])
-            elif kind in (Kind.DROP_DATABASE, Kind.RENAME_DATABASE):
-                redefined.update(one.table_id for one in catalog.tables.values() if one.database == effect[1])
-            elif kind not in (Kind.CREATE_DATABASE, Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM):
-                redefined.add(effect[1])
+            match named(effect):
+                case SingleRowEffect(table_id, key):
+                    rows.append((table_id, key))
+                    size += ITEM_BYTES + len(key)
+                    tables.add(table_id)
+                case PutRows(table_id):
+                    size = inf
+                    tables.add(table_id)
+                case DropDatabase(uuid) | RenameDatabase(uuid):
+                    redefined.update(one.table_id for one in catalog.tables.values() if one.database == uuid)
+                case TableEffect(table_id):
+                    redefined.add(table_id)
         return cls(rows, size, tables, redefined)
 
 

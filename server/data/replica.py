@@ -18,7 +18,8 @@ from typing import Any, Final, TypeVar
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, encode
+from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, encode
+from rewinddb.model.effect_types import RawEffect, SingleRowEffect, TableEffect
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError
 from rewinddb.model.lineage import with_lineage_effects
 from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, WritingQuery, catalog_mark
@@ -44,7 +45,6 @@ T = TypeVar("T")
 
 MAX_SOFT_UNAPPLIED_BYTES: Final = 32 << 20  # with more unapplied bytes, a soft write waits like a hard one
 
-ROW_EFFECTS: Final = (PUT_ROW, DELETE_ROW)
 GROWING_EFFECTS: Final = (PUT_ROW, PUT_ROWS, Kind.CREATE_INDEX)
 
 NOTHING_PROPOSED: Final = (0, 0)
@@ -70,7 +70,7 @@ class WriteRestrictions:
         self.reasons: Mapping[int | str, str] = {}
         self.exempt_fiber: Any = None
 
-    def check(self, effects: Iterable[Effect], fiber: Any) -> None:
+    def check(self, effects: Iterable[RawEffect], fiber: Any) -> None:
         """Raises ReqlOpFailedError if the fiber may not make these changes."""
         if self.exempt_fiber is not None and fiber is self.exempt_fiber:
             return
@@ -123,7 +123,7 @@ class WriteBatch:
         self._waiting: list[DoneCallback] = []
         self._subscribe: Subscribe | None = None  # set when the batch is closed
 
-    def add(self, effect: Effect, row: bytes | None) -> bool:
+    def add(self, effect: RawEffect, row: bytes | None) -> bool:
         """Adds a write that leaves its row as `row`. Returns whether the batch is now full."""
         effects = self.effects
         effects.append(effect)
@@ -255,7 +255,7 @@ class Replica:
 
     def is_altered(self, table_id: int) -> bool:
         """Whether a change of the table's definition is in the log but not applied yet."""
-        return any(effect[1] == table_id for effect in self._pending.catalog_effects())
+        return any(effect.table_id == table_id for effect in TableEffect.among(self._pending.catalog_effects()))
 
     def prepare_read(self, read_mode: str) -> None:
         """Waits until the applied state may be read. Raises NotLeader if this server may not serve the read."""
@@ -324,7 +324,7 @@ class Replica:
         A hard write is awaited until it is on disk and applied, and shares an entry with others of the same reactor
         iteration if it has a single row. A query's last soft write is awaited if changefeeds must get it first.
         """
-        may_batch = len(effects) == 1 and durability == "hard" and effects[0][0] in ROW_EFFECTS
+        may_batch = len(effects) == 1 and durability == "hard" and effects[0][0] in SingleRowEffect.kinds
         if self.read_only.reasons:
             self.read_only.check(effects, self._fibers.current)
         is_open = not self.refusal and not self.shortage and not self.is_leaving
@@ -495,7 +495,7 @@ class Replica:
         # The server may be the leader again in a later term, before its pending writes are complete.
         return ReqlOpFailedError(self.refusal) if self.refusal else _not_leader_error()
 
-    def _add_to_batch(self, effect: Effect, query: WritingQuery | None, new: int, may_write_more: bool) -> Subscribe:
+    def _add_to_batch(self, effect: RawEffect, query: WritingQuery | None, new: int, may_write_more: bool) -> Subscribe:
         """Adds a hard single-row write to the batch, which is proposed next iteration or before any other entry."""
         if self._attempts:
             self.transactions.before_write((effect,))

@@ -15,7 +15,8 @@ from typing import Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.constraints import SCHEMA, schema_effects
-from rewinddb.model.effect import PUT_ROW, Effect, Kind
+from rewinddb.model.effect import Effect, row_changes
+from rewinddb.model.effect_types import AlterTable
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.row_schema import RowSchema, compile_schema
@@ -127,11 +128,10 @@ class Schemas:
         for table_id in attempt.reads.tables:  # a row is read before it is written
             if (check := self.row_check(table_id)) is None:
                 continue
-            for effect in effects:
-                if effect[0] == PUT_ROW and effect[1] == table_id:
-                    if (violation := check.claim(effect[2], None, effect[3])) is not None:
-                        raise violation
-                    attempt.maybe_yield()
+            for _, key, row in row_changes(effects, (table_id,)):
+                if (violation := check.claim(key, None, row)) is not None:
+                    raise violation
+                attempt.maybe_yield()
 
     @contextmanager
     def verifying(self, table_id: int, text: str) -> Iterator[Callable[[], list[Effect]]]:
@@ -140,7 +140,7 @@ class Schemas:
         candidates.append(candidate)
         try:
             # An atomic query may be past its checks already. This makes it start again.
-            self._transactions.before_write([(int(Kind.ALTER_TABLE), table_id, {})])
+            self._transactions.before_write([AlterTable(table_id, {})])
             self._leader.confirm()
             with closing(self._rows.view()) as view:
                 _refuse(find_mismatches(view, table_id, candidate.schema, self._fibers.maybe_yield))

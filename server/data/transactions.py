@@ -19,7 +19,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock, MonotonicSeconds
-from rewinddb.model.effect import Effect
+from rewinddb.model.effect import Effect, written_tables
 from rewinddb.model.errors import NotLeader, ReqlError, ReqlOpFailedError
 from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.model.index_function import IndexFunction
@@ -196,7 +196,7 @@ class Transactions:
     def _validate(self, run: _Run, attempt: Attempt, effects: list[Effect]) -> None:
         """Raises Conflict unless the attempt may be proposed now."""
         reserved = self.reserved_tables
-        if reserved and run is not self._holder and any(effect[1] in reserved for effect in effects):
+        if reserved and run is not self._holder and not reserved.isdisjoint(written_tables(effects)):
             run.deadline_s = inf
             self._fibers.wait_for(self._blocked.append)
             self._start_clock(run)

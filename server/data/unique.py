@@ -15,7 +15,7 @@ from typing import Final
 
 from rewinddb.model.catalog import Table
 from rewinddb.model.constraints import UNIQUE, constraints_of, indexes_by_id
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
+from rewinddb.model.effect import Effect, row_changes, written_tables
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.keys import after_prefix
 from rewinddb.reql.index_functions import index_function
@@ -259,16 +259,16 @@ class UniqueIndexes:
 
     def check_attempt(self, attempt: Attempt, effects: list[Effect]) -> None:
         """A `CommitCheck`. It sees only the final rows of an atomic query, which may therefore swap their keys."""
-        for table_id in {effect[1] for effect in effects if effect[0] in (PUT_ROW, DELETE_ROW)}:
+        for table_id in written_tables(effects):
             if (known := self._of(table_id)) is None:
                 continue
             if not all(map(attempt.index_ready, known.enforced.indexes)):
                 self.wait_until_ready(table_id)
                 self.row_check(table_id)  # raises if the wait was in vain
                 raise Conflict  # the attempt's snapshot lacks the index
-            for effect in effects:
-                if effect[0] == PUT_ROW and effect[1] == table_id:
-                    _check_row(attempt, known.enforced, effect[2], effect[3])
+            for _, key, row in row_changes(effects, (table_id,)):
+                if row is not None:
+                    _check_row(attempt, known.enforced, key, row)
                     attempt.maybe_yield()
 
 

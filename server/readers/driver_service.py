@@ -15,7 +15,8 @@ from typing import Any
 from rewinddb import open_files
 from rewinddb.conf.settings import Settings
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import DropTable, SystemEffect, named
 from rewinddb.model.users import USERS
 from rewinddb.proxy.auth import CredentialCache, UserDirectory
 from rewinddb.proxy.clients import ClientLimits, Clients, PeerProcessClients
@@ -147,14 +148,14 @@ class DriverService:
 
     def catalog_changed(self, effect: Effect) -> None:
         """Handles an applied catalog effect."""
-        kind = effect[0]
-        if kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM) and effect[1] == USERS.name:
-            self._check_logins(effect[2])
+        effect = named(effect)
+        if isinstance(effect, SystemEffect) and effect.collection == USERS.name:
+            self._check_logins(effect.key)
         if affects_permissions(effect):
             self._feeds.recheck()
-        if kind == Kind.DROP_TABLE:
-            self._feeds.on_table_dropped(effect[1])
-        elif kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM) and effect[1] == SERVERS.name:
+        if isinstance(effect, DropTable):
+            self._feeds.on_table_dropped(effect.table_id)
+        elif isinstance(effect, SystemEffect) and effect.collection == SERVERS.name:
             self.update_server_name()
 
     def state_replaced(self) -> None:

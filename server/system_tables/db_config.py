@@ -7,7 +7,8 @@ from typing import Any
 
 from rewinddb.model.catalog import Catalog, Database
 from rewinddb.model.documents import Row
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import CreateDatabase, DropDatabase, DropTable, RenameDatabase
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.reql.env import Env
 from rewinddb.reql.permissions import SYSTEM_DB, require_config, require_config_of_all
@@ -48,17 +49,17 @@ def _write(change: RowChange) -> Row | None:
             )
         if name == SYSTEM_DB or name in catalog.databases:
             raise ReqlOpFailedError(f"Database `{name}` already exists.")
-        change.effects.append((int(Kind.CREATE_DATABASE), change.key, name))
+        change.effects.append(CreateDatabase(change.key, name))
     elif name != database.name:
         _check_rename(catalog, database.name, name)
-        change.effects.append((int(Kind.RENAME_DATABASE), database.uuid, name))
+        change.effects.append(RenameDatabase(database.uuid, name))
     return change.new
 
 
 def drop_effects(database: Database) -> list[Effect]:
     """The effects that drop a database and its tables."""
-    effects: list[Effect] = [(int(Kind.DROP_TABLE), table.table_id) for table in database.tables.values()]
-    return [*effects, (int(Kind.DROP_DATABASE), database.uuid)]
+    effects: list[Effect] = [DropTable(table.table_id) for table in database.tables.values()]
+    return [*effects, DropDatabase(database.uuid)]
 
 
 def _name(row: Row) -> str:

@@ -13,7 +13,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.constraints import NO_CONSTRAINTS, Constraints
 from rewinddb.model.documents import Row
-from rewinddb.model.effect import Kind
+from rewinddb.model.effect_types import AlterTable, CreateTable, DropTable
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.table_definition import DEFAULT_SETTINGS, MAX_SHARDS, SETTINGS, ExpiryConfig
 from rewinddb.reql.env import Env
@@ -140,7 +140,7 @@ class TableConfigTable:
 
     def _change(self, change: RowChange, table: Table) -> Row | None:
         if change.new is None:
-            change.effects.append((int(Kind.DROP_TABLE), table.table_id))
+            change.effects.append(DropTable(table.table_id))
             return None
         config = self._read(change, table)
         if config.database != table.database:
@@ -158,7 +158,7 @@ class TableConfigTable:
         requested = {"name": config.name, "database": config.database, **config.settings, "shards": config.shards}
         changes = {name: value for name, value in requested.items() if current[name] != value}
         if changes:
-            change.effects.append((int(Kind.ALTER_TABLE), table.table_id, changes))
+            change.effects.append(AlterTable(table.table_id, changes))
         change_constraints(change, table, config.constraints)
         return change.new
 
@@ -171,7 +171,7 @@ class TableConfigTable:
         options = {**config.settings, "shards": config.shards}
         table = Table(change.unused(), change.key, database.uuid, config.name, config.primary_key, options)
         change.effects.append(
-            (int(Kind.CREATE_TABLE), table.table_id, table.uuid, database.uuid, table.name, table.primary_key, options)
+            CreateTable(table.table_id, table.uuid, database.uuid, table.name, table.primary_key, options)
         )
         return table_config_row(self._registry, change.catalog, table, change.identifier_format)
 

@@ -21,7 +21,8 @@ from rewinddb.backup.service.erasure.request import ErasureJob
 from rewinddb.backup.service.service import BackupService
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import DELETE_ROW, Effect
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import DeleteRow
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, keyed_digest
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.lineage import TableRecord
@@ -139,7 +140,7 @@ class Eraser:
             planned, cluster_id = plan(graph), server.directory.identity.cluster_id
             rows = dict.fromkeys(row for one in planned for row in one.rows if row[0] in graph.live)
             return [
-                *((DELETE_ROW, *row) for row in rows if server.replica.get_pending(*row) is not None),
+                *(DeleteRow(*row) for row in rows if server.replica.get_pending(*row) is not None),
                 *(ERASURE_LIST.put(catalog, one.id, _erasure(graph, one, cluster_id, log_index)) for one in planned),
                 *past.effects(catalog, _without_erased_keys(graph, planned)),
                 *scrub_jobs(catalog, [(_covered(graph, one), one.coverage.keys) for one in planned]),

@@ -14,7 +14,7 @@ from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.query_scan import PROGRESS_EVERY
 from rewinddb.backup.vaults.manifest import ImageManifest
 from rewinddb.backup.vaults.row_filter import rows_of
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode_for_tables
+from rewinddb.model.effect import payload_row_changes
 from rewinddb.server.jobs.pipe import SimplePipe
 
 Version = tuple[int, bytes, bytes | None]
@@ -59,9 +59,9 @@ def _in_log(request: CountVersions, span: HistorySpan, pipe: SimplePipe) -> Iter
         for log_index, _, _, payload in span.entries(rows_of(table_ids, keys)):
             if log_index % PROGRESS_EVERY == 0:
                 pipe.step("log", log_index - first, span.plan.last_index - first)
-            for effect in decode_for_tables(payload, table_ids).effects if payload else ():
-                if effect[0] in (PUT_ROW, DELETE_ROW) and effect[1] in table_ids and effect[2] in keys:
-                    yield effect[1], effect[2], _hash(effect[3]) if effect[0] == PUT_ROW else None
+            for table_id, key, row in payload_row_changes(payload, table_ids):
+                if key in keys:
+                    yield table_id, key, None if row is None else _hash(row)
 
 
 def _hash(row: bytes) -> bytes:

@@ -26,7 +26,16 @@ from rewinddb.backup.vaults.recovery_target import DecodedEntry, LogWalk
 from rewinddb.backup.vaults.row_filter import rows_of
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Collection, Document, replace
-from rewinddb.model.effect import Effect, Kind, has_row_effects
+from rewinddb.model.effect import Effect, has_row_effects
+from rewinddb.model.effect_types import (
+    AlterTable,
+    CreateTable,
+    DropTable,
+    PutSystem,
+    RenameDatabase,
+    TableEffect,
+    named,
+)
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.keys import primary_key_bytes
@@ -112,25 +121,25 @@ class TableScan:
 
     def add_entry(self, entry: DecodedEntry, catalog: Catalog) -> None:
         log_index, effects = entry.log_index, entry.catalog_effects
-        documents = [effect for effect in effects if effect[0] == Kind.PUT_SYSTEM]
+        documents = list(PutSystem.among(effects))
         # An erasure rewrites the rows of old jobs, whose table names may have another meaning by then.
         is_derived = log_index > self._derived_index and not any(
-            effect[1] in (LINEAGE.name, ERASURE_LIST.name) for effect in documents
+            effect.collection in (LINEAGE.name, ERASURE_LIST.name) for effect in documents
         )
         dropped: dict[str, int] = {}  # by name
-        for effect in effects:
-            if effect[0] == Kind.RENAME_DATABASE:
+        for effect in map(named, effects):
+            if isinstance(effect, RenameDatabase):
                 self.add_catalog(catalog, log_index)
-            elif effect[0] == Kind.DROP_TABLE and (seen := self.tables.get(effect[1])) is not None:
-                seen.is_dropped, dropped[seen.derived.name] = True, effect[1]
+            elif isinstance(effect, DropTable) and (seen := self.tables.get(effect.table_id)) is not None:
+                seen.is_dropped, dropped[seen.derived.name] = True, effect.table_id
                 seen.is_new = seen.is_new or log_index > self._derived_index
-                self._names[effect[1]][log_index] = None
-            elif effect[0] in (Kind.CREATE_TABLE, Kind.ALTER_TABLE) and (table := catalog.tables.get(effect[1])):
+                self._names[effect.table_id][log_index] = None
+            elif isinstance(effect, CreateTable | AlterTable) and (table := catalog.tables.get(effect.table_id)):
                 is_first = min(self._names.get(table.table_id, ()), default=log_index) >= log_index
-                is_moved_in = effect[0] == Kind.CREATE_TABLE or "database" in effect[2]
+                is_moved_in = isinstance(effect, CreateTable) or "database" in effect.changes
                 if self._add_table(catalog, table, log_index) and is_first and is_moved_in and is_derived:
                     self._add_origin(effect, table_name(catalog, table), dropped, log_index)
-        for _, collection, key, document in (effect[:4] for effect in documents):
+        for collection, key, document in ((put.collection, put.key, put.document) for put in documents):
             if collection == LINEAGE.name and int(key) in self.tables:
                 self.tables[int(key)].recorded = LINEAGE.decode(document)
             elif collection == RESTORES.name and document.get("finished") and key not in self._reported:
@@ -158,13 +167,13 @@ class TableScan:
 
     # -- the jobs of earlier releases
 
-    def _add_origin(self, effect: Effect, name: TableName, dropped: Mapping[str, int], log_index: int) -> None:
+    def _add_origin(self, effect: TableEffect, name: TableName, dropped: Mapping[str, int], log_index: int) -> None:
         """Handles a table that was created, or that a restore has moved into place."""
-        seen = self.tables[effect[1]]
+        seen = self.tables[effect.table_id]
         seen.derived = replace(seen.derived, is_complete=True)
-        if effect[0] == Kind.ALTER_TABLE:
+        if isinstance(effect, AlterTable):
             seen.derived = replace(seen.derived, replaces=dropped.get(str(name)), has_unknown_source=True)
-            self._restored[name] = effect[1], log_index
+            self._restored[name] = effect.table_id, log_index
 
     def _add_restore(self, catalog: Catalog, job: RestoreJob, log_index: int) -> None:
         if job.dry_run or not job.restored:

@@ -31,7 +31,8 @@ from rewinddb.backup.recovery.target_scan import (
 )
 from rewinddb.backup.vaults.replication_gaps import ReplicationGap
 from rewinddb.model.catalog import Table
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import AlterTable, CreateDatabase, CreateTable, TableEffect, named
 from rewinddb.model.errors import NoSpace
 from rewinddb.model.formatting import format_size
 from rewinddb.model.scratch_databases import is_scratch
@@ -40,9 +41,6 @@ from rewinddb.server.jobs.pipe import SimplePipe
 from rewinddb.storage.catalog_documents import creation_effects
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.table_copy import copy_table
-
-_TABLE_KINDS: Final = (Kind.CREATE_TABLE, Kind.SET_WRITE_HOOK, Kind.CREATE_INDEX)
-
 
 COMPRESSION_RATIO: Final = 4  # assumed compression ratio of the archived log
 MAX_SINGLE_ADDITIONS: Final = 3  # then all other tables are replayed together, so that reading all takes few jobs
@@ -111,7 +109,7 @@ def read_catalog(request: ReadCatalog, pipe: SimplePipe) -> PastCatalog:
         scan = scan_to_target(source)
         time_ms = resolve_target_time(planned, scan.state, source.read)
     effects, gaps = _visible_effects(scan), scan.state.replication_gaps
-    tables = [effect[1] for effect in effects if effect[0] == Kind.CREATE_TABLE]
+    tables = [made.table_id for made in CreateTable.among(effects)]
     effects += [_gap_effect(table_id, gap) for table_id in tables for gap in gaps.between(table_id, time_ms, time_ms)]
     return PastCatalog(
         log_index=scan.state.log_index,
@@ -123,7 +121,7 @@ def read_catalog(request: ReadCatalog, pipe: SimplePipe) -> PastCatalog:
 
 
 def _gap_effect(table_id: int, gap: ReplicationGap) -> Effect:
-    return (int(Kind.ALTER_TABLE), table_id, {"not_in_step": format_gap(gap)})
+    return AlterTable(table_id, {"not_in_step": format_gap(gap)})
 
 
 def _visible_effects(scan: TargetScan) -> list[Effect]:
@@ -133,9 +131,9 @@ def _visible_effects(scan: TargetScan) -> list[Effect]:
     hidden = {database.uuid for database in catalog.databases.values() if is_scratch(database)}
     return [
         effect
-        for effect in creation_effects(catalog)
-        if (effect[0] == Kind.CREATE_DATABASE and effect[1] not in hidden)
-        or (effect[0] in _TABLE_KINDS and effect[1] in tables)
+        for effect in map(named, creation_effects(catalog))
+        if (isinstance(effect, CreateDatabase) and effect.uuid not in hidden)
+        or (isinstance(effect, TableEffect) and effect.table_id in tables)
     ]
 
 

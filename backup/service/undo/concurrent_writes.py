@@ -13,7 +13,7 @@ from typing import Final, Protocol
 
 import msgspec
 
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode_for_tables
+from rewinddb.model.effect import payload_row_changes
 from rewinddb.model.errors import RewindError
 from rewinddb.model.undo_rules import LATEST, RowHistory, RowText, WriteRun
 
@@ -79,11 +79,10 @@ class ConcurrentWrites:
     def _add(self, entries: Iterable[tuple[int, bytes]], pending_keys: Mapping[int, bytes]) -> None:
         rows: dict[tuple[int, bytes], _Written] = {}
         for log_index, payload in entries:
-            for effect in decode_for_tables(payload, pending_keys).effects if payload else ():
-                is_row = effect[0] in (PUT_ROW, DELETE_ROW)
-                if not is_row or effect[1] not in pending_keys or effect[2] <= pending_keys[effect[1]]:
+            for table_id, key, row in payload_row_changes(payload, pending_keys):
+                if key <= pending_keys[table_id]:
                     continue
-                name, row = (effect[1], effect[2]), effect[3] if effect[0] == PUT_ROW else None
+                name = table_id, key
                 written = rows.get(name) or self._get(*name)
                 if written is None:
                     written = row, RowHistory([WriteRun(LATEST, LATEST, False)], row)

@@ -24,7 +24,8 @@ from rewinddb.migration.cutover.worker.schema_replay import SchemaReplay, Source
 from rewinddb.migration.cutover.worker.user_replay import apply_user_change, is_user_change
 from rewinddb.migration.digest_queries import rows_with_keys
 from rewinddb.migration.replication.worker.connect import find_reachable_server
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind, decode
+from rewinddb.model.effect import Effect, decode
+from rewinddb.model.effect_types import DropTable, PutRow, SingleRowEffect
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE
 from rewinddb.server.jobs.pipe import WorkerPipe
@@ -130,8 +131,8 @@ class ReverseReplication:
             if record.kind != FIRST_ENTRY_KIND or not record.payload:  # a Raft entry without effects
                 continue
             for effect in decode(record.payload).effects:
-                if effect[0] in (PUT_ROW, DELETE_ROW):
-                    rows.setdefault(effect[1], {})[effect[2]] = effect[3] if effect[0] == PUT_ROW else None
+                if write := SingleRowEffect.of(effect):
+                    rows.setdefault(write.table_id, {})[write.key] = write.row if isinstance(write, PutRow) else None
                 elif is_schema_change(effect) or is_user_change(effect):
                     self._write_rows(rows)
                     rows = {}
@@ -144,8 +145,8 @@ class ReverseReplication:
 
     def _change_catalog(self, effect: Effect, index: int) -> None:
         self._replay.refresh()
-        if effect[0] == Kind.DROP_TABLE:
-            self._replay.remember_layout(effect[1])
+        if drop := DropTable.of(effect):
+            self._replay.remember_layout(drop.table_id)
         self._index = index - 1
         self._checkpoint(self._index)
         if is_user_change(effect):

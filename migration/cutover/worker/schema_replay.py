@@ -21,6 +21,7 @@ from rewinddb.migration.cutover.worker.layouts import Layout, fits, shape_of, us
 from rewinddb.migration.cutover.worker.messages import LocalCatalog, ReverseState
 from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect_types import CreateIndex, CreateTable, IndexEffect, RenameIndex, named
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.scratch_databases import SCRATCH_NAME
 from rewinddb.model.selection import SYSTEM_DATABASE
@@ -96,7 +97,8 @@ class SchemaReplay:
     def apply(self, effect: Effect) -> None:
         """Raises ToolFailed."""
         try:
-            _CHANGES[effect[0]](self, *effect[1:])
+            change = named(effect)
+            _CHANGES[change.kind](self, *change.values)
         except ToolFailed as error:
             if not self._is_obsolete(effect) or is_unreachable(error):
                 raise
@@ -105,10 +107,10 @@ class SchemaReplay:
 
     def _is_obsolete(self, effect: Effect) -> bool:
         """Whether no later change depends on this one, because its object has been dropped."""
-        if effect[0] in (Kind.CREATE_INDEX, Kind.RENAME_INDEX) and self.local.is_dropped(effect[2]):
+        effect = named(effect)
+        if isinstance(effect, CreateIndex | RenameIndex) and self.local.is_dropped(effect.index_id):
             return True
-        is_within_table = effect[0] in (Kind.CREATE_TABLE, Kind.CREATE_INDEX, Kind.RENAME_INDEX, Kind.DROP_INDEX)
-        return is_within_table and self.local.is_dropped(effect[1])
+        return isinstance(effect, CreateTable | IndexEffect) and self.local.is_dropped(effect.table_id)
 
     def audit(self) -> str:
         """Restores fences that were dropped, as by RethinkDB's `reconfigure`.
@@ -398,7 +400,7 @@ class SchemaReplay:
 
 def is_schema_change(effect: Effect) -> bool:
     """Whether an effect is one for `SchemaReplay.apply`."""
-    return effect[0] in _CHANGES
+    return named(effect).kind in _CHANGES
 
 
 def is_unreachable(error: ToolFailed) -> bool:

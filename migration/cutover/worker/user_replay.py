@@ -14,7 +14,8 @@ from typing import Final
 from rewinddb.dump.driver_client import r
 from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Grants, grants_by_user
 from rewinddb.migration.cutover.worker.schema_replay import SchemaReplay
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import PutSystem, SystemEffect
 from rewinddb.model.scratch_databases import SCRATCH_UUID
 from rewinddb.model.selection import SYSTEM_DATABASE
 from rewinddb.model.users import HISTORY, USERS, User, UserGrants
@@ -24,7 +25,7 @@ _PERMISSIONS: Final = r.db(SYSTEM_DATABASE).table("permissions")
 
 
 def is_user_change(effect: Effect) -> bool:
-    return effect[0] in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM) and effect[1] == USERS.name
+    return (change := SystemEffect.of(effect)) is not None and change.collection == USERS.name
 
 
 def apply_user_change(replay: SchemaReplay, effect: Effect, passwords: Mapping[str, str]) -> None:
@@ -32,15 +33,16 @@ def apply_user_change(replay: SchemaReplay, effect: Effect, passwords: Mapping[s
 
     The user that this process logs in as is never changed, because that would end the replication.
     """
-    name = effect[2]
+    [change] = SystemEffect.among([effect])
+    name = change.key
     if name == replay.user or not replay.may_write("users", "permissions"):
         return
     replay.is_changed = True
-    if effect[0] == Kind.DELETE_SYSTEM:
+    if not isinstance(change, PutSystem):
         replay.run(f"delete user {name}", _USERS.get_all(name).delete())
         replay.state.passwords.pop(name, None)
         return
-    user = USERS.decode(effect[3])
+    user = USERS.decode(change.document)
     _put_password(replay, name, user, passwords)
     if name != "admin" and replay.run(f"find user {name}", _USERS.get(name)) is not None:
         _put_grants(replay, name, _desired_grants(replay, user.permissions))

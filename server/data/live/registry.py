@@ -10,7 +10,8 @@ from math import inf
 from typing import Final, Protocol
 
 from rewinddb.model import datum as d
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
 from rewinddb.model.exact_bytes import compact_copy
@@ -153,8 +154,8 @@ class LiveQueries:
     def on_catalog(self, effect: Effect) -> None:
         """Runs the queries again whose tables were redefined, had rows erased, or may not be read any more."""
         catalog = self._machine.catalog
-        is_erasure = effect[0] == Kind.PUT_SYSTEM and effect[1] == ERASURE_LIST.name
-        erasure = ERASURE_LIST.get(catalog, effect[2]) if is_erasure else None
+        put = PutSystem.of(effect)
+        erasure = ERASURE_LIST.decode(put.document) if put and put.collection == ERASURE_LIST.name else None
         table_ids = set(dict(erasure.tables)) if erasure else ForeignWrite.of([effect], catalog).redefined
         for run in self._runs.values():
             run.redefined_tables |= table_ids
