@@ -134,8 +134,8 @@ def _is_same_hook(one: str | None, other: str | None) -> bool:
 
 def _replica_settings(name: str, old: TableEntry, new: TableEntry, direction: Direction) -> Iterator[Problem]:
     """For a rollback, `old` has the shards and replicas that the table is expected to have at the source."""
-    for setting in ("durability", "write_acks"):
-        before, after = getattr(old, setting), getattr(new, setting)
+    for setting in sorted(old.settings):
+        before, after = old.settings[setting], new.settings[setting]
         if before != after:
             message = f"`{setting}` of {name} is {_both(before, after, direction)}."
             yield Problem(False, message, direction.schema_remedy)

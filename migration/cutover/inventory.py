@@ -9,6 +9,7 @@ from rewinddb.dump.stored_functions import hook_blob, index_blob
 from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Grants, IndexEntry, Inventory, TableEntry, UserEntry
 from rewinddb.migration.upstream.local_queries import RETHINKDB_SYSTEM_TABLES
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.table_definition import TableDefinition
 from rewinddb.model.users import SYSTEM_DB_UUID, User, UserGrants
 from rewinddb.reql.permissions import SYSTEM_DB
 from rewinddb.server.system_tables.table import system_table_uuid
@@ -44,8 +45,7 @@ def local_inventory(
         names[table.uuid]: TableEntry(
             id=source_ids.get(table.table_id, ""),
             primary_key=table.primary_key,
-            durability=table.options.get("durability", "hard"),
-            write_acks=table.options.get("write_acks", "majority"),
+            settings=TableDefinition.of(table).settings,
             indexes={
                 name: IndexEntry(index_blob(index.definition), data.index_ready(index.index_id))
                 for name, index in table.indexes.items()

@@ -152,7 +152,7 @@ class SchemaSync:
                 self.effects.append(AlterTable(table.table_id, {"database": database, "name": name}))
 
     def _alter(self, schema: TableSchema, table: Table, link: ReplicaDocument) -> None:
-        settings = _settings(schema)
+        settings = schema.settings
         if any(table.options.get(name) != value for name, value in settings.items()):
             self.effects.append(AlterTable(table.table_id, settings))
         if lifting := lift_effects(table):  # a former local table must accept and keep the source's rows
@@ -171,7 +171,7 @@ class SchemaSync:
         uuid, table_id = schema.id, self._next_id()
         if uuid in self._catalog.tables_by_uuid:  # a former replica has it
             uuid = _derive_uuid(self._catalog, uuid)
-        options = {**_settings(schema), "shards": 1}
+        options = {**schema.settings, "shards": 1}
         self.effects.append(CreateTable(table_id, uuid, database, name, schema.primary_key, options))
         self.effects.append(SYNC_STATES.put(self._catalog, str(table_id), NEVER_IN_SYNC))
         self._sync_functions(schema, table_id, {}, ReplicaDocument(source=self._document.id, table=uuid))
@@ -265,10 +265,6 @@ def _decode_function(function: str, is_hook: bool) -> dict[str, Any]:
     blob = function_blob.decode_write_hook(raw) if is_hook else function_blob.decode_index_function(raw)
     compile_function(blob.func_term())
     return {"function": blob.func_term(), **({} if is_hook else {"multi": blob.multi, "geo": blob.geo})}
-
-
-def _settings(schema: TableSchema) -> dict[str, str]:
-    return {"durability": schema.durability, "write_acks": schema.write_acks}
 
 
 def _name_conflict(name: str) -> str:

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from rewinddb.model.documents import Row
 from rewinddb.model.selection import SYSTEM_DATABASE
+from rewinddb.model.table_definition import DEFAULT_SETTINGS
 
 EVERYTHING: Final = ""  # the scope of a global grant
 _DELETED_DATABASE: Final = "__deleted_database__"
@@ -37,8 +38,7 @@ class TableEntry(Struct):
 
     id: str
     primary_key: str = ""
-    durability: str = "hard"
-    write_acks: str = "majority"
+    settings: dict[str, str] = field(default_factory=DEFAULT_SETTINGS.copy)
     indexes: dict[str, IndexEntry] = {}
     write_hook: str | None = None
     is_fenced: bool = False

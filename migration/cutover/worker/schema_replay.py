@@ -25,8 +25,8 @@ from rewinddb.model.effect_types import CreateIndex, CreateTable, IndexEffect, R
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.scratch_databases import SCRATCH_NAME
 from rewinddb.model.selection import SYSTEM_DATABASE
+from rewinddb.model.table_definition import DEFAULT_SETTINGS, SETTINGS, valid_settings
 
-SETTINGS: Final = ("durability", "write_acks")
 MAX_LAYOUTS: Final = 200  # of dropped tables; the oldest are forgotten
 READY_TIMEOUT_S: Final = 30
 
@@ -226,8 +226,9 @@ class SchemaReplay:
             layout = with_shards(layout, options["shards"])
         table = self._ensure_table(database_name, name, {**options, "primary_key": primary_key}, layout)
         self._register(table_id, table, None)
-        if table.config["write_acks"] != (write_acks := options.get("write_acks", "majority")):
-            self._alter_table(table_id, {"write_acks": write_acks})
+        settings = DEFAULT_SETTINGS | valid_settings(options)
+        if others := {name: value for name, value in settings.items() if table.config[name] != value}:
+            self._alter_table(table_id, others)  # `table_create` takes only some
 
     def _ensure_table(self, database: str, name: str, options: Row, layout: Layout | None) -> SourceTable:
         """Creates a fenced table, or reuses one that an interrupted attempt may have left."""
@@ -235,7 +236,7 @@ class SchemaReplay:
         if self._named(database, name) is None:
             settings = {"primary_key": primary_key, "durability": options.get("durability", "hard")}
             if layout is not None and self.may_write("table_config"):
-                row = {"db": database, "name": name, "write_acks": options.get("write_acks", "majority"), **settings}
+                row = {"db": database, "name": name, **valid_settings(options), **settings}
                 create = _system("table_config").insert({**row, "shards": layout})
             else:
                 shards, replicas = (options.get("shards", 1), 1) if layout is None else shape_of(layout)

@@ -28,6 +28,7 @@ from rewinddb.migration.cutover.worker.messages import DirectClient, ReadInvento
 from rewinddb.model.documents import Row
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE
+from rewinddb.model.table_definition import SETTINGS
 
 SAMPLE_INTERVAL_S: Final = 0.03
 
@@ -101,8 +102,7 @@ def _table_entry(config: Row, status: Mapping[str, bool], details: Row | ToolFai
     return TableEntry(
         id=config["id"],
         primary_key=config["primary_key"],
-        durability=config["durability"],
-        write_acks=config["write_acks"],
+        settings={name: config[name] for name in SETTINGS},
         indexes={row["index"]: IndexEntry(row["function"]["data"], row["ready"]) for row in details["indexes"]},
         write_hook=hook_of(config),
         is_fenced=is_fenced(config),

@@ -20,6 +20,7 @@ from rewinddb.model.documents import Row
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE, Selection
 from rewinddb.model.suggestions import did_you_mean
+from rewinddb.model.table_definition import SETTINGS
 from rewinddb.os_calls import monotonic_seconds
 
 INDEX_REFRESH_S: Final = 20.0  # `table_config` has only index names, so it does not reveal a recreated index
@@ -111,7 +112,8 @@ class CatalogReader:
         if indexes is None or is_fenced(config):  # a fence hides the table's own write hook
             return None
         try:
-            fields = {name: config[name] for name in ("id", "db", "name", "primary_key", "durability", "write_acks")}
+            fields = {name: config[name] for name in ("id", "db", "name", "primary_key")}
+            fields["settings"] = {name: config[name] for name in SETTINGS}
             fields |= {"indexes": indexes, "write_hook": hook_of(config), "chosen": self._selected_as[config["id"]]}
             return msgspec.convert(fields, TableSchema)
         except (KeyError, TypeError, msgspec.ValidationError):  # not the row of a healthy table

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from rewinddb.migration.cutover.worker.messages import RequestResult, RunRequest
 from rewinddb.migration.replication.worker.merge import ReadRequest
+from rewinddb.model.table_definition import DEFAULT_SETTINGS
 from rewinddb.server.jobs.messages import Command, Event, WorkerRequest
 
 # -- the source's catalog
@@ -27,8 +28,7 @@ class TableSchema(TableRef, frozen=True):
     """`indexes` (by name) and `write_hook` are functions in base64. `chosen` is the name that selected the table."""
 
     primary_key: str = "id"
-    durability: str = "hard"
-    write_acks: str = "majority"
+    settings: dict[str, str] = field(default_factory=DEFAULT_SETTINGS.copy)
     indexes: dict[str, str] = {}
     write_hook: str | None = None
     chosen: str | None = None

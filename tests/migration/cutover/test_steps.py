@@ -214,7 +214,7 @@ LATE_CHANGES = [
     lambda source: source.tables.update({"shop.late": TableEntry("late", "id")}),
     lambda source: source.tables["shop.users"].indexes.update(late=IndexEntry("", True)),
     lambda source: setattr(source.tables["shop.users"], "rows", 4),
-    lambda source: setattr(source.tables["shop.users"], "durability", "soft"),  # acceptable, but not shown before
+    lambda source: source.tables["shop.users"].settings.update(durability="soft"),  # acceptable, but not shown before
 ]
 
 
@@ -248,7 +248,7 @@ def test_max_pause_bounds_the_time_that_clients_are_held():
 
 def test_difference_that_was_shown_and_accepted_does_not_abort():
     world = World()
-    world.table.durability = "soft"
+    world.table.settings["durability"] = "soft"
 
     run(world.cutover())
 

@@ -271,7 +271,14 @@ def test_catalog_of_running_server(server):
     [found] = listing.tables
     assert found.write_hook
     assert found == TableSchema(
-        table, "shop", "orders", "number", "soft", "majority", {"pair": index}, found.write_hook, "shop.orders"
+        table,
+        "shop",
+        "orders",
+        "number",
+        {"durability": "soft", "write_acks": "majority"},
+        {"pair": index},
+        found.write_hook,
+        "shop.orders",
     )
     assert listing.users["ann"] == [((), {"read": True}), ((database, table), {"write": True})]
     assert names(restricted) == ["orders"]
