@@ -243,18 +243,19 @@ def _report_new_cluster(
     state, built, base = cluster.rebuilt, cluster.indexes, planned.base
     gaps = gaps_field(gaps_at_restore(state, base.source, base.contents.segments))
     warnings = [] if cluster.missing_data is None else list(cluster.missing_data.in_words())
-    for line in (*warnings, *paused_notices(state.catalog)):
+    for line in (*warnings, *built.warnings, *paused_notices(state.catalog)):
         output.warn(line)
     next_vault = cluster_location(vault_url, cluster.cluster_id)
     add_vault = shlex.join(
         ["rewinddb", "vault", "add", "main" if vault_args.is_url else str(vault_args.vault), next_vault]
     )
+    indexes = f"{plural(built.count, 'index', 'indexes')} built in {built.seconds:.2f} seconds"
     names = sorted(map(state.catalog.name_of, state.catalog.tables.values()))
     lines = [
         f"{plural(state.rows, 'row')} in {plural(cluster.tables, 'table')} as of log index {state.log_index} "
         f"({format_time(state.time_ms)}), {plural(state.entries, 'log entry', 'log entries')} replayed",
         f"{cluster.seconds:.2f} seconds, {format_rate(state.rows, cluster.seconds)}; new cluster {cluster.cluster_id}",
-        *([f"{plural(built.count, 'index', 'indexes')} built in {built.seconds:.2f} seconds"] if built.count else []),
+        *([f"{indexes}, {built.reused} from stored entries" if built.reused else indexes] if built.count else []),
         *([f"Restored: {', '.join(names)}"] if warnings else []),
         *format_gap_lines(gaps),
         f"Start it with: rewinddb serve --data-dir {shlex.quote(str(data_dir))}",
@@ -270,11 +271,12 @@ def _report_new_cluster(
         "tables": cluster.tables,
         "restored": names,
         "not_restored": [] if cluster.missing_data is None else list(cluster.missing_data.tables),
-        "warnings": [*warnings, *vault_notes],
+        "warnings": [*warnings, *built.warnings, *vault_notes],
         "next_vault": next_vault,
         "rows": state.rows,
         "log_entries": state.entries,
         "indexes": built.count,
+        "indexes_reused": built.reused,
         "index_seconds": round(built.seconds, 3),
         "seconds": round(cluster.seconds, 3),
         **gaps,

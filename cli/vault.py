@@ -56,6 +56,7 @@ def vault() -> None:
     "--env", "environment", multiple=True, metavar="OPTION=VARIABLE", help="Read a storage option from this variable."
 )
 @click.option("--level", type=click.IntRange(0, 19), help="Compression level of zstd, 0 for none. [2]")
+@click.option("--no-index-entries", is_flag=True, help="Store no index entries: smaller backups, slower restores.")
 @click.option("--optional", is_flag=True, help="Do not retain the log for this vault while it is unreachable.")
 @retention_options
 @client_options
@@ -73,6 +74,7 @@ def add(name: str, url: str, environment: tuple[str, ...], level: int | None, op
             "required": not optional,
             "environment": _parse_environment(environment) or None,
             "level": level,
+            "index_entries": False if flags["no_index_entries"] else None,
             "retention": pop_retention(flags) or None,
         }
         for field in ("key_file", "passphrase_file", "options_file"):

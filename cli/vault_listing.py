@@ -155,6 +155,8 @@ def _format_image(image: Row) -> list[str]:
         f"        time: {image['time']}, taken in {image['seconds']:.1f} s",
         f"        rows: {image['rows']}, {format_size(image['bytes'])}, stored as {format_size(image['stored_bytes'])}",
     ]
+    if image.get("index_bytes"):
+        lines[-1] += f", including {format_size(image['index_bytes'])} of index entries"
     if image["parent"]:
         lines.append(f"        built in the vault from: {image['parent']}")
     if image.get("damage"):

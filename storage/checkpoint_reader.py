@@ -22,6 +22,7 @@ from rewinddb.storage.layout import (
     omitted_key,
     prefix_end,
     ready_key,
+    sindex_prefix,
     table_prefix,
 )
 from rewinddb.storage.rocks import RocksReader
@@ -60,7 +61,11 @@ class CheckpointReader:
 
     def index_ready(self, index_id: int) -> bool:
         """Whether a secondary index is complete."""
-        return self._reader.get(ready_key(index_id)) is not None
+        return self.index_mark(index_id) is not None
+
+    def index_mark(self, index_id: int) -> bytes | None:
+        """The marker of a complete secondary index (see `sindex`)."""
+        return self._reader.get(ready_key(index_id))
 
     def knows_omitted_rows(self, index_id: int) -> bool:
         """Whether the entries of a complete index include those of the rows that it omits."""
@@ -86,7 +91,15 @@ class CheckpointReader:
 
         Each block holds about `block_bytes`. The number of rows per read adapts to the row size.
         """
-        prefix = table_prefix(table_id)
+        return (RowBlock(table_id, *part) for part in self._read(table_prefix(table_id), low, high, block_bytes))
+
+    def entries(self, index_id: int, block_bytes: int = BLOCK_BYTES) -> Iterator[tuple[list[bytes], list[bytes]]]:
+        """Like `blocks`, for the stored keys and values of a secondary index."""
+        return self._read(sindex_prefix(index_id), b"", b"", block_bytes)
+
+    def _read(
+        self, prefix: bytes, low: bytes, high: bytes, block_bytes: int
+    ) -> Iterator[tuple[list[bytes], list[bytes]]]:
         take = self._reader.row_reader(prefix + low, prefix + high if high else prefix_end(prefix))
         keys: list[bytes] = []
         rows: list[bytes] = []
@@ -99,7 +112,7 @@ class CheckpointReader:
             size += more
             is_last = len(found) < chunk
             if keys and (is_last or size >= block_bytes):
-                yield RowBlock(table_id, keys, rows)
+                yield keys, rows
                 keys, rows, size = [], [], 0
             if is_last:
                 return

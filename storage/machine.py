@@ -334,6 +334,7 @@ class Machine:
                     self.replaced.note(log_index, table_id, primary_key, old)
                 continue
             rows[key] = new
+            table.is_written = True
             if old is None:
                 self._counts[table_id] = self._counts.get(table_id, 0) + 1
                 self._touched.add(table_id)
@@ -376,6 +377,10 @@ class Machine:
             self._seal(log_index - 1, has_packed_rows=True)
         self._has_unpacked = self.time_slice_s is not None
         return True
+
+    def has_only_packed_rows(self, table_id: int) -> bool:
+        """Whether a table that a running restore has created exists, and no query has changed its rows."""
+        return table_id in self._tables and not self._tables[table_id].is_written
 
     def _is_range_empty(self, first: bytes, last: bytes) -> bool:
         """Whether neither the engine nor the staged changes have a key in [first, last]."""

@@ -178,11 +178,12 @@ def primary_key_of(engine_key: bytes, value: bytes) -> bytes:
 class IndexedTable:
     """A table and its secondary indexes, as needed on the write path."""
 
-    __slots__ = ("_decode", "_differing", "prefix", "sindexes")
+    __slots__ = ("_decode", "_differing", "is_written", "prefix", "sindexes")
 
     def __init__(self, table_id: int) -> None:
         self.prefix = table_prefix(table_id)
         self.sindexes: list[Sindex] = []
+        self.is_written = False  # since it was loaded, other than by appending packed rows
         self._differing: FieldComparer | None = None  # compares the fields of all indexes, if they are known
         self._decode: Decode | None = None  # reads the fields of all indexes
 

@@ -15,10 +15,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from rewinddb.backup.images.image_loading import Progress, max_worker_count
-from rewinddb.backup.recovery.index_build import BuiltIndexes, check_and_build_indexes
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.index_build import BuiltIndexes, check_and_build_indexes, rebuild_with_indexes
 from rewinddb.backup.recovery.partial_restore import MissingData, PartialRestorePlan, rebuild_from_partial_backups
-from rewinddb.backup.recovery.rebuild import RebuildResult, rebuild
+from rewinddb.backup.recovery.rebuild import RebuildResult
 from rewinddb.backup.recovery.restore_plan import RestorePlan, suggesting_workarounds
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
@@ -84,11 +84,11 @@ def restore_to_directory(
         missing_data = None
         if isinstance(planned, PartialRestorePlan):
             rebuilt, missing_data = rebuild_from_partial_backups(planned, directory.rows, progress)
+            indexes = check_and_build_indexes(directory.rows, rebuilt.catalog, progress)
         else:
             with suggesting_workarounds(planned):
-                rebuilt = rebuild(planned.source, directory.rows, progress, workers=max_worker_count())
+                rebuilt, indexes = rebuild_with_indexes(planned.source, directory.rows, progress)
         catalog = _read_catalog(directory.rows)
-        indexes = check_and_build_indexes(directory.rows, catalog, progress)
         effects = first_effects(catalog, directory.identity.cluster_id, rebuilt.log_index)
         create_log(directory.log, rebuilt.log_index, rebuilt.raft_term, effects, now_ms())
     identity = directory.identity

@@ -9,11 +9,14 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import NamedTuple
 
 from rewinddb.backup.images.capture_changes import ChangeSet, capture_changes
 from rewinddb.backup.images.capture_tables import Progress, capture_tables
 from rewinddb.backup.images.expire import delete_image
+from rewinddb.backup.images.index_entries import capture_entries
+from rewinddb.backup.images.rate_limit import RateLimit
 from rewinddb.backup.vaults.manifest import FORMAT, INCREMENTAL_FORMAT, CaptureRequest, ImageManifest, encode
 from rewinddb.backup.vaults.restorable import (
     confirm_written,
@@ -119,8 +122,10 @@ def _store_blocks(
     directory = f"{IMAGES}/{request.image}"
     whole = [table for table in tables if changes is None or table.table_id not in changes.tables]
     images = capture_tables(image, vault, whole, directory, request.max_bytes_per_s, progress)
+    done_rows, done_bytes = sum(table.rows for table in images), sum(table.row_bytes for table in images)
+    heartbeat = partial(progress, "indexes", done_rows, done_bytes)
+    images = list(capture_entries(image, vault, images, directory, RateLimit(request.max_bytes_per_s), heartbeat))
     if changes is not None:
-        done_rows, done_bytes = sum(table.rows for table in images), sum(table.row_bytes for table in images)
 
         def report(what: str, rows: int, size: int) -> None:
             progress(what, done_rows + rows, done_bytes + size)

@@ -103,4 +103,5 @@ def _table_image(image: CheckpointReader, previous: TableImage, blocks: list[Ima
         blocks=tuple(blocks),
         is_incremental=True,
         previous=previous,
+        indexes=(),
     )

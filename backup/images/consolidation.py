@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import secrets
 import time
-from collections.abc import Iterator
 from contextlib import closing, suppress
 from dataclasses import replace
 
@@ -16,15 +15,15 @@ from rewinddb.backup.images.block_writer import BlockWriter, StoredBlock
 from rewinddb.backup.images.blocks import check_count
 from rewinddb.backup.images.capture import deleting_on_failure, store_manifest
 from rewinddb.backup.images.capture_tables import BLOCK_BYTES
+from rewinddb.backup.images.entry_merging import merge_entries
 from rewinddb.backup.images.integrity import Progress, clear_checks, recording_damage
-from rewinddb.backup.images.table_reader import Rows, read_rows, whole_table
+from rewinddb.backup.images.table_reader import read_rows, regroup, whole_table
 from rewinddb.backup.vaults.erasure_list import read_erasures
 from rewinddb.backup.vaults.history_choice import select_history
-from rewinddb.backup.vaults.manifest import FORMAT, ImageManifest, TableImage, encode, image_name
+from rewinddb.backup.vaults.manifest import FORMAT, ImageManifest, encode, image_name
 from rewinddb.backup.vaults.restorable import (
     confirm_written,
 )
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import IMAGES, list_contents, manifest_name, noting_start, wrong_row_images
 from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import RewindError, UnfitArchive
@@ -82,7 +81,7 @@ def make_full(vault: WritableVault, image: ImageManifest, progress: Progress) ->
     clear_checks(vault, [image.image])
     vault.replace(manifest_name(image.image), encode(full))
     confirm_written(vault, full)
-    vault.delete_many(block.name for block in image.blocks)
+    vault.delete_many(block.name for block in (*image.blocks, *image.index_blocks))
 
 
 def _write_blocks(vault: WritableVault, image: ImageManifest, root: str, progress: Progress) -> ImageManifest:
@@ -92,7 +91,7 @@ def _write_blocks(vault: WritableVault, image: ImageManifest, root: str, progres
         for table in image.tables:
             directory = f"{root}/{table.uuid}"
             stored: list[StoredBlock] = []
-            for number, (keys, rows) in enumerate(_blocks(vault, table)):
+            for number, (keys, rows) in enumerate(regroup(read_rows(vault, whole_table(table)), BLOCK_BYTES)):
                 stored += writer.write(f"{directory}/{number:08d}", table.table_id, keys, rows)
                 done += len(rows)
                 progress(table.name, done, total)
@@ -104,21 +103,6 @@ def _write_blocks(vault: WritableVault, image: ImageManifest, root: str, progres
             tables.append(
                 replace(table, row_bytes=size, row_hash="", blocks=blocks, is_incremental=False, previous=None)
             )
+    merged = merge_entries(vault, image, root, lambda: progress("indexes", total, total))
+    tables = [replace(table, indexes=tuple(merged.get(table.table_id, ()))) for table in tables]
     return replace(image, tables=tuple(tables), format=FORMAT, depends_on=None, ancestors=())
-
-
-def _blocks(vault: Vault, table: TableImage) -> Iterator[Rows]:
-    """Regroups a table's rows into blocks of the usual size."""
-    keys: list[bytes] = []
-    rows: list[bytes] = []
-    size = 0
-    for batch in read_rows(vault, whole_table(table)):
-        for key, row in zip(*batch, strict=True):
-            keys.append(key)
-            rows.append(row)
-            size += len(key) + len(row)
-            if size >= BLOCK_BYTES:
-                yield keys, rows
-                keys, rows, size = [], [], 0
-    if keys:
-        yield keys, rows

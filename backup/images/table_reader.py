@@ -67,8 +67,8 @@ def read_rows(vault: Vault, part: TablePart) -> Iterator[Rows]:
             yield from rows
             return
         layers = [readers.enter_context(closing(read_ahead(read_block, vault, layer, 1))) for layer in part.changes]
-        changes = reduce(_overlay, (_within(layer, part.low, part.high) for layer in layers))
-        yield from _overlay(rows, changes, applies_deletions=True)
+        changes = reduce(overlay, (_within(layer, part.low, part.high) for layer in layers))
+        yield from overlay(rows, changes, applies_deletions=True)
 
 
 def read_contents(vault: Vault, table: TableImage) -> Iterator[BlockContent]:
@@ -82,13 +82,30 @@ def read_contents(vault: Vault, table: TableImage) -> Iterator[BlockContent]:
         yield BlockContent(block, None, encode_rows(keys, rows))
 
 
+def regroup(batches: Iterable[Rows], block_bytes: int) -> Iterator[Rows]:
+    """Regroups rows into blocks of about that size."""
+    keys: list[bytes] = []
+    rows: list[bytes] = []
+    size = 0
+    for batch in batches:
+        for key, row in zip(*batch, strict=True):
+            keys.append(key)
+            rows.append(row)
+            size += len(key) + len(row)
+            if size >= block_bytes:
+                yield keys, rows
+                keys, rows, size = [], [], 0
+    if keys:
+        yield keys, rows
+
+
 def _within(batches: Iterable[Rows], low: bytes, high: bytes | None) -> Iterator[Rows]:
     for keys, rows in batches:
         span = slice(bisect_left(keys, low), None if high is None else bisect_left(keys, high))
         yield keys[span], rows[span]
 
 
-def _overlay(older: Iterator[Rows], newer: Iterator[Rows], applies_deletions: bool = False) -> Iterator[Rows]:
+def overlay(older: Iterator[Rows], newer: Iterator[Rows], applies_deletions: bool = False) -> Iterator[Rows]:
     """Merges two layers. With `applies_deletions`, the keys that `newer` deletes are left out."""
     old, new = _next_batch(older), _next_batch(newer)
     while old[0] or new[0]:

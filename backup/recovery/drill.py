@@ -6,16 +6,16 @@ this machine.
 
 from __future__ import annotations
 
+import logging
 import shutil
 import time
 from pathlib import Path
 
 from msgspec import UNSET
 
-from rewinddb.backup.images.image_loading import Progress, max_worker_count
+from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.images.integrity import recording_damage
 from rewinddb.backup.recovery.gap_report import gaps_at_restore
-from rewinddb.backup.recovery.index_build import check_and_build_indexes
 from rewinddb.backup.recovery.raw_source import RawSource
 from rewinddb.backup.recovery.sources import vault_history
 from rewinddb.backup.recovery.verify import VerifyReport, check_free_space, compare_with_manifest, rebuild_and_compare
@@ -31,6 +31,8 @@ from rewinddb.backup.vaults.vault_contents import VaultContents, list_contents
 from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
+log = logging.getLogger("rewinddb.backup")
+
 
 def drill(vault: WritableVault, scratch: Path, progress: Progress) -> DrillReport:
     """Raises the errors of a restore. A damaged base backup is marked in the vault."""
@@ -45,8 +47,9 @@ def drill(vault: WritableVault, scratch: Path, progress: Progress) -> DrillRepor
         report.add(f"the base backup {name} was skipped as damaged: {reason}")
     try:
         with recording_damage(vault, plan.image):
-            rebuilt = RawSource(vault, plan).rebuild(scratch, progress, workers=max_worker_count())
-        indexes = check_and_build_indexes(scratch, rebuilt.catalog, progress)
+            rebuilt, indexes = RawSource(vault, plan).rebuild_with_indexes(scratch, progress)
+        for warning in indexes.warnings:
+            log.warning("restore drill: %s", warning)
         restore_s = time.monotonic() - began_s
         with CheckpointReader(scratch) as found:
             counted = {table_id: sum(len(part.rows) for part in found.blocks(table_id)) for table_id in found.counts}

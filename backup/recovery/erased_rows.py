@@ -32,7 +32,7 @@ from rewinddb.model.errors import Corrupt, UnfitArchive
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.server.data.disk_space import spare_bytes
 from rewinddb.storage.engine import WriteSet, scan
-from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, table_prefix
+from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.wiping import wipe_deleted
@@ -94,28 +94,21 @@ class ErasedRows:
         self._rows = rows
         self._erased = erased
         self._log_index = log_index
+        self._removed: list[tuple[int, bytes]] | None = None
 
     def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
-        """Hashes every key of the affected tables, since the list has no keys to look up."""
         self._rows.load_into(folder, tables, workers, progress)
-        with closing(RocksEngine(folder, replace(SCRATCH_SETTINGS, compacts=False))) as engine:
-            machine = Machine(engine)
-            found = list(self._erased_keys(machine, progress))
-            if not found:
-                return
-            _delete_rows(engine, found, any(machine.catalog.tables[table_id].indexes for table_id, _ in found))
-            if tables is None and not isinstance(self._rows, CheckpointRows):  # a new data directory
-                keys = sorted(table_prefix(table_id) + key for table_id, key in found)
-                wipe_deleted(engine, [(key, key + b"\0") for key in keys], spare_bytes)
+        is_new_directory = tables is None and not isinstance(self._rows, CheckpointRows)
+        self._removed = remove_erased(folder, self._erased, progress, wipes=is_new_directory)
 
-    def _erased_keys(self, machine: Machine, progress: Progress) -> Iterator[tuple[int, bytes]]:
-        for table_id in filter(self.is_affected, machine.catalog.tables):
-            prefix = table_prefix(table_id)
-            for done, (key, _) in enumerate(scan(machine.engine, prefix, prefix_end(prefix)), 1):
-                if self._is_hidden(table_id, key[PREFIX_BYTES:]):
-                    yield table_id, key[PREFIX_BYTES:]
-                if not done % PROGRESS_ROWS:
-                    progress("checked", done, machine.store.count(table_id))
+    def entries(self, table: TableImage, index_id: int) -> Iterator[bytes] | None:
+        return self._rows.entries(table, index_id)
+
+    def changed_keys(self, table: TableImage) -> Iterable[Collection[bytes]]:
+        yield from self._rows.changed_keys(table)
+        if self.is_affected(table.table_id):
+            assert self._removed is not None, "only loading a table finds its erased rows"
+            yield [key for table_id, key in self._removed if table_id == table.table_id]
 
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
         return None if self.is_affected(table.table_id) else self._rows.blocks(table)
@@ -132,6 +125,37 @@ class ErasedRows:
 
     def _is_hidden(self, table_id: int, key: bytes) -> bool:
         return self._erased.hides(table_id, key, self._log_index)
+
+
+def remove_erased(folder: Path, erased: ErasureList, progress: Progress, wipes: bool) -> list[tuple[int, bytes]]:
+    """Deletes the rows of a storage directory that later entries erase, and returns their (table ID, key).
+
+    Hashes every key of the affected tables, since the list has no keys to look up. With `wipes`, the files that hold
+    the rows and their index entries are rewritten.
+    """
+    with closing(RocksEngine(folder, replace(SCRATCH_SETTINGS, compacts=False))) as engine:
+        machine = Machine(engine)
+        if found := list(_erased_keys(machine, erased, progress)):
+            tables = [machine.catalog.tables[table_id] for table_id in dict(found)]
+            index_ids = {index.index_id for table in tables for index in table.indexes.values()}
+            _delete_rows(engine, found, bool(index_ids))
+            if wipes:
+                keys = [table_prefix(table_id) + key for table_id, key in found]
+                built = map(sindex_prefix, index_ids.difference(machine.indexes_waiting))
+                ranges = [(key, key + b"\0") for key in keys] + [(prefix, prefix_end(prefix)) for prefix in built]
+                wipe_deleted(engine, sorted(ranges), spare_bytes)
+    return found
+
+
+def _erased_keys(machine: Machine, erased: ErasureList, progress: Progress) -> Iterator[tuple[int, bytes]]:
+    log_index = machine.applied_index
+    for table_id in (one for one in machine.catalog.tables if erased.affects(one, log_index)):
+        prefix = table_prefix(table_id)
+        for done, (key, _) in enumerate(scan(machine.engine, prefix, prefix_end(prefix)), 1):
+            if erased.hides(table_id, key[PREFIX_BYTES:], log_index):
+                yield table_id, key[PREFIX_BYTES:]
+            if not done % PROGRESS_ROWS:
+                progress("checked", done, machine.store.count(table_id))
 
 
 def _delete_rows(engine: RocksEngine, rows: Iterable[tuple[int, bytes]], has_indexes: bool) -> None:

@@ -7,21 +7,26 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from itertools import starmap
 from pathlib import Path
 from typing import Final, Protocol
 from weakref import finalize
 
 from rewinddb.backup.images.block_writer import spare_worker_count
-from rewinddb.backup.images.blocks import BlockContent
+from rewinddb.backup.images.blocks import BlockContent, read_ahead, read_block
 from rewinddb.backup.images.image_loading import ImageLoader, Progress
+from rewinddb.backup.images.index_entries import read_entries
 from rewinddb.backup.images.table_reader import find_rows, read_contents, read_rows, whole_table
 from rewinddb.backup.recovery.checkpoints import lock_checkpoint
 from rewinddb.backup.vaults.manifest import ImageManifest, TableImage
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.packed_rows import encode_rows
 from rewinddb.storage.bulk_load import BulkLoad
+from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.engine import scan
+from rewinddb.storage.entry_blocks import entry_blocks, is_reusable
 from rewinddb.storage.layout import prefix_end, table_prefix
 from rewinddb.storage.rocks import RocksReader
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings
@@ -51,6 +56,12 @@ class ImageRows(Protocol):
 
     def keys(self, table: TableImage) -> Iterator[bytes]:
         """All primary keys of a table."""
+
+    def entries(self, table: TableImage, index_id: int) -> Iterator[bytes] | None:
+        """Returns the encoded `storage/entry_blocks` of an index, or None if it has none."""
+
+    def changed_keys(self, table: TableImage) -> Iterable[Collection[bytes]]:
+        """Yields, in batches, the primary keys of the rows for which `entries` are outdated."""
 
 
 def image_catalog(image: ImageManifest) -> Catalog:
@@ -92,6 +103,14 @@ class VaultRows:
     def keys(self, table: TableImage) -> Iterator[bytes]:
         return (key for keys, _ in read_rows(self._vault, whole_table(table)) for key in keys)
 
+    def entries(self, table: TableImage, index_id: int) -> Iterator[bytes] | None:
+        blocks = read_entries(self._vault, self._image, table, index_id)
+        return None if blocks is None else (content.plain for content in blocks)
+
+    def changed_keys(self, table: TableImage) -> Iterable[Collection[bytes]]:
+        blocks = [block for layer in table.layers[1:] for block in layer]
+        return (keys for keys, _ in read_ahead(read_block, self._vault, blocks))
+
 
 class CheckpointRows:
     """The rows of a local checkpoint, which stays locked for the lifetime of this object."""
@@ -99,6 +118,7 @@ class CheckpointRows:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._reader: RocksReader | None = None
+        self._index_reader: CheckpointReader | None = None
         finalize(self, os.close, lock_checkpoint(folder))
 
     def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
@@ -121,6 +141,16 @@ class CheckpointRows:
         reader = self._reader = self._reader or RocksReader(self._folder, SCRATCH_SETTINGS)
         prefix = table_prefix(table.table_id)
         return (key[len(prefix) :] for key, _ in scan(reader, prefix, prefix_end(prefix)))
+
+    def entries(self, table: TableImage, index_id: int) -> Iterator[bytes] | None:
+        reader = self._index_reader = self._index_reader or CheckpointReader(self._folder)
+        for index in reader.catalog.tables[table.table_id].indexes.values():
+            if index.index_id == index_id and is_reusable(reader, index):
+                return starmap(encode_rows, entry_blocks(reader, index_id))
+        return None
+
+    def changed_keys(self, table: TableImage) -> Iterable[Collection[bytes]]:
+        return ()
 
 
 def link_storage(source: Path, folder: Path) -> None:
@@ -160,3 +190,9 @@ class EmptyRows:
 
     def keys(self, table: TableImage) -> Iterator[bytes]:
         return iter(())
+
+    def entries(self, table: TableImage, index_id: int) -> Iterator[bytes] | None:
+        return None
+
+    def changed_keys(self, table: TableImage) -> Iterable[Collection[bytes]]:
+        return ()

@@ -5,18 +5,22 @@ from __future__ import annotations
 import shutil
 import sys
 import time
-from collections.abc import Iterable
-from contextlib import closing
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from rewinddb.backup.images.image_loading import Progress, max_worker_count
 from rewinddb.backup.recovery.definitions import check_definitions
+from rewinddb.backup.recovery.entry_staging import EntryStaging
 from rewinddb.backup.recovery.index_files import write_index_files
+from rewinddb.backup.recovery.index_reuse import staged_ids, write_reused_files
+from rewinddb.backup.recovery.rebuild import RebuildResult, rebuild
+from rewinddb.backup.recovery.sources import RestoreSource
 from rewinddb.backup.recovery.target_scan import PastTable
 from rewinddb.model.catalog import Catalog, Index
-from rewinddb.model.errors import Overloaded
+from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import Machine
@@ -30,17 +34,46 @@ STALL_RETRY_S: Final = 0.01
 
 @dataclass(frozen=True, slots=True)
 class BuiltIndexes:
+    """`reused` of the `count` indexes came from stored entries. `warnings` name those whose entries were unusable."""
+
     count: int
     seconds: float
+    reused: int = 0
+    warnings: tuple[str, ...] = ()
 
 
-def check_and_build_indexes(rows: Path, catalog: Catalog, progress: Progress) -> BuiltIndexes:
+def rebuild_with_indexes(source: RestoreSource, rows: Path, progress: Progress) -> tuple[RebuildResult, BuiltIndexes]:
+    """Restores everything in a vault into the storage directory `rows`, on all cores. The caller cleans up."""
+    staging = EntryStaging(source)
+    rebuilt = rebuild(source, rows, progress, workers=max_worker_count(), changed=staging.changed)
+    return rebuilt, check_and_build_indexes(rows, rebuilt.catalog, progress, staging)
+
+
+def check_and_build_indexes(
+    rows: Path, catalog: Catalog, progress: Progress, staging: EntryStaging | None = None
+) -> BuiltIndexes:
     """Completes a directory that was restored from a vault. Raises UnfitArchive, or as `build_indexes`."""
     sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
     check_definitions(PastTable.of(catalog, table) for table in catalog.tables.values())
     began_s = time.monotonic()
-    count = build_indexes(rows, progress)
-    return BuiltIndexes(count, time.monotonic() - began_s)
+    reused = 0 if staging is None else _reuse_entries(rows, catalog, staging, progress)
+    count = reused + build_indexes(rows, progress)
+    return BuiltIndexes(count, time.monotonic() - began_s, reused, tuple(staging.warnings if staging else ()))
+
+
+def _reuse_entries(rows: Path, catalog: Catalog, staging: EntryStaging, progress: Progress) -> int:
+    """Returns the number of indexes that it has completed."""
+    with _scratch_beside(rows) as scratch:
+        if not (staged := staging.stage(catalog.tables.values(), scratch, progress)):
+            return 0
+        try:
+            with CheckpointReader(rows) as reader:
+                files = write_reused_files(reader, staged, scratch / "files", progress, max_worker_count())
+        except RewindError as error:
+            staging.warnings.append(f"The indexes are rebuilt from their rows, after this error: {error.message}")
+            return 0
+        _ingest(rows, index_ids := staged_ids(catalog, staged), files)
+    return len(index_ids)
 
 
 def build_indexes(rows: Path, progress: Progress, requested: Iterable[Index] | None = None) -> int:
@@ -55,13 +88,19 @@ def build_indexes(rows: Path, progress: Progress, requested: Iterable[Index] | N
     if not missing:
         return 0
     sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
+    with _scratch_beside(rows) as scratch:
+        _ingest(rows, missing, write_index_files(rows, missing, scratch, progress, max_worker_count()))
+    return len(missing)
+
+
+@contextmanager
+def _scratch_beside(rows: Path) -> Iterator[Path]:
     scratch = rows.with_name(f"{rows.name}.indexing")
     shutil.rmtree(scratch, ignore_errors=True)
     try:
-        _ingest(rows, missing, write_index_files(rows, missing, scratch, progress, max_worker_count()))
+        yield scratch
     finally:
         shutil.rmtree(scratch, ignore_errors=True)
-    return len(missing)
 
 
 def _ingest(rows: Path, index_ids: list[int], files: IndexFiles) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.image_rows import VaultRows
@@ -17,6 +18,9 @@ from rewinddb.backup.recovery.sources import RestoreSource
 from rewinddb.backup.vaults.plan import ReplayPlan
 from rewinddb.backup.vaults.vault import Vault
 
+if TYPE_CHECKING:
+    from rewinddb.backup.recovery.index_build import BuiltIndexes
+
 
 @dataclass(frozen=True, slots=True)
 class RawSource:
@@ -25,7 +29,15 @@ class RawSource:
     vault: Vault
     plan: ReplayPlan
 
-    def rebuild(self, scratch: Path, progress: Progress, workers: int = 0) -> RebuildResult:
+    def rebuild(self, scratch: Path, progress: Progress) -> RebuildResult:
         """See `rebuild.rebuild`. The caller must delete `scratch` and never serve it."""
-        source = RestoreSource(self.plan, partial(read_entries, self.vault), VaultRows(self.vault, self.plan.image))
-        return rebuild(source, scratch, progress, workers=workers)
+        return rebuild(self._source(), scratch, progress)
+
+    def rebuild_with_indexes(self, scratch: Path, progress: Progress) -> tuple[RebuildResult, BuiltIndexes]:
+        """Like `rebuild`, but does all that a restore does."""
+        from rewinddb.backup.recovery.index_build import rebuild_with_indexes  # loads all ReQL terms, in 0.3 s
+
+        return rebuild_with_indexes(self._source(), scratch, progress)
+
+    def _source(self) -> RestoreSource:
+        return RestoreSource(self.plan, partial(read_entries, self.vault), VaultRows(self.vault, self.plan.image))

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.changed_keys import ChangedKeys
 from rewinddb.backup.recovery.image_rows import SCRATCH_SETTINGS
 from rewinddb.backup.recovery.log_entries import LogEntry, rejecting_malformed_effects
 from rewinddb.backup.recovery.sources import RestoreSource
@@ -75,6 +76,7 @@ def rebuild(
     chosen: TableSubset | None = None,
     workers: int = 0,
     index_functions: IndexFunctions | None = None,
+    changed: ChangedKeys | None = None,
 ) -> RebuildResult:
     """Atomically creates the storage directory `folder` with the state at a planned target.
 
@@ -82,6 +84,7 @@ def rebuild(
         chosen: rebuild only these tables, and validate their rows unless this server wrote them.
         workers: number of processes for loading a large base backup.
         index_functions: maintain the existing indexes; without it they must be built again.
+        changed: receives the keys that the log writes.
 
     Raises UnfitArchive, Corrupt, VaultUnavailable or DiskFull.
     """
@@ -90,7 +93,7 @@ def rebuild(
     try:
         with rejecting_malformed_effects():
             source.rows.load_into(loading, None if chosen is None else chosen.tables, workers, progress)
-            rebuilt = _replay(source, loading, progress, chosen, index_functions)
+            rebuilt = _replay(source, loading, progress, chosen, index_functions, changed)
         if chosen is not None and not source.is_trusted:
             _validate_rows(loading, chosen, progress)
         loading.rename(folder)
@@ -105,6 +108,7 @@ def _replay(
     progress: Progress,
     chosen: TableSubset | None,
     index_functions: IndexFunctions | None,
+    changed: ChangedKeys | None,
 ) -> RebuildResult:
     plan = source.plan
     table_ids: Collection[int] | None = None
@@ -117,7 +121,7 @@ def _replay(
     try:
         machine = Machine(engine, index_functions)
         machine.replaced.disable()
-        replay = LogReplay(machine, table_ids, plan.last_index, progress)
+        replay = LogReplay(machine, table_ids, plan.last_index, progress, changed=changed)
         with closing(cast(Any, iter(source.read(plan)))) as entries:  # stops its threads even if applying fails
             replay.apply(entries)
         machine.flush()
@@ -173,12 +177,14 @@ class LogReplay:
         last_index: int,
         progress: Progress,
         only_rows: bool = False,
+        changed: ChangedKeys | None = None,
     ) -> None:
         self.log_index = self._first_index = machine.applied_index
         self.raft_term = self.time_ms = self.entries = 0
         self._machine = machine
         self._table_ids = table_ids
         self._only_rows = only_rows
+        self._changed = changed
         self._total = last_index - self._first_index
         self._progress = progress
         self._rows: dict[tuple[int, bytes], Effect] = {}
@@ -214,6 +220,8 @@ class LogReplay:
     def _apply(self, log_index: int, effects: list[Effect]) -> None:
         """Applies `effects` as the entry `log_index`, treating earlier unapplied entries as empty."""
         machine = self._machine
+        if self._changed is not None:
+            self._changed.add_effects(effects)
         entries = [(index, b"") for index in range(machine.applied_index + 1, log_index)]
         if log_index > machine.applied_index:
             entries.append((log_index, MERGED))

@@ -19,6 +19,7 @@ from rewinddb.backup.recovery.checkpoints import CheckpointDeleted
 from rewinddb.backup.recovery.chunk_transfer import ChunkReady, ChunksTaken, send_chunks
 from rewinddb.backup.recovery.combined_log import check_same_history, extend_with_local_log
 from rewinddb.backup.recovery.diff import ALL_KEYS, DiffPage, DiffReport, compare
+from rewinddb.backup.recovery.entry_staging import EntryStaging, StagedTable
 from rewinddb.backup.recovery.gap_report import format_gap, format_gaps, resolve_target_time
 from rewinddb.backup.recovery.history import (
     OLDER_TABLES_UNKNOWN,
@@ -82,6 +83,13 @@ class RowsCounted(Event, tag="counted", frozen=True):
     rows: int
 
 
+class EntriesStaged(Event, tag="entries", frozen=True):
+    """The index entries that the restore can reuse. Sent after the last chunk."""
+
+    tables: list[StagedTable]
+    warnings: list[str]
+
+
 class Heartbeat(Event, tag="heartbeat", frozen=True):
     """Shows that a long log is still being read, so that it is not mistaken for a stalled vault."""
 
@@ -104,7 +112,7 @@ class TablesRead(Struct, frozen=True, kw_only=True):
     foreign_rows: dict[int, int] | UnsetType = UNSET
 
 
-RestoreEvent = TablesFound | RowsCounted | Heartbeat | ChunkReady
+RestoreEvent = TablesFound | RowsCounted | EntriesStaged | Heartbeat | ChunkReady
 
 
 class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="read_tables", frozen=True, kw_only=True):
@@ -116,6 +124,7 @@ class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="rea
         keys: return these documents of a single table instead.
         scratch: the directory for the chunk files; None to send no rows.
         is_dry_run: send no rows, but count those of another cluster, which cannot be compared with the present.
+        min_staged_entries: stage stored index entries if rows times indexes reach this number; None for never.
     """
 
     to: str
@@ -125,6 +134,7 @@ class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="rea
     keys: list[Any] | None = None
     scratch: Path | None = None
     is_dry_run: bool = False
+    min_staged_entries: int | None = None
 
 
 def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]) -> TablesRead:
@@ -152,7 +162,8 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
         is_foreign = _is_foreign(request, planned.plan.image)
         if request.keys is not None or request.scratch is None or (request.is_dry_run and not is_foreign):
             return read
-        total, chunks = table_chunks(source, scan, tables, request.scratch / "rebuilt", pipe.step)
+        staging = EntryStaging(source)
+        total, chunks = table_chunks(source, scan, tables, request.scratch / "rebuilt", pipe.step, staging.changed)
         if request.is_dry_run:
             counts = dict.fromkeys(names, 0)
             for chunk in chunks:
@@ -161,7 +172,17 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
             return replace_fields(read, foreign_rows=counts)
         pipe.send(RowsCounted(total))
         send_chunks(pipe, request.scratch, chunks)
+        if _reuses_entries(request, source, total * max(len(table.indexes) for table in tables)):
+            staged = staging.stage(tables, request.scratch / "entries", lambda *_: pipe.send(Heartbeat()))
+            pipe.send(EntriesStaged(staged, staging.warnings))
     return read
+
+
+def _reuses_entries(request: ReadTables, source: RestoreSource, max_entries: int) -> bool:
+    """Entries cannot be validated without computing them, so only those of this cluster's own vaults are used."""
+    vault, minimum = request.source.vault, request.min_staged_entries
+    is_own = source.is_own or (vault is not None and vault.cluster_id == source.plan.image.cluster_id)
+    return is_own and minimum is not None and max_entries >= minimum
 
 
 def _is_foreign(request: ReadTables, image: ImageManifest) -> bool:

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 from rewinddb.backup.images.blocks import BlockContent, check_count
 from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.changed_keys import ChangedKeys
 from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.rebuild import TableSubset, check_rows, rebuild
 from rewinddb.backup.recovery.sources import RestoreSource
@@ -44,7 +45,12 @@ class RowChunk(NamedTuple):
 
 
 def table_chunks(
-    source: RestoreSource, scan: TargetScan, tables: Sequence[Table], scratch: Path, progress: Progress
+    source: RestoreSource,
+    scan: TargetScan,
+    tables: Sequence[Table],
+    scratch: Path,
+    progress: Progress,
+    changed: ChangedKeys | None = None,
 ) -> tuple[int, Iterator[RowChunk]]:
     """Returns the total row count and an iterator over the chunks, table by table.
 
@@ -63,7 +69,7 @@ def table_chunks(
     others = [table for table in tables if table.table_id not in passed_on]
     total = sum(image.rows for _, image, _ in untouched)
     if others:
-        total += rebuild(source, scratch, progress, TableSubset(scan, others)).rows
+        total += rebuild(source, scratch, progress, TableSubset(scan, others), changed=changed).rows
 
     def chunks() -> Iterator[RowChunk]:
         with rejecting_malformed_effects():

@@ -39,7 +39,10 @@ def synthesise(
     scratch.parent.mkdir(parents=True, exist_ok=True)
     try:
         with recording_damage(vault, plan.image):
-            rebuilt = RawSource(vault, plan).rebuild(scratch, progress)
+            if vault.index_entries:
+                rebuilt, _ = RawSource(vault, plan).rebuild_with_indexes(scratch, progress)
+            else:
+                rebuilt = RawSource(vault, plan).rebuild(scratch, progress)
         request = CaptureRequest(
             name(rebuilt.time_ms, rebuilt.log_index),
             plan.image.cluster_id,

@@ -3,6 +3,7 @@
     manifest   the manifests and the erasure list open, every block is listed with its size, and the log has no gap
     files      also reads every object (or the k-th of n parts of them) and checks its hash and content
     rows       also rebuilds each base backup, from the previous one and the log where possible, and compares rows
+               and index entries
 
 Damage is listed in the report, not raised, and marked in the vault. It is a problem if a recovery target needs the
 object, and otherwise a note. An unreachable vault raises an error.
@@ -48,6 +49,7 @@ from rewinddb.backup.vaults.vault_contents import (
     missing_blocks,
     read_segment,
     unfinished_images,
+    wrong_entries_name,
 )
 from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.effect import Effect, Kind, decode_stored
@@ -64,6 +66,7 @@ ROWS: Final = "rows"
 DEPTHS: Final = (MANIFEST, FILES, ROWS)
 READ_THREADS: Final = 3
 MAX_PROBLEMS: Final = 1000
+REBUILT: Final = "a restore rebuilds the affected indexes, which takes longer"
 SPARE_BYTES: Final = 256 << 20
 
 
@@ -80,6 +83,7 @@ class VerifyReport:
     problems: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     damaged: set[str] = field(default_factory=set)  # names of base backups
+    wrong_entries: set[str] = field(default_factory=set)  # likewise, of those with wrong index entries
     segments_read: dict[str, bool] = field(default_factory=dict)  # name -> whether it is intact
     erasures: set[str] = field(default_factory=set)  # IDs of those that the manifests and the log record
 
@@ -144,6 +148,8 @@ def verify(
             for image in contents.images if is_conclusive[mark] else ():
                 if image.image not in report.damaged and (name := f"{IMAGES}/{image.image}/{mark}") in contents.sizes:
                     vault.delete(name)
+        for wrong in report.wrong_entries:
+            vault.put_marker(wrong_entries_name(wrong))
         marked = contents.damaged_segments
         intact = {one.name: report.segments_read.get(one.name, one.name not in marked) for one in contents.segments}
         record_segments(vault, marked, [name for name, is_intact in intact.items() if not is_intact])
@@ -207,6 +213,11 @@ def _check_listing(vault: Vault, contents: VaultContents, report: VerifyReport) 
     for image in contents.images:
         for problem in islice(missing_blocks(vault, contents, image), MAX_PROBLEMS):
             report.add(problem, image.image)
+        if wrong_entries_name(image.image) in contents.sizes:
+            report.notes.append(f"the index entries of {image.image} failed an earlier check; {REBUILT}")
+        if lost := [one.name for one in image.index_blocks if contents.sizes.get(one.name) != one.stored_bytes]:
+            more = f", like {len(lost) - 1} more" if lost[1:] else ""
+            report.notes.append(f"{lost[0]} is missing or has the wrong size{more}; {REBUILT}")
     for name in unfinished_images(contents):
         report.notes.append(f"the base backup {name} was never finished; `expire` removes it once it is old")
     for segment in contents.truncated:
@@ -246,6 +257,9 @@ def _check_objects(
         for block in image.blocks:
             if block.name in contents.sizes:  # otherwise already reported as missing
                 objects.append((block.name, lambda block=block: _read_block(vault, block)))  # type: ignore[misc]
+    listed = (one for image in contents.images for one in image.index_blocks)
+    entries = {one.name: one for one in listed if contents.sizes.get(one.name) == one.stored_bytes}
+    objects += [(name, partial(_read_block, vault, block)) for name, block in entries.items()]
     reader = SegmentReader(vault)
     for segment in contents.segments:
         objects.append((segment.name, partial(_read_slice, vault, reader, segment, report.erasures)))
@@ -270,10 +284,12 @@ def _check_objects(
                 damage = str(outcome) if name in outcome.message else f"{name}: {outcome}"
                 if name in segments:
                     unreadable[name] = damage
+                elif name in entries:
+                    report.notes.append(f"{damage.rstrip('.')}; {REBUILT}")
                 else:
                     report.add(damage, name.split("/")[1])
             else:
-                report.rows += outcome[0]
+                report.rows += 0 if name in entries else outcome[0]
                 report.bytes += outcome[1]
             if name in segments and not isinstance(outcome, UnknownKey):  # another machine may have that key
                 report.segments_read[name] = name not in unreadable
@@ -324,7 +340,7 @@ def _check_rows(vault: Vault, contents: VaultContents, report: VerifyReport, pro
         except RewindError:
             plan = plan_restore([image], [], StopPoint(index=image.log_index))  # a gap, already reported
         try:
-            rebuild_and_compare(vault, plan, image, scratch, progress, report)
+            rebuild_and_compare(vault, plan, image, scratch, progress, report, with_entries=True)
         except (VaultUnavailable, DiskFull, SyncFailed):
             raise  # not a fault of the backup
         except RewindError as error:
@@ -333,7 +349,13 @@ def _check_rows(vault: Vault, contents: VaultContents, report: VerifyReport, pro
 
 
 def rebuild_and_compare(
-    vault: Vault, plan: ReplayPlan, image: ImageManifest, scratch: Path, progress: Progress, report: VerifyReport
+    vault: Vault,
+    plan: ReplayPlan,
+    image: ImageManifest,
+    scratch: Path,
+    progress: Progress,
+    report: VerifyReport,
+    with_entries: bool = False,
 ) -> None:
     """Rebuilds a plan in `scratch` and compares every table with the manifest `image`."""
     check_free_space(scratch, plan.image.row_bytes)
@@ -344,9 +366,16 @@ def rebuild_and_compare(
         with CheckpointReader(scratch) as found:
             # An incremental backup that the log contradicts must not become the parent of further ones.
             blamed = image.image if image.ancestors else _blamed_image(plan, image)
-            for problem in compare_with_manifest(found, image, vault):
+            problems = list(compare_with_manifest(found, image, vault))
+            for problem in problems:
                 report.add(f"the base backup {image.image} from {plan.image.image}: {problem}", blamed)
             report.rows += sum(found.counts.values())
+        if with_entries and not problems and any(table.indexes for table in image.tables):
+            from rewinddb.backup.recovery.verify_entries import wrong_indexes  # loads all ReQL terms, in 0.3 s
+
+            for index in wrong_indexes(vault, image, scratch, progress):
+                report.wrong_entries.add(image.image)
+                report.add(f"{index} in {image.image} does not match the rows: recreate it, and take a full backup")
     finally:
         shutil.rmtree(scratch, ignore_errors=True)
 

@@ -57,6 +57,7 @@ class VaultDocument(Document, frozen=True, kw_only=True):
     options_file: str = ""
     environment: dict[str, str] = {}
     options: dict[str, Any] = {}
+    index_entries: bool = True
     required: bool = True
     pause: bool = False
     retention: dict[str, Any] | None = None

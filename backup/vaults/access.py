@@ -50,6 +50,7 @@ class VaultAccess:
         options_file: file with a JSON object of fsspec options.
         environment: option name -> environment variable that holds its value.
         options: fsspec options that are not secret.
+        index_entries: whether base backups store the entries of secondary indexes.
     """
 
     name: str
@@ -60,6 +61,7 @@ class VaultAccess:
     options_file: str = ""
     environment: Mapping[str, str] = field(default_factory=dict)
     options: Mapping[str, Any] = field(default_factory=dict)
+    index_entries: bool = True
 
     def __post_init__(self) -> None:
         """Validates the settings and makes paths absolute, so that they do not depend on the working directory."""
@@ -111,7 +113,8 @@ def open_vault(access: VaultAccess) -> Vault:
     files = {"key_file": access.key_file, "passphrase_file": access.passphrase_file}
     with _translate_file_errors(access):
         keyring = load_keyring({name: file for name, file in files.items() if file})
-    return Vault(access.url, partial(_client_options, access), keyring, access.level, RETRY_DELAYS_S)
+    options = partial(_client_options, access)
+    return Vault(access.url, options, keyring, access.level, RETRY_DELAYS_S, index_entries=access.index_entries)
 
 
 def _client_options(access: VaultAccess) -> dict[str, Any]:
@@ -163,7 +166,8 @@ class VaultMissing(VaultUnavailable):
             return
         super().__init__(
             f"The vault {vault.url} has lost its vault.json, so this is no longer the same location.",
-            "Check that the volume is mounted. To start a new vault there, delete the vault's row and insert it again.",
+            "Check that the volume is mounted. To start a new vault there, use `rewinddb vault remove` and "
+            "`rewinddb vault add`, or Remove and Add a vault on the console's Backups page.",
         )
 
 
@@ -297,6 +301,8 @@ def _check(access: VaultAccess) -> None:
     is_level = isinstance(access.level, int) and not isinstance(access.level, bool)
     if not is_level or not 0 <= access.level <= MAX_LEVEL:
         raise BadSetting(f"A vault's `level` must be an integer from 0 (no compression) to {MAX_LEVEL}.")
+    if not isinstance(access.index_entries, bool):
+        raise BadSetting("A vault's `index_entries` must be true or false.")
     if access.key_file and access.passphrase_file:
         raise BadSetting("A vault can have a `key_file` or a `passphrase_file`, but not both.")
     environment = access.environment

@@ -7,6 +7,7 @@ the copying of what needs the damaged object.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 
@@ -35,9 +36,12 @@ from rewinddb.backup.vaults.vault_contents import (
     noting_start,
     record_expired_index,
     without_wrong_rows,
+    wrong_entries_name,
 )
 from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import UnfitArchive
+
+log = logging.getLogger("rewinddb.backup")
 
 Progress = Callable[[str, int, int], None]
 
@@ -97,7 +101,7 @@ class _Copier:
     def run(self, contents: VaultContents) -> CopyResult:
         existing, had_log = self._existing, any(name.startswith(f"{LOG}/") for name in self._existing)
         chosen = [image for image in contents.images if manifest_name(image.image) not in existing]
-        blocks = [block for image in chosen for block in image.blocks]
+        blocks = [block for image in chosen for block in (*image.blocks, *image.index_blocks)]
         for name in _delete_differing(self._target, [one for one in blocks if one.name in existing], self._progress):
             del existing[name]
         for segment in contents.segments:
@@ -105,6 +109,7 @@ class _Copier:
                 self._target.delete(segment.name)
                 del existing[segment.name]
         markers = [*map(mark_name, contents.marks), *(f"{HOLDS}/{image}" for image in contents.held)]
+        markers += [name for one in contents.images if (name := wrong_entries_name(one.image)) in contents.sizes]
         markers = [name for name in markers if name not in existing]
         self._total = len(chosen) + len(markers) + sum(block.name not in existing for block in blocks)
         self._total += sum(segment.name not in existing for segment in contents.segments)
@@ -134,6 +139,12 @@ class _Copier:
                 self._left_out[name] = str(error)
                 self._target.delete_many(block.name for block in image.blocks)
                 return False
+            for block in image.index_blocks:
+                if block.name not in self._existing:
+                    try:
+                        self._store(block.name, self._read(block.name, block.sha256))
+                    except _Unreadable as error:
+                        log.warning("%s is not copied, so a restore rebuilds that index: %s", block.name, error)
             self._store(name, stored)
             if is_marked_finished:
                 self._target.put(finished_name(image.image), b"")

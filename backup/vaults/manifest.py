@@ -55,6 +55,15 @@ class ImageBlock:
 
 
 @dataclass(frozen=True, slots=True)
+class IndexImage:
+    """The entries of a secondary index (`images/index_entries`). Earlier builds ignore them."""
+
+    index_id: int
+    encoding: int
+    blocks: tuple[ImageBlock, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class TableImage:
     """One table in a base backup.
 
@@ -63,6 +72,7 @@ class TableImage:
         row_hash: the `storage.rows` hash of all rows, or "" if every block has a `content_hash`.
         blocks: the objects that this backup stores. `images/table_reader` reads the table's rows.
         is_incremental: the blocks hold only the rows that differ from `previous`, the table in the parent backup.
+        indexes: the entries that the rows in `blocks` yield; none for an incremental table.
     """
 
     table_id: int
@@ -75,6 +85,16 @@ class TableImage:
     blocks: tuple[ImageBlock, ...]
     is_incremental: bool = False
     previous: TableImage | None = field(default=None, compare=False, repr=False)
+    indexes: tuple[IndexImage, ...] = ()
+
+    @property
+    def base(self) -> TableImage:
+        """The version that has the oldest layer."""
+        return self if self.previous is None else self.previous.base
+
+    @property
+    def index_blocks(self) -> list[ImageBlock]:
+        return [block for index in self.indexes for block in index.blocks]
 
     @property
     def layers(self) -> tuple[tuple[ImageBlock, ...], ...]:
@@ -128,8 +148,17 @@ class ImageManifest:
 
     @property
     def blocks(self) -> list[ImageBlock]:
-        """The blocks that this backup itself stores."""
+        """The blocks of rows that this backup itself stores."""
         return [block for table in self.tables for block in table.blocks]
+
+    @property
+    def index_blocks(self) -> list[ImageBlock]:
+        """Its blocks of index entries, without which it can still be restored."""
+        return [block for table in self.tables for block in table.index_blocks]
+
+    @property
+    def index_bytes(self) -> int:
+        return sum(block.stored_bytes for block in self.index_blocks)
 
     @property
     def rows(self) -> int:
@@ -141,12 +170,13 @@ class ImageManifest:
 
     @property
     def stored_bytes(self) -> int:
-        return sum(block.stored_bytes for block in self.blocks)
+        return sum(block.stored_bytes for block in self.blocks) + self.index_bytes
 
     @property
     def restore_bytes(self) -> int:
         """The stored bytes that a restore reads, including those in ancestors."""
-        return sum(block.stored_bytes for table in self.tables for layer in table.layers for block in layer)
+        layers = (layer for table in self.tables for layer in (*table.layers, table.base.index_blocks))
+        return sum(block.stored_bytes for layer in layers for block in layer)
 
     @property
     def is_whole_server(self) -> bool:
@@ -297,6 +327,7 @@ class ImageSummary(msgspec.Struct, frozen=True, kw_only=True):
     """A base backup as listings show it. The field names are public.
 
     `rows` and `bytes` describe the data that it restores, `stored_bytes` the objects that it added to the vault.
+    `index_bytes` of those are index entries.
     """
 
     image: str
@@ -305,6 +336,7 @@ class ImageSummary(msgspec.Struct, frozen=True, kw_only=True):
     rows: int = 0
     bytes: int = 0
     stored_bytes: int = 0
+    index_bytes: int = 0
     seconds: float = 0.0
     selection: list[str] = []
     parent: str | None = None
@@ -321,6 +353,7 @@ def summarize_image(manifest: ImageManifest) -> ImageSummary:
         rows=manifest.rows,
         bytes=manifest.row_bytes,
         stored_bytes=manifest.stored_bytes,
+        index_bytes=manifest.index_bytes,
         seconds=(manifest.ended_ms - manifest.began_ms) / 1000,
         selection=list(manifest.selection),
         parent=manifest.parent,

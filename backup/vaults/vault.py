@@ -7,6 +7,7 @@ and use "/":
     vault.json                                    the label: which cluster owns the vault; not encrypted
     images/<image>/manifest                       written last; a base backup without one is incomplete
     images/<image>/<table uuid>/<number>          blocks of rows
+    images/<image>/<table uuid>/i<ID>-<number>    blocks of index entries
     images/<image>/finished, begun-<time>         it had a manifest; it is being written since that time
     log/<first index>-<last index>-<times>        archived log segments
     marks/<index>-<time>                          the last log entry at that time
@@ -93,11 +94,13 @@ class Vault:
         level: int = DEFAULT_LEVEL,
         retry_delays_s: Sequence[float] = (),
         connect: Callable[[str, Options], tuple[ObjectStore, str]] = open_store,
+        index_entries: bool = True,
     ) -> None:
         check_url(url)
         self.url = url
         self.keyring = keyring if keyring is not None else Keyring()
         self.level = level
+        self.index_entries = index_entries
         self._options = options
         self._connect = connect
         self._retry_delays_s = retry_delays_s

@@ -297,6 +297,10 @@ def manifest_name(image: str) -> str:
     return f"{IMAGES}/{image}/manifest"
 
 
+def wrong_entries_name(image: str) -> str:
+    return f"{IMAGES}/{image}/damaged-indexes"
+
+
 def finished_name(image: str) -> str:
     return f"{IMAGES}/{image}/{FINISHED}"
 

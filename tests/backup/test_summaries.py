@@ -67,7 +67,7 @@ def test_vault_listing(vault: Vault) -> None:
     def image(log_index: int, rows: int, *tables: dict[str, Any], **more: Any) -> dict[str, Any]:
         name = f"image-{log_index}"
         stored = bytes_in(vault, f"images/{name}")
-        sizes = {"rows": rows, "bytes": rows * ROW_BYTES, "stored_bytes": stored}
+        sizes = {"rows": rows, "bytes": rows * ROW_BYTES, "stored_bytes": stored, "index_bytes": 0}
         fields = {"image": name, "log_index": log_index, "time_ms": log_index * 1000, "parent": None}
         fields |= {"kind": "full", "depends_on": None, "damage": None}
         return {**fields, **sizes, "tables": list(tables), **more}

@@ -15,6 +15,7 @@ from typing import Final
 
 from twisted.internet.defer import ensureDeferred
 
+from rewinddb.backup.recovery.entry_staging import StagedTable
 from rewinddb.backup.recovery.index_jobs import WriteIndexFiles
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.model.errors import Overloaded, RewindError
@@ -30,9 +31,12 @@ STALL_RETRY_S: Final = 0.05
 
 
 class RestoredIndexBuilds:
-    """The bulk builds of one server."""
+    """The bulk builds of one server. `staged` returns the stored entries of the restore that it leads, if any."""
 
-    def __init__(self, context: BackupContext, machine: Machine) -> None:
+    def __init__(
+        self, context: BackupContext, machine: Machine, staged: Callable[[], list[StagedTable]] = list
+    ) -> None:
+        self._staged = staged
         self._context = context
         self._machine = machine
         self._examined_revision = -1
@@ -60,10 +64,13 @@ class RestoredIndexBuilds:
         try:
             scratch.mkdir(parents=True)
             await self._take_checkpoint(scratch / "rows")
-            build.supply(await self._write_files(build, WriteIndexFiles(index_ids=index_ids, scratch=scratch)))
+            staged = [table for table in self._staged() if self._machine.has_only_packed_rows(table.table_id)]
+            request = WriteIndexFiles(index_ids=index_ids, scratch=scratch, staged=staged)
+            build.supply(await self._write_files(build, request))
             await self._ingest(build)
             if build.is_complete:
-                log.info("built %d indexes of restored tables", len(index_ids))
+                reused = sum(len(table.indexes) for table in staged)
+                log.info("built %d indexes of restored tables, %d from stored entries", len(index_ids), reused)
         except (RewindError, OSError) as error:
             if not build.is_obsolete:
                 log.warning("the indexes of restored tables are built on one core, after this error: %s", error)

@@ -20,15 +20,18 @@ from msgspec import UNSET
 from twisted.python.failure import Failure
 
 from rewinddb.backup.recovery.diff import DiffPage, TableReport
+from rewinddb.backup.recovery.entry_staging import StagedTable
 from rewinddb.backup.recovery.history_source import HistorySource
 from rewinddb.backup.recovery.restore_jobs import (
     DiffTargets,
+    EntriesStaged,
     PastDocument,
     ReadTables,
     RowsCounted,
     TablesFound,
     TablesRead,
 )
+from rewinddb.backup.service.restore import index_builds
 from rewinddb.backup.service.restore.request import (
     RestoreJob,
     TablePreview,
@@ -70,6 +73,7 @@ T = TypeVar("T")
 COMPACTION_PAUSE_BYTES: Final = 1 << 30  # of rows: 16 level-0 files; writes slow down at 30
 READ_PERCENT: Final = 40  # percentage of the progress that reading stands for
 INDEX_PERCENT: Final = 50  # and the indexes, if there are any
+NOTHING_STAGED: Final = EntriesStaged([], [])
 CLEANUP_QUERY: Final = "cleanup of an unfinished restore"  # the query text in the log
 
 
@@ -81,6 +85,7 @@ class RestoreRunner:
         self._data = ports.data
         self._documents = documents
         self._tables: TableRestore | None = None  # the restore in progress
+        self._staged = NOTHING_STAGED  # by its worker
         self._has_cleaned_up = False
 
     async def restore(self, job: Job[RestoreJob]) -> RestoreJob:
@@ -91,6 +96,12 @@ class RestoreRunner:
             return await self._restore(job, scratch)
         finally:
             await self._ports.in_thread(shutil.rmtree, scratch, True)
+
+    def staged_entries(self) -> list[StagedTable]:
+        """The index entries that the restore in progress can reuse, under the IDs of its new tables."""
+        if (tables := self._tables) is None:
+            return []
+        return [StagedTable(tables.new_id(one.table_id), one.changed_keys, one.indexes) for one in self._staged.tables]
 
     def tick(self) -> None:
         """Called once per second. A new leader drops the leftovers of unfinished restores."""
@@ -152,10 +163,18 @@ class RestoreRunner:
             keys=row.keys,
             scratch=scratch if row.keys is None else None,
             is_dry_run=row.dry_run,
+            min_staged_entries=index_builds.MIN_ENTRIES,
         )
         progress = _RestoreProgress(job, ports.compactions)
+        self._staged = NOTHING_STAGED
+
+        def on_event(event: Event) -> None:
+            if isinstance(event, EntriesStaged):
+                self._staged = event
+            progress.on_event(event)
+
         receiver: RowReceiver[TablesRead] = RowReceiver(
-            ports, job, scratch, on_progress=progress.read, on_event=progress.on_event, on_read=ports.compactions.resume
+            ports, job, scratch, on_progress=progress.read, on_event=on_event, on_read=ports.compactions.resume
         )
         try:
             found = await receiver.start(request, TablesFound, is_watched=row.keys is None)
@@ -186,6 +205,7 @@ class RestoreRunner:
                 warnings=[
                     *warnings,
                     *found.warnings,
+                    *self._staged.warnings,
                     *constraint_warnings(self._data.catalog, targets, row.keys is not None),
                 ],
                 not_in_step=read.not_in_step or UNSET,

@@ -107,6 +107,10 @@ class TableRestore:
             self._build_indexes()
         return written
 
+    def new_id(self, source_id: int) -> int:
+        """The ID that `write` has given to a table of the source."""
+        return self._ids[source_id]
+
     def publish(self, row: RestoreJob) -> RestoreJob:
         """Gives the tables their names, and commits `row` as the job's outcome. Returns it with `opened` set."""
         with self._dropping_on_failure():

@@ -87,6 +87,7 @@ def test_summary_has_totals_and_duration():
         "rows": 4,
         "bytes": 40,
         "stored_bytes": 22,
+        "index_bytes": 0,
         "seconds": 2.5,
         "selection": ["shop"],
         "parent": "i2",
