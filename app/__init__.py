@@ -4,6 +4,7 @@
     daemon, lifecycle, daemonize                startup, signals, shutdown and fatal errors
     check_settings                              `serve --check-config`
     cluster_startup, new_cluster/               finding, founding or recovering the cluster
+    standby/                                    replaying a vault until a promotion
     initial_data, storage_files                 preparing the data directory
     worker, reader                              entry points of worker and reader processes
     branch_server, branch_preload, inherited    the process that serves a branch

@@ -21,6 +21,7 @@ import click
 
 from rewinddb.app.inherited import NOTHING_INHERITED, Inherited
 from rewinddb.app.initial_data import check_initial_password
+from rewinddb.app.standby.role import finish_promotion, is_standby
 from rewinddb.app.storage_files import free_disk_space
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import BadSetting, RewindError
@@ -72,7 +73,7 @@ def run(settings: Settings) -> int:
     directory = DataDirectory(path)
     if directory.is_new:
         _print_line(f"Initializing directory {directory.path}")
-    cluster = settings.cluster
+    cluster, follows_vault = settings.cluster, is_standby(settings.bootstrap, directory)
     is_separating = cluster.as_new_cluster or directory.identity.is_separating
     if cluster.join:
         from rewinddb.server.cluster.join import join
@@ -86,7 +87,12 @@ def run(settings: Settings) -> int:
         from rewinddb.server.cluster.startup_ports import StartupInterrupted
 
         try:
-            settings = resolve_cluster(settings, directory, loop, _print_line)
+            if follows_vault:
+                from rewinddb.app.standby.startup import follow_until_promoted
+
+                follow_until_promoted(settings, directory, loop, _print_line)
+            else:
+                settings = resolve_cluster(settings, directory, loop, _print_line)
         except StartupInterrupted:
             _print_line("Server got a signal before it had a cluster; shutting down...")
             return 0
@@ -134,6 +140,7 @@ class Daemon:
         from rewinddb.app.lifecycle import Lifecycle
 
         self._settings = settings
+        self._directory = directory
         self._loop = loop
         self._reactor: Any = reactor
         self._exit_code = 0
@@ -191,6 +198,7 @@ class Daemon:
     def _announce(self) -> None:
         if self._is_stopping:
             return
+        finish_promotion(self._directory)
         for line in self._server.announcements():
             self._server.note(line)
             _print_line(line)

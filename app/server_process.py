@@ -1,6 +1,6 @@
 """Runs a server as a subprocess, for the demo, benchmarks and integration tests.
 
-The constructor returns only after the ready line, and kills a server that fails to start.
+The constructor returns only after the ready line, or that of a standby, and kills a server that fails to start.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ COMMAND: Final = [sys.executable, "-m", "rewinddb"]
 
 DRIVER_PORT = re.compile(r"Listening for client driver connections on port (\d+)$")
 READY = re.compile(r'Server ready, ".*" [0-9a-f-]{36}$')  # the last line of startup
+STANDBY: Final = "Standby of "
 
 
 class StartupFailed(RewindError):
@@ -49,6 +50,7 @@ class ServerProcess:
         self.data_dir = data_dir
         self.lines: list[str] = []
         self.port = 0
+        self._is_standby = False
         self._has_output_ended = False
         self._changed = threading.Condition()
         self._process = subprocess.Popen(
@@ -82,6 +84,11 @@ class ServerProcess:
         from rethinkdb import r
 
         return r.connect(host="127.0.0.1", port=self.port, **options)
+
+    def wait_until_promoted(self, deadline_s: float = DEADLINE_S) -> None:
+        """Waits for the ready line of a standby, which has no `port` until then."""
+        self._is_standby = False
+        self._wait_until_ready(deadline_s)
 
     def kill(self) -> None:
         """Sends SIGKILL and waits for the process to exit."""
@@ -119,6 +126,7 @@ class ServerProcess:
                     port = int(found[1])
                 elif READY.match(self.lines[-1]):
                     self.port = port
+                self._is_standby |= line.startswith(STANDBY)
                 self._changed.notify_all()
         with self._changed:
             self._has_output_ended = True
@@ -126,8 +134,10 @@ class ServerProcess:
 
     def _wait_until_ready(self, deadline_s: float) -> None:
         with self._changed:
-            self._changed.wait_for(lambda: self.port or self._has_output_ended or not self.is_running, deadline_s)
-        if not self.port:
+            self._changed.wait_for(
+                lambda: self.port or self._is_standby or self._has_output_ended or not self.is_running, deadline_s
+            )
+        if not self.port and not self._is_standby:
             self.kill()
             self._reader.join(5)
             raise StartupFailed(f"The server did not start; it printed:\n{self.output}")

@@ -63,6 +63,7 @@ SECTIONS: dict[str, dict[str, Subcommand]] = {
         "undo": Subcommand("undo", "undo", "Revert the writes of a query, and nothing else."),
         "erase": Subcommand("erase", "erase", "Delete rows together with their past."),
         "restore": Subcommand("restore", "restore", "Restore to a point in time, or load a dump."),
+        "standby": Subcommand("standby", "standby", "Inspect or promote a warm standby."),
         "branch": Subcommand("branch", "branch", "Manage writable copies of the whole database."),
         "at": Subcommand("at", "at", "Serve a past state to drivers, read-only."),
         "history": Subcommand("history", "history", "List the versions of a document."),

@@ -27,6 +27,7 @@ from rewinddb.cli.rethinkdb_options import (
 )
 from rewinddb.conf.settings import Settings, load
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.formatting import parse_duration_ms
 
 PASSWORD_VARIABLE = "REWINDDB_PASSWORD"
 
@@ -37,6 +38,12 @@ def _number_or_text(text: str) -> int | str:
         return int(text)
     except ValueError:
         return text
+
+
+def _duration_ms(text: str) -> int:
+    if (duration_ms := parse_duration_ms(text)) is None:
+        raise click.BadParameter(f"{text!r} is not a duration such as 90s, 30m or 1h.")
+    return duration_ms
 
 
 def setting_option(flag: str, dotted: str, help_text: str, **more: Any) -> Callable[[Any], Any]:
@@ -123,6 +130,14 @@ def reject_empty(ctx: click.Context, option: click.Parameter, values: tuple[str,
 )
 @setting_option(
     "--bootstrap-cluster", "bootstrap.cluster", "Which cluster of that vault, if it is ambiguous.", metavar="ID"
+)
+@setting_option("--standby", "bootstrap.standby", "Keep replaying that vault until promoted.", is_flag=True)
+@setting_option(
+    "--delay",
+    "bootstrap.delay_ms",
+    "Keep the standby this far behind, such as 1h.",
+    type=_duration_ms,
+    metavar="DURATION",
 )
 @setting_option("--advertise", "cluster.advertise", "Address that other servers connect to.", metavar="HOST[:PORT]")
 @setting_option("--http-port", "http.port", "Port for HTTP.", type=int)

@@ -201,6 +201,8 @@ class Bootstrap:
     key_file: str = file_name()
     passphrase_file: str = file_name()
     options_file: str = file_name()
+    standby: bool = False
+    delay_ms: int = integer(0, 0, 31_536_000_000)
 
 
 @dataclass(frozen=True, slots=True)
@@ -283,10 +285,19 @@ def load(path: Path | None, overrides: Mapping[str, Any] | None = None) -> Setti
         raise BadSetting("cluster.enabled: found false, but cluster.join has a token; allowed: true")
     if not settings.bootstrap.vault and settings.bootstrap != Bootstrap():
         raise BadSetting("bootstrap.vault: found nothing; allowed: a URL, because other bootstrap settings are set")
+    _check_standby(settings.bootstrap, settings.cluster)
     _check_ports(settings)
     _check_peers(settings.cluster)
     _check_addresses(settings.http)
     return settings
+
+
+def _check_standby(bootstrap: Bootstrap, cluster: Cluster) -> None:
+    if bootstrap.delay_ms and not bootstrap.standby:
+        raise BadSetting("bootstrap.standby: found false; allowed: true, because bootstrap.delay_ms is set")
+    for name in ("join", "peers", "as_new_cluster"):
+        if bootstrap.standby and getattr(cluster, name):
+            raise BadSetting(f"bootstrap.standby and cluster.{name} are both set; set only one of them")
 
 
 def _check_peers(cluster: Cluster) -> None:

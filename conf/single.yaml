@@ -221,6 +221,10 @@ bootstrap:
   key_file: ""
   passphrase_file: ""
   options_file: ""
+  # Keep replaying the vault, and serve no queries until `rewinddb standby promote` (docs/standby.md).
+  standby: false
+  # How far a standby stays behind the cluster.
+  delay_ms: 0
 
 # When alert targets are notified (docs/alerts.md).
 alerts:

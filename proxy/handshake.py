@@ -25,6 +25,7 @@ from typing import Any, Final, Protocol
 
 import orjson
 
+MAGIC_BYTES: Final = 4
 MAGIC_V0_1: Final = 0x3F61BA36
 MAGIC_V0_2: Final = 0x723081E1
 MAGIC_V0_3: Final = 0x5F75E83E
@@ -215,11 +216,7 @@ class Handshake:
         return events
 
     def _refused(self, failure: _HandshakeError, events: list[HandshakeEvent]) -> list[HandshakeEvent]:
-        if self._uses_json_errors:
-            body = {"error": failure.message, "error_code": failure.code, "success": False}
-            events.append(orjson.dumps(body) + b"\0")
-        else:
-            events.append(b"ERROR: " + failure.message.encode() + b"\n\0")
+        events.append(_encode_error(failure.message, failure.code, self._uses_json_errors))
         events.append(HandshakeFailed(failure.message))
         self._step = _no_step
         self._data = b""
@@ -421,6 +418,17 @@ class Handshake:
     def _check_nonce(self, nonce: str) -> None:
         if not hmac.compare_digest(nonce.encode(), self._nonce.encode()):
             raise _HandshakeError(20, "Other error")
+
+
+def refusal_for(magic: bytes, message: str) -> bytes:
+    """Returns the response with which a server that accepts no client answers its first bytes."""
+    return _encode_error(message, 0, int.from_bytes(magic, "little") == MAGIC_V1_0)
+
+
+def _encode_error(message: str, code: int, as_json: bool) -> bytes:
+    if as_json:
+        return orjson.dumps({"error": message, "error_code": code, "success": False}) + b"\0"
+    return b"ERROR: " + message.encode() + b"\n\0"
 
 
 def _no_step() -> list[HandshakeEvent] | None:

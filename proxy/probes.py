@@ -57,10 +57,10 @@ class _ClosingFactory(WrappingFactory):
         super().doStop()  # type: ignore[no-untyped-call]
 
 
-def probes_site(path: str, reactor: Any) -> Any:
+def probes_site(root: resource.Resource, reactor: Any) -> Any:
     """The factory for the web port of a server that has no cluster yet."""
     make_site: Any = server.Site
     make_factory: Any = _ClosingFactory
-    site = make_site(ProbesOnly(path), reactor=reactor)
+    site = make_site(root, reactor=reactor)
     site.noisy = False
     return make_factory(site)

@@ -59,9 +59,8 @@ class Bootstrapper:
 
         After a failure, backs off and returns None.
         """
-        self._discard_staged()
         self._say(f"No server has data. Checking for backups in {self._url} ...")
-        code = await self._run_child()
+        code = await self.run_child(WORKER_MODULE)
         if code == 0:
             return self._staging.exists()
         delay_s = self._backoff.next_delay_s()
@@ -84,10 +83,12 @@ class Bootstrapper:
         for path in self._staging.parent.glob(f"{STAGING}*"):
             shutil.rmtree(path)
 
-    async def _run_child(self) -> int:
+    async def run_child(self, module: str) -> int:
+        """Runs a module that stages a data directory, relays its output, and returns its exit code."""
+        self._discard_staged()
         pipe = subprocess.PIPE
         child = self._child = subprocess.Popen(
-            [sys.executable, "-m", WORKER_MODULE], stdin=pipe, stdout=pipe, start_new_session=True
+            [sys.executable, "-m", module], stdin=pipe, stdout=pipe, start_new_session=True
         )
         assert child.stdin is not None and child.stdout is not None
         with suppress(BrokenPipeError):  # the exit code reports the failure

@@ -109,6 +109,8 @@ def restore_newest(
 
     latest = parse_recovery_target("latest", now_ms())
     _, made = retry_with_older_image(lambda without: plan_from_vault(vault, latest, without=without), restore, say)
+    for warning in made.indexes.warnings:
+        say(f"Warning: {warning}")
     rebuilt = made.rebuilt
     if rebuilt.log_index < (last := max((one.last_index for one in list_segments(vault)), default=0)):
         say(f"Warning: the vault's log has a gap; entries {rebuilt.log_index + 1} to {last} are not restored")
@@ -158,11 +160,15 @@ def _exit_with_parent() -> None:
     os.killpg(0, signal.SIGKILL)  # includes the worker processes
 
 
-def main() -> int:
-    """Must run as the leader of its own process group."""
+def receive_request() -> BootstrapRequest:
+    """Also makes this process exit with its parent. It must be the leader of its own process group."""
     request = msgspec.json.decode(sys.stdin.buffer.readline(), type=BootstrapRequest)
     threading.Thread(target=_exit_with_parent, daemon=True).start()
-    say = partial(print, flush=True)
+    return request
+
+
+def main() -> int:
+    request, say = receive_request(), partial(print, flush=True)
     try:
         restore_newest(bootstrap_vault_access(request.settings), request.settings.cluster, Path(request.staging), say)
     except RewindError as error:

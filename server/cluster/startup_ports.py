@@ -11,7 +11,7 @@ from twisted.internet.defer import Deferred, ensureDeferred, maybeDeferred
 from twisted.internet.error import CannotListenError
 from twisted.internet.protocol import Factory
 
-from rewinddb.conf.settings import Cluster, Http, Settings
+from rewinddb.conf.settings import Cluster, Driver, Http, Settings
 from rewinddb.server.cluster.links import cluster_certificate
 from rewinddb.server.host.ports import cannot_listen
 from rewinddb.server.host.tls import load_certificate
@@ -34,10 +34,18 @@ class StartupPorts:
         self.reactor = reactor
         self.say = say
 
-    def run(self, work: Coroutine[Deferred[Any], Any, T], cluster_factory: Factory | None = None) -> T:
+    def run(
+        self,
+        work: Coroutine[Deferred[Any], Any, T],
+        cluster_factory: Factory | None = None,
+        *,
+        driver_factory: Factory | None = None,
+        pages: Callable[[str], Any] | None = None,
+    ) -> T:
         """Runs `work` while the HTTP port answers health probes and `cluster_factory` serves the cluster port.
 
-        Raises StartupInterrupted or RewindError.
+        `pages` replaces the probes: it returns the root resource for a URL prefix. Raises StartupInterrupted or
+        RewindError.
         """
         cluster, http = self.settings.cluster, self.settings.http
         ports = []
@@ -45,12 +53,20 @@ class StartupPorts:
             if cluster_factory is not None:
                 tls = cluster_certificate(cluster.tls)
                 ports.append(self._listen("other servers", "cluster", cluster, tls, cluster_factory))
+            if driver_factory is not None:
+                driver = self.settings.driver
+                tls = load_certificate(driver.tls.certificate_file, driver.tls.key_file, driver.tls.ca_file)
+                ports.append(self._listen("drivers", "driver", driver, tls, driver_factory))
+                self.say(f"Refusing client driver connections on port {ports[-1].getHost().port}")
             if http.enabled:
-                from rewinddb.proxy.probes import probes_site  # Twisted's web server is slow to import
+                from rewinddb.proxy.probes import ProbesOnly, probes_site  # Twisted's web server is slow to import
 
                 tls = load_certificate(http.tls.certificate_file, http.tls.key_file, http.tls.ca_file)
                 path = "".join(f"/{part}" for part in http.path.split("/") if part)
-                ports.append(self._listen("HTTP", "http", http, tls, probes_site(path, self.reactor)))
+                site = probes_site((pages or ProbesOnly)(path), self.reactor)
+                ports.append(self._listen("HTTP", "http", http, tls, site))
+                if pages is not None:
+                    self.say(f"Serving health probes and metrics on port {ports[-1].getHost().port}")
             return self._until_done(work)
         finally:
             work.close()
@@ -80,7 +96,7 @@ class StartupPorts:
                 signal.signal(number, handler)
 
     def _listen(
-        self, description: str, section: str, section_settings: Cluster | Http, tls: Any, factory: Factory
+        self, description: str, section: str, section_settings: Cluster | Driver | Http, tls: Any, factory: Factory
     ) -> Any:
         try:
             if tls is None:

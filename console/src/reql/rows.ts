@@ -443,6 +443,7 @@ export interface ListedImage {
   rows: number;
   bytes: number;
   stored_bytes: number;
+  index_bytes: number;
   seconds: number;
   selection: string[];
   parent: string | null;
@@ -786,6 +787,7 @@ export interface TableConfigRow {
   indexes: string[];
   name: string;
   primary_key: string;
+  schema?: string;
   shards: ShardConfig[];
   write_acks: string;
   write_hook: WriteHookRow | null;
@@ -982,6 +984,7 @@ export interface VaultDocument {
   options_file: string;
   environment: Record<string, string>;
   options: Record<string, unknown>;
+  index_entries: boolean;
   required: boolean;
   pause: boolean;
   retention: Record<string, unknown> | null;

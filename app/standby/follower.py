@@ -1,0 +1,225 @@
+"""Keeps a standby's rows at the vault's newest state, or a delay behind it, and brings them to a recovery target.
+
+To the restore planner, the standby is a base backup at its position.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import replace
+from math import inf
+from typing import Final
+
+from rewinddb.app.standby.files import Position
+from rewinddb.app.standby.replayed_rows import ReplayedRows
+from rewinddb.app.standby.vault_watch import VaultWatch
+from rewinddb.backup.images.integrity import damaged_ancestor
+from rewinddb.backup.recovery.sources import vault_history
+from rewinddb.backup.vaults.history_choice import select_history
+from rewinddb.backup.vaults.manifest import ImageManifest
+from rewinddb.backup.vaults.plan import LogGap, NoBaseImage, ReplayPlan, plan_restore
+from rewinddb.backup.vaults.recovery_target import RecoveryTarget, plan_contiguous_replay, resolve_stop
+from rewinddb.backup.vaults.sealing import UnknownKey
+from rewinddb.backup.vaults.vault import NotInVault
+from rewinddb.backup.vaults.vault_contents import VaultContents, list_contents
+from rewinddb.model.clocks import MonotonicClock, WallClock
+from rewinddb.model.errors import RewindError, UnfitArchive
+from rewinddb.model.formatting import format_size, format_time
+
+ROUND_BYTES: Final = 64 << 20  # of segments that are replayed between two polls
+DELAY_STEPS: Final = 100  # a delayed standby advances in steps, because each one reads its current segment again
+MAX_STEP_S: Final = 20.0
+
+
+class Follower:
+    """The methods raise RewindError or OSError, and may then be called again.
+
+    Attributes:
+        is_restoring: a base backup is being loaded.
+    """
+
+    def __init__(
+        self,
+        watch: VaultWatch,
+        rows: ReplayedRows,
+        delay_ms: int,
+        say: Callable[[str], None],
+        seconds: MonotonicClock,
+        now_s: WallClock,
+    ) -> None:
+        self._watch = watch
+        self._rows = rows
+        self._delay_ms = delay_ms
+        self._say = say
+        self._seconds = seconds
+        self._now_s = now_s
+        self._step_due_s = -inf
+        self._sightings: deque[tuple[float, int]] = deque()  # (when, the last entry in the vault)
+        self._overdue_index = 0
+        self._idle: tuple[Position | None, int] = (None, 0)  # no entry follows this position up to this time
+        self.is_restoring = False
+
+    @property
+    def current_ms(self) -> int:
+        """The time up to which the rows are known to equal the cluster's."""
+        position = self._rows.position
+        if position is None:
+            return 0
+        idle_ms = [mark.time_ms for mark in self._watch.marks if mark.index == position.log_index]
+        time_ms = max([position.time_ms, *idle_ms, self._idle[1] if self._idle[0] == position else 0])
+        return min(time_ms, int(1000 * (self._now_s() - self._watch.quiet_s)))  # the cluster's clock may be ahead
+
+    def advance(self, until: int | None = None) -> bool:
+        """Polls the vault and does a round of work. Returns whether more is due.
+
+        With `until`, it ignores the delay and works toward that entry.
+        """
+        watch, position = self._watch, self._rows.position
+        watch.poll(position)
+        if position is None or position.cluster_id != watch.archive.cluster_id:
+            self._restore(until)
+            return True
+        if position.purge_index > position.clean_index:
+            self._say("The cluster has purged erased rows, so the standby replaces its files")
+            self._restore(until)
+            return True
+        plan = plan_contiguous_replay(_as_image(position), watch.segments, until)
+        is_delayed = until is None and self._delay_ms > 0
+        if not plan.replays and position.log_index < (until or watch.last_index or 0):
+            self._apply_erasures(position.log_index)
+            self._bridge_gap(position, until)
+            return True
+        self._apply_erasures(position.log_index if is_delayed else plan.last_index)
+        has_more = self._replay_delayed(plan) if is_delayed else self._replay(plan, until)
+        self._rows.save_if_due()
+        return has_more or self._position.purge_index > self._position.clean_index
+
+    def resolve(self, target: RecoveryTarget) -> int | None:
+        """Returns the log index of a target, or None if the standby has passed it."""
+        watch, position, contents = self._watch, self._rows.position, self._contents()
+        stop, images = resolve_stop(contents, target, watch.read), _usable(contents)
+        if position is not None and position.cluster_id == watch.archive.cluster_id:
+            if stop.index is not None and stop.index < position.log_index:
+                return None
+            if stop.time_ms is not None and stop.time_ms < position.time_ms:
+                return None
+            images.append(_as_image(position))
+        plan = plan_restore(images, contents.segments, stop, contents.marks)
+        if plan.until_ms is None:
+            return plan.last_index
+        for step in plan.replays:
+            if step.segment.last_ms > plan.until_ms:
+                entries = watch.read(replace(plan, replays=(step,)))
+                return max((entry[0] for entry in entries), default=step.first_index - 1)
+        return plan.last_index
+
+    @property
+    def _position(self) -> Position:
+        assert self._rows.position is not None
+        return self._rows.position
+
+    def _apply_erasures(self, reached_index: int) -> None:
+        """Those up to `reached_index` are left to their own entries, which need no scan of the tables."""
+        erased, position = self._watch.erased, self._position
+        if position.erased_index > max(erased.last_index, position.log_index):
+            raise UnfitArchive(f"The erasure list in {self._watch.vault.url} is incomplete.", "Its server repairs it.")
+        if erased.last_index > max(position.erased_index, reached_index):
+            self._rows.erase(erased)
+
+    def _replay_delayed(self, plan: ReplayPlan) -> bool:
+        """An entry is due by its timestamp, or once it has been in the vault for the delay: its clock may be wrong."""
+        now_s, delay_s, due_ms = self._seconds(), self._delay_ms / 1000, self._due_ms()
+        if now_s < self._step_due_s:
+            return False
+        self._sightings.append((now_s, plan.last_index))
+        while self._sightings[0][0] <= now_s - delay_s:
+            self._overdue_index = self._sightings.popleft()[1]
+        last_due = max((step.last_index for step in plan.replays if step.segment.first_ms <= due_ms), default=0)
+        if self._replay(replace(self._plan_until(last_due), until_ms=due_ms)):
+            return True
+        if self._replay(self._plan_until(self._overdue_index)):
+            return True
+        if self._position.log_index < plan.last_index:
+            self._idle = (self._position, due_ms)
+        self._step_due_s = now_s + min(delay_s / DELAY_STEPS, MAX_STEP_S)
+        return False
+
+    def _plan_until(self, log_index: int) -> ReplayPlan:
+        position = self._position
+        return plan_contiguous_replay(_as_image(position), self._watch.segments, max(log_index, position.log_index))
+
+    def _replay(self, plan: ReplayPlan, until: int | None = None) -> bool:
+        """Replays the start of a plan. Returns whether more is due."""
+        count = size = 0
+        while count < len(plan.replays) and size < ROUND_BYTES:
+            size += plan.replays[count].segment.stored_bytes
+            count += 1
+        if not count:
+            return False
+        part = replace(plan, replays=plan.replays[:count])
+        try:
+            self._rows.replay(self._watch.read(part), plan.last_index)
+        except (UnfitArchive, NotInVault) as error:
+            if isinstance(error, UnknownKey):
+                raise
+            self._apply_erasures(self._position.log_index)
+            self._restore(until, error)
+            return True
+        return part.last_index == self._position.log_index < (until or plan.last_index)
+
+    def _bridge_gap(self, position: Position, until: int | None) -> None:
+        self._watch.invalidate()
+        self._watch.poll(position)  # a listing can miss both a merged segment and its parts
+        if not self._plan_until(position.log_index + 1).replays:
+            gap = LogGap(
+                f"The vault lacks the log after entry {position.log_index}.",
+                "The standby continues from the next base backup. Take one with `rewinddb backup`.",
+            )
+            self._restore(until, gap)
+
+    def _restore(self, until: int | None, obstacle: RewindError | None = None) -> None:
+        """Restores the newest base backup that is due, or else the oldest. It must lie beyond any `obstacle`."""
+        contents, watch = self._contents(), self._watch
+        after = -1 if obstacle is None else self._position.log_index
+        failure = obstacle or NoBaseImage(
+            f"{watch.vault.url} holds no intact base backup of the whole server.", "Take one with `rewinddb backup`."
+        )
+        while images := [one for one in _usable(contents) if after < one.log_index <= (until or inf)]:
+            due = [one for one in images if until or not self._delay_ms or one.time_ms <= self._due_ms()]
+            image = due[-1] if due else images[0]
+            self._say(
+                f"{f'{obstacle.message} ' if obstacle else ''}Restoring the base backup {image.image} of "
+                f"{format_time(image.time_ms)} from {watch.vault.url}: {format_size(image.restore_bytes)}"
+            )
+            try:
+                return self._load(contents, image)
+            except (UnfitArchive, NotInVault) as error:
+                if isinstance(error, UnknownKey) or (damaged := damaged_ancestor(image, error)) is None:
+                    raise
+                self._say(f"Warning: {error.message}")
+                contents, failure = contents.without([damaged]), error
+        raise failure
+
+    def _load(self, contents: VaultContents, image: ImageManifest) -> None:
+        source = vault_history(self._watch.vault, contents).source(ReplayPlan(image, (), None))
+        self._sightings.clear()
+        self._overdue_index, self._step_due_s, self.is_restoring = 0, -inf, True
+        try:
+            self._rows.restore(source, self._watch.erased.last_index, self._say)
+        finally:
+            self.is_restoring = False
+
+    def _contents(self) -> VaultContents:
+        return select_history(list_contents(self._watch.vault))
+
+    def _due_ms(self) -> int:
+        return int(1000 * self._now_s()) - self._delay_ms
+
+
+def _usable(contents: VaultContents) -> list[ImageManifest]:
+    return [one for one in contents.images if one.is_whole_server and one.image not in contents.damage]
+
+
+def _as_image(at: Position) -> ImageManifest:
+    return ImageManifest("standby", at.cluster_id, at.log_index, at.raft_term, at.time_ms, 0, 0, "", (), (), ())

@@ -1,0 +1,33 @@
+"""Keeps a data directory from changing between standby and ordinary server in any way but a promotion."""
+
+from __future__ import annotations
+
+from rewinddb.app.standby.files import StandbyFiles
+from rewinddb.conf.settings import Bootstrap
+from rewinddb.model.errors import BadSetting
+from rewinddb.server.host.data_directory import DataDirectory
+
+
+def is_standby(settings: Bootstrap, directory: DataDirectory) -> bool:
+    """Raises BadSetting if the settings contradict the directory. A promoted standby may keep its settings."""
+    has_files = StandbyFiles(directory.path).path.exists()
+    if settings.standby and directory.has_cluster and not has_files:
+        raise BadSetting(
+            f"{directory.path} holds the data of an ordinary server, which cannot become a standby.",
+            "Give the standby an empty data directory.",
+        )
+    if has_files and not directory.has_cluster and not settings.standby:
+        raise BadSetting(
+            f"{directory.path} belongs to a standby.",
+            "Start it with --bootstrap-vault and --standby. To serve its data, then run `rewinddb standby promote`.",
+        )
+    return settings.standby and not directory.has_cluster
+
+
+def finish_promotion(directory: DataDirectory) -> None:
+    """Call when a server has become ready. Does nothing unless it was a standby until now."""
+    files = StandbyFiles(directory.path)
+    if files.path.exists() and not files.promoted.exists():
+        files.delete_rows()
+        files.checkpoint.write(None)
+        files.promoted.touch(mode=0o600)

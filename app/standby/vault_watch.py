@@ -1,0 +1,128 @@
+"""A standby's view of its vault: the current cluster, the end of its log, its erasures, and its signs of life.
+
+A poll lists only the log from the standby's position on. The whole vault is surveyed rarely, unless it has gone quiet,
+as it does when a successor has replaced the cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+from math import inf
+from typing import Final
+
+from rewinddb.app.new_cluster.bootstrap_job import QUIET_S
+from rewinddb.app.standby.files import Position
+from rewinddb.backup.recovery.erased_rows import hide_in_entries
+from rewinddb.backup.recovery.log_entries import LogEntry, read_entries
+from rewinddb.backup.vaults.access import VaultAccess, file_fingerprints, open_vault
+from rewinddb.backup.vaults.erasure_list import ERASURES, read_erasures
+from rewinddb.backup.vaults.histories import find_histories
+from rewinddb.backup.vaults.history_choice import AmbiguousHistory, describe_fork
+from rewinddb.backup.vaults.lease import list_tokens
+from rewinddb.backup.vaults.lineage import ClusterArchive, current_archive, list_cluster_archives
+from rewinddb.backup.vaults.manifest import SliceName
+from rewinddb.backup.vaults.plan import IdleMark, NoBaseImage, ReplayPlan
+from rewinddb.backup.vaults.vault import LABEL, Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault_contents import is_truncated, list_marks, list_segments, read_segment
+from rewinddb.model.clocks import MonotonicClock
+from rewinddb.model.erasure import ErasureList
+from rewinddb.model.errors import UnfitArchive
+
+SURVEY_INTERVAL_S: Final = 900.0
+QUIET_SURVEY_INTERVAL_S: Final = 30.0
+
+
+class VaultWatch:
+    """The attributes are those of the last successful `poll`.
+
+    Attributes:
+        changes: how often the vault was seen to have changed.
+        quiet_s: for how long it is known to have been unchanged. No clocks of different machines are compared.
+    """
+
+    vault: Vault
+    archive: ClusterArchive
+
+    def __init__(self, access: VaultAccess, cluster: str, seconds: MonotonicClock) -> None:
+        self.access = access
+        self._cluster = cluster
+        self._seconds = seconds
+        self._fingerprints: object = None
+        self._erasure_names: object = None
+        self._signs_of_life: object = None
+        self._surveyed_s = self._changed_s = -inf
+        self.archives: Sequence[ClusterArchive] = ()
+        self.segments: Sequence[SliceName] = ()
+        self.marks: Sequence[IdleMark] = ()
+        self.erased = ErasureList(())
+        self.last_index: int | None = None
+        self.changes = 0
+        self.quiet_s = 0.0
+
+    def invalidate(self) -> None:
+        """Makes the next poll survey the whole vault."""
+        self._surveyed_s = -inf
+
+    def poll(self, position: Position | None) -> None:
+        """Raises RewindError."""
+        began_s, fingerprints = self._seconds(), file_fingerprints(self.access)
+        interval_s = QUIET_SURVEY_INTERVAL_S if self.quiet_s >= QUIET_S else SURVEY_INTERVAL_S
+        if began_s - self._surveyed_s >= interval_s or fingerprints != self._fingerprints:
+            self._survey(position)
+            self._surveyed_s, self._fingerprints = began_s, fingerprints
+        vault = self.vault
+        marks, tokens = list_marks(vault), list_tokens(vault)  # before the log, so that no mark points past its end
+        segments = self._list_log(0 if position is None else position.log_index)
+        if (names := vault.names(ERASURES)) != self._erasure_names:
+            self.erased, self._erasure_names = ErasureList(read_erasures(vault)), names
+        if (vault.label() or {}).get("cluster_id") != self.archive.cluster_id:  # an empty mount point lists nothing
+            raise self._missing(self.archive.cluster_id)
+        if histories := find_histories((), segments, partial(read_segment, vault)):
+            raise AmbiguousHistory(
+                describe_fork(histories), "Restore one of them with `rewinddb restore --history ID`."
+            )
+        self.marks, self.segments = marks, segments
+        self.last_index = max([0, *(one.last_index for one in segments), *(one.index for one in marks)])
+        if (signs := (vault.url, self.last_index, marks, tokens)) != self._signs_of_life:
+            self._signs_of_life, self._changed_s = signs, self._seconds()
+            self.changes += 1
+        self.quiet_s = max(began_s - self._changed_s, 0)
+
+    def read(self, plan: ReplayPlan) -> Iterator[LogEntry]:
+        return hide_in_entries(self.erased, read_entries(self.vault, plan))
+
+    def _survey(self, position: Position | None) -> None:
+        url = self.access.url
+        archives = list_cluster_archives(url, self._open_at)
+        for unknown in (one for one in archives if not one.has_label):
+            raise UnfitArchive(f"{unknown.url} has no readable {LABEL} that identifies its cluster.")
+        if position is not None and all(one.cluster_id != position.cluster_id for one in archives):
+            raise self._missing(position.cluster_id)
+        archive = current_archive(archives, url, self._cluster)
+        if archive is None:
+            raise NoBaseImage(f"There is no vault at {url}.", "Check the URL, and that its volume is mounted.")
+        self.vault, self.archive, self.archives = self._open_at(archive.url), archive, archives
+        self.segments, self._erasure_names = (), None
+
+    def _list_log(self, log_index: int) -> list[SliceName]:
+        """Lists from the segment that has the entry, or everything if that segment was merged or deleted."""
+
+        def holders(segments: Sequence[SliceName]) -> list[int]:
+            return [one.first_index for one in segments if one.first_index - 1 <= log_index <= one.last_index]
+
+        first_index = min(holders(self.segments), default=0)
+        segments = list_segments(self.vault, first_index)
+        if first_index and first_index not in holders(segments):
+            segments = list_segments(self.vault)
+        return [one for one in segments if not is_truncated(one)]
+
+    def _open_at(self, url: str) -> Vault:
+        return open_vault(replace(self.access, url=url))
+
+    def _missing(self, cluster_id: str) -> VaultUnavailable:
+        return VaultUnavailable(
+            f"{self.access.url} does not hold the cluster {cluster_id}, which this standby follows.",
+            "Check that its volume is mounted. To follow another cluster, start with an empty data directory.",
+        )

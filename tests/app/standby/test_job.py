@@ -1,0 +1,317 @@
+"""A standby follows a random history through whatever happens to its vault, and stages exactly the model's state."""
+
+import fcntl
+import os
+import secrets
+import shutil
+from contextlib import closing, contextmanager
+
+import msgspec
+import pytest
+
+from rewinddb.app.standby import control, follower
+from rewinddb.app.standby.files import Request, StandbyFiles
+from rewinddb.app.standby.job import StandbyJob
+from rewinddb.backup.images import index_entries
+from rewinddb.backup.images.expire import expire
+from rewinddb.backup.images.purge import purge_before
+from rewinddb.backup.service.erasure.member import PURGE_KEY, PURGES
+from rewinddb.backup.vaults.lineage import cluster_location
+from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment, merged_name
+from rewinddb.backup.vaults.plan import IdleMark
+from rewinddb.backup.vaults.retention import RetentionPolicy
+from rewinddb.backup.vaults.vault_contents import list_segments, mark_name
+from rewinddb.conf.settings import Bootstrap
+from rewinddb.model.documents import put_effect
+from rewinddb.model.effect import encode
+from rewinddb.model.errors import DiskFull
+from rewinddb.model.formatting import format_time
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.os_calls import locked_directory
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+from rewinddb.storage.rocks import RocksEngine
+from tests.backup.chain_history import BASE
+from tests.backup.indexed_history import IndexedHistory
+from tests.backup.random_history import CLUSTER
+from tests.backup.vault_kit import OfflineVault, corrupt_object, no_progress, objects
+
+
+class Crash(BaseException):
+    pass
+
+
+class Site:
+    """A cluster's history and vault, and a standby. Each entry takes a second, on both clocks."""
+
+    def __init__(self, folder, seed):
+        self.folder, self.history = folder, IndexedHistory(folder / "history", seed)
+        self.vault = OfflineVault((folder / "vault").as_uri())
+        self.vault.claim(CLUSTER, 1)
+        self.first = self.history.back_up(self.vault)
+        (folder / "data").mkdir()
+        self.files = StandbyFiles(folder / "data")
+        self.files.create()
+        self.lines, self.job, self.slept_s, self.on_sleep = [], None, 0, lambda: None
+
+    def seconds(self):
+        return self.history.last_index + self.slept_s
+
+    def sleep(self, seconds):
+        self.slept_s += seconds
+        self.on_sleep()
+
+    def start(self, delay_s=0):
+        if self.job is not None:
+            self.job.close()
+        settings = Bootstrap(self.vault.url, standby=True, delay_ms=1000 * delay_s)
+        clocks = {"seconds": self.seconds, "now_s": self.seconds, "sleep": self.sleep}
+        self.job = StandbyJob(settings, self.files, self.lines.append, **clocks)
+
+    def follow(self):
+        self.history.ship(self.vault)
+        assert any(self.job.step() for _ in range(100))
+        return self.status()
+
+    def status(self):
+        with locked_directory(self.files.path):
+            return control.read_status(self.files)
+
+    @property
+    def restores(self):
+        return sum("Restoring the base backup" in line for line in self.lines)
+
+    @contextmanager
+    def requesting(self, to):
+        with self.files.request.open("wb", buffering=0) as file:
+            file.write(msgspec.json.encode(Request(secrets.token_hex(4), to)))
+            fcntl.flock(file, fcntl.LOCK_EX)
+            yield file
+
+    def refusal(self, to=None):
+        with self.requesting(to):
+            assert self.job.step() is not None and self.files.promotion.read() is None
+        return self.files.refusal.read()
+
+    def promote(self, to=None, log_index=None):
+        before = objects(self.vault)
+        with self.requesting(to):
+            assert self.job.step() is None, self.lines
+        assert objects(self.vault) == before
+        self.history.check_directory(self.folder / "data/staging/rows", log_index or self.history.last_index)
+
+    def compact(self):
+        if len(parts := list_segments(self.vault)[-3:]) > 1:
+            entries = self.history.log[parts[0].first_index - 1 : parts[-1].last_index]
+            self.vault.put(merged_name(parts).name, encode_segment(ArchivedSegment(CLUSTER, entries)))
+            self.vault.delete_many(part.name for part in parts)
+
+    def purge(self, log_index):
+        image = self.history.back_up(self.vault, limit=0)
+        self.follow()
+        purge_before(self.vault, image.image, no_progress)
+        self.history.write(put_effect(PURGES.name, PURGE_KEY, {"log_index": log_index, "members": [1]}))
+
+    def mark(self):
+        self.vault.put(mark_name(IdleMark(self.history.last_index, int(1000 * self.seconds()))), b"")
+
+    def close(self):
+        self.job.close()
+        self.history.close()
+
+
+@pytest.fixture
+def seed():
+    return 0
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch, seed):
+    monkeypatch.setattr(index_entries, "MIN_ROWS", 0)
+    monkeypatch.setattr(follower, "ROUND_BYTES", 1000)
+    with closing(Site(tmp_path, seed)) as site:
+        monkeypatch.setattr(control, "wall_seconds", site.seconds)
+        site.start()
+        yield site
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(6))
+def test_standby_equals_the_model_after_random_events(site, seed):
+    history, vault, rng, delay_s = site.history, site.vault, site.history.rng, 20 * (seed % 2)
+    site.start(delay_s)
+    events = [
+        site.compact,
+        lambda: site.start(delay_s),
+        lambda: history.define("plain", "multi"),
+        lambda: history.erase(vault, rng.randrange(400)),
+        lambda: site.purge(history.erase(vault, rng.randrange(400))),
+        lambda: (history.back_up(vault, limit=0), expire(vault, RetentionPolicy(keep_images=1), 1 << 40)),
+    ]
+    for _ in range(10):
+        history.churn()
+        history.ship(vault)
+        rng.choice(events)()
+        history.put([1])
+        status = site.follow()
+        assert status.healthy and status.log_index >= history.last_index - delay_s, site.lines
+    target = rng.randint(status.log_index, history.last_index)
+    site.promote(f"index:{target}", target)
+
+
+def test_delayed_standby_starts_from_the_oldest_backup_and_stays_behind(site):
+    history = site.history
+    history.back_up(site.vault, limit=0)
+    site.start(delay_s=10)
+    assert site.follow().log_index == site.first.log_index
+    for number in range(20):
+        history.put([number])
+    status = site.follow()
+    assert (status.log_index, status.lag_seconds) == (history.last_index - 10, 10)
+    assert site.refusal().is_usage_error
+    for passed in (f"index:{status.log_index - 1}", format_time(1000 * status.log_index - 1)):
+        assert f"rewinddb restore --to {passed} --vault {site.vault.url} --data-dir" in site.refusal(passed).hint
+    assert "is not there" in site.refusal(f"index:{history.last_index + 1}").message
+    site.promote(format_time(1000 * status.log_index + 2500), status.log_index + 2)
+
+
+def test_entry_from_the_future_holds_a_standby_back_only_for_its_delay(site):
+    site.start(delay_s=10)
+    site.history.time_ms = lambda index: 1 << 40
+    written = site.history.put([1])
+    assert site.follow().log_index < written
+    site.sleep(10)
+    assert site.follow().log_index == written
+
+
+def test_erasures_apply_at_once_and_again_at_the_promotion(site):
+    site.start(delay_s=1000)
+    site.follow()
+    target = site.history.put([1, 2])
+    site.history.erase(site.vault, 1)
+    assert site.follow().log_index < target
+    with CheckpointReader(site.files.path / site.files.checkpoint.read().directory) as saved:
+        assert saved.get_many(BASE, [primary_key_bytes(1)]) == [None]
+    site.history.erase(site.vault, 3)  # its entry never reaches the vault
+    site.promote(f"index:{target}", target)
+
+
+@pytest.mark.parametrize("delay_s", [0, 1000])
+def test_purge_replaces_every_file(site, delay_s):
+    site.start(delay_s)
+    site.follow()
+    site.purge(site.history.erase(site.vault, 1))
+    shutil.copytree(site.files.path, site.folder / "links", copy_function=os.link)  # no inode is reused
+    assert site.follow().healthy and site.restores == 2
+    old, new = ({one.stat().st_ino for one in (site.folder / name).rglob("*.sst")} for name in ("links", "data"))
+    assert old and old.isdisjoint(new)
+    site.start(delay_s)
+    assert site.follow().healthy and site.restores == 2
+
+
+@pytest.mark.parametrize("harm", [OfflineVault.delete, corrupt_object])
+def test_standby_fails_at_a_gap_until_a_backup_bridges_it(site, harm):
+    reached = site.follow().log_index
+    for number in range(2):
+        site.history.put([number])
+        site.history.ship(site.vault)
+    harm(site.vault, list_segments(site.vault)[-2].name)
+    status = site.follow()
+    assert (status.state, status.log_index) == ("failing", reached)
+    site.refusal()
+    site.history.back_up(site.vault, limit=0)
+    assert site.follow().healthy and site.restores == 2
+    site.promote()
+
+
+def test_damaged_backup_is_passed_over(site):
+    corrupt_object(site.vault, site.history.back_up(site.vault, limit=0).blocks[0].name)
+    assert site.follow().healthy and site.restores == 2
+    site.promote()
+
+
+def test_missing_or_foreign_vault_costs_no_rows(site):
+    site.follow()
+    aside = (site.folder / "vault").rename(site.folder / "aside")
+    assert site.follow().state == "failing"
+    site.vault.claim("other", 1)
+    assert site.follow().state == "failing" and CLUSTER in site.refusal().message
+    shutil.rmtree(site.folder / "vault")
+    aside.rename(site.folder / "vault")
+    site.history.churn()
+    assert site.follow().healthy and site.restores == 1
+
+
+def test_forked_log_stops_the_standby(site):
+    site.follow()
+    at = site.history.put([1])
+    site.follow()
+    site.vault.put(SliceName(at, at, 5, 5).name, encode_segment(ArchivedSegment(CLUSTER, [(at, 9, 0, encode([], 5))])))
+    assert "Two servers" in site.follow().detail and "Two servers" in site.refusal().message
+
+
+def test_batch_that_is_written_in_part_is_discarded(site, monkeypatch):
+    site.follow()
+    site.history.put(range(200, 400))
+    site.history.put(range(200))
+    write, calls = RocksEngine.write, iter([True, False])
+
+    def failing(*arguments):
+        if not next(calls, True):
+            raise DiskFull("No space.")
+        write(*arguments)
+
+    monkeypatch.setattr(RocksEngine, "write", failing)
+    assert site.follow().state == "failing"
+    site.promote()
+
+
+def test_only_a_standby_that_follows_is_healthy(site, monkeypatch):
+    assert site.status().state == "restoring" and site.follow().healthy
+    assert control.read_status(site.files).state == "stopped"
+    site.sleep(100)
+    assert (site.status().state, site.follow().state) == ("lagging", "lagging")
+    site.mark()
+    assert site.follow().lag_seconds == 0 and site.status().healthy
+    monkeypatch.setattr(control, "boot_seconds", lambda: site.files.status.read().reported_s + 100)
+    assert site.status().state == "failing"
+
+
+def test_promotion_needs_a_quiet_vault_and_counts_the_time_before_the_request(site):
+    site.follow()
+    site.on_sleep = lambda: site.slept_s == 10 and site.mark()
+    assert "still writing" in site.refusal().message and site.follow().healthy
+    site.sleep(15)
+    site.promote()
+    assert site.slept_s == 25
+
+
+def test_promotion_is_refused_beside_another_promoted_standby(site):
+    (site.folder / "vault/vault.json").unlink()
+    site.vault.claim("a" * 8, 1)
+    OfflineVault(cluster_location(site.vault.url, "b" * 8, "a" * 8)).claim("b" * 8, 1000 * site.seconds())
+    assert "bbbbbbbb is still writing" in site.refusal().message
+
+
+def test_request_ends_with_its_sender(site):
+    with site.requesting(None) as file:
+        site.on_sleep = file.close
+        site.job.step()
+    site.sleep(20)
+    assert site.follow().state == "following" and site.files.promotion.read() is None
+
+
+@pytest.mark.parametrize("step", ["replayed_rows.LogReplay", "job.create_log", "job.paused_notices"])
+def test_promotion_is_completed_after_a_crash(site, monkeypatch, step):
+    def crash(*_):
+        raise Crash
+
+    site.follow()
+    target = site.history.put([1])
+    site.history.churn()
+    site.history.ship(site.vault)
+    with monkeypatch.context() as patch, site.requesting(f"index:{target}"), pytest.raises(Crash):
+        patch.setattr(f"rewinddb.app.standby.{step}", crash)
+        site.job.step()
+    site.start()
+    assert site.job.step() is None
+    site.history.check_directory(site.folder / "data/staging/rows", target)
