@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import time
+from functools import partial
 from typing import Any, Final
 
 from rewinddb.backup.images.capture import capture as capture_image
@@ -46,6 +47,7 @@ from rewinddb.backup.vault_requests import (
 )
 from rewinddb.backup.vaults import holds
 from rewinddb.backup.vaults.access import claim_if_new, open_vault
+from rewinddb.backup.vaults.concurrent_deletion import repeat_after_deletions
 from rewinddb.backup.vaults.copying import copy_vault
 from rewinddb.backup.vaults.erasure_list import read_erasures
 from rewinddb.backup.vaults.inventory import VaultListing, list_vault
@@ -143,9 +145,8 @@ def find_deleted(request: FindDeleted, pipe: SimplePipe) -> list[str]:
 
 def expire(request: ExpireImages, pipe: SimplePipe) -> DeletionReport:
     with writing_to(request.vault.open(), request.writer) as vault:
-        result = apply_retention(
-            vault, request.retention, request.now_ms, request.dry_run, request.running_since_ms, progress_reporter(pipe)
-        )
+        options = (request.retention, request.now_ms, request.dry_run, request.running_since_ms)
+        result = repeat_after_deletions(vault, partial(apply_retention, vault, *options, progress_reporter(pipe)))
     return DeletionReport(
         images=list(result.expiry.images),
         slices=len(result.expiry.segments),
@@ -159,7 +160,8 @@ def delete(request: DeleteImages, pipe: SimplePipe) -> DeletionReport:
     with writing_to(request.vault.open(), request.writer) as vault:
         images = _selected_images(vault, request)
         progress = progress_reporter(pipe)
-        consolidated = delete_images(vault, images, request.retention, request.now_ms, request.dry_run, progress)
+        work = partial(delete_images, vault, images, request.retention, request.now_ms, request.dry_run, progress)
+        consolidated = repeat_after_deletions(vault, work)
     return DeletionReport(images=images, consolidated=consolidated, dry_run=request.dry_run)
 
 
@@ -173,29 +175,37 @@ def hold(request: SetHolds, pipe: SimplePipe) -> HoldReport:
 
 def verify(request: VerifyVault, pipe: SimplePipe) -> VerifySummary:
     vault = request.writer.attach(request.vault.open())  # without the lease, it checks but records nothing
-    return verify_vault(vault, request.depth, progress_reporter(pipe), request.scratch, request.part).summary()
+    work = partial(verify_vault, vault, request.depth, progress_reporter(pipe), request.scratch, request.part)
+    return repeat_after_deletions(vault, work, lambda report: report.problems).summary()
 
 
 def drill(request: RunDrill, pipe: SimplePipe) -> DrillReport:
     from rewinddb.backup.recovery.drill import drill as run_drill  # loads all ReQL terms, which takes 0.3 s
 
-    return run_drill(request.writer.attach(request.vault.open()), request.scratch, progress_reporter(pipe))
+    vault = request.writer.attach(request.vault.open())
+    work = partial(run_drill, vault, request.scratch, progress_reporter(pipe))
+    return repeat_after_deletions(vault, work, lambda report: report.problems)
 
 
 def synthesise(request: SynthesiseImage, pipe: SimplePipe) -> ImageSummary:
     with writing_to(request.vault.open(), request.writer) as vault:
-        manifest = synthesise_image(vault, request.scratch, image_name, request.server_version, progress_reporter(pipe))
-    return summarize_image(manifest)
+        work = partial(
+            synthesise_image, vault, request.scratch, image_name, request.server_version, progress_reporter(pipe)
+        )
+        return summarize_image(repeat_after_deletions(vault, work))
 
 
 def consolidate(request: ConsolidateImages, pipe: SimplePipe) -> ConsolidationReport:
     with writing_to(request.vault.open(), request.writer) as vault:
-        return ConsolidationReport(list(map(summarize_image, consolidate_chains(vault, progress_reporter(pipe)))))
+        images = repeat_after_deletions(vault, partial(consolidate_chains, vault, progress_reporter(pipe)))
+    return ConsolidationReport(list(map(summarize_image, images)))
 
 
 def sync(request: SyncVault, pipe: SimplePipe) -> SyncReport:
     with writing_to(request.to.open(), request.writer) as target:
-        copied = copy_vault(request.vault.open(), target, progress_reporter(pipe), None, request.running_since_ms)
+        source = request.vault.open()
+        work = partial(copy_vault, source, target, progress_reporter(pipe), None, request.running_since_ms)
+        copied = repeat_after_deletions(source, work, lambda result: result.problems)
     return SyncReport(copied.images, copied.objects, copied.bytes, list(copied.problems))
 
 

@@ -262,12 +262,13 @@ def verify(depth: str, part: str | None, **flags: Any) -> None:
     """Check the integrity of base backups and the archived log."""
 
     def run_locally(opened: OpenedVault, progress: RestoreProgressBar) -> object:
-        from rewinddb.backup.recovery.verify import verify as run_verification
+        from rewinddb.backup import vault_jobs
+        from rewinddb.backup.vault_requests import VerifyVault
 
         with tempfile.TemporaryDirectory(prefix="rewinddb-verify-") as scratch:
-            return run_verification(
-                OfflineTool().attach(opened.vault), depth, progress, Path(scratch) / "rows", fraction
-            ).summary()
+            vault, rows = VaultRef(opened.access), Path(scratch) / "rows"
+            request = VerifyVault(vault=vault, writer=OfflineTool(), depth=depth, part=fraction, scratch=rows)
+            return vault_jobs.verify(request, _ProgressPipe(progress))
 
     task = VaultTask("verify", flags)
     with task.output.errors():
@@ -302,10 +303,12 @@ def drill(**flags: Any) -> None:
     """Test a restore: restore the latest state into a temporary directory, check it, and report the recovery time."""
 
     def run_locally(opened: OpenedVault, progress: RestoreProgressBar) -> object:
-        from rewinddb.backup.recovery.drill import drill as run_drill
+        from rewinddb.backup import vault_jobs
+        from rewinddb.backup.vault_requests import RunDrill
 
         with tempfile.TemporaryDirectory(prefix="rewinddb-drill-") as scratch:
-            return run_drill(OfflineTool().attach(opened.vault), Path(scratch) / "rows", progress)
+            request = RunDrill(vault=VaultRef(opened.access), writer=OfflineTool(), scratch=Path(scratch) / "rows")
+            return vault_jobs.drill(request, _ProgressPipe(progress))
 
     task = VaultTask("drill", flags)
     with task.output.errors():

@@ -17,7 +17,14 @@ from rewinddb.backup.images.blocks import read_ahead, read_block
 from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest
 from rewinddb.backup.vaults.sealing import UnknownKey
 from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import DAMAGED, DAMAGED_FILES, IMAGES, image_of, with_dependants
+from rewinddb.backup.vaults.vault_contents import (
+    DAMAGED,
+    DAMAGED_FILES,
+    IMAGES,
+    image_of,
+    manifest_name,
+    with_dependants,
+)
 from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import RewindError, UnfitArchive
 
@@ -69,7 +76,8 @@ def record_damage(vault: WritableVault, images: Collection[str], mark: str = DAM
     """Marks base backups as damaged, until a verification finds them intact."""
     clear_checks(vault, images)
     for image in images:
-        vault.put_marker(f"{IMAGES}/{image}/{mark}")
+        if vault.exists(manifest_name(image)):  # otherwise its objects are missing because it was deleted
+            vault.put_marker(f"{IMAGES}/{image}/{mark}")
 
 
 def record_segments(vault: WritableVault, marked: Collection[str], damaged: Collection[str]) -> None:

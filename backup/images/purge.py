@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
+from typing import Final
 
 from rewinddb.backup.images.expire import retire_images
 from rewinddb.backup.images.integrity import Progress, find_damaged
@@ -19,6 +20,8 @@ from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.model.effect import time_of
 from rewinddb.model.errors import RewindError, UnfitArchive
+
+MAX_ROUNDS: Final = 5  # a merge that is under way stores deleted entries again, and then their key filter
 
 
 def purge_before(vault: WritableVault, image: str, progress: Progress) -> list[str]:
@@ -37,22 +40,28 @@ def purge_before(vault: WritableVault, image: str, progress: Progress) -> list[s
         if vault.exists(f"{HOLDS}/{name}"):
             raise StillRequired(f"The backup {name} in {vault.url} is held.", "Release it, and purge again.")
     retire_images(vault, older[::-1], progress)  # a backup goes before those that it depends on
+    for _ in range(MAX_ROUNDS):
+        _delete_log(vault, log_index, manifest.time_ms, progress)
+        left = [name for name in _older_images(vault, image, log_index) if vault.files(f"{IMAGES}/{name}")]
+        left += _older_filters(vault, log_index)
+        left += [segment.name for segment in list_segments(vault) if segment.first_index <= log_index]
+        if not left:
+            return older
+    raise RewindError(f"The vault {vault.url} still has {left[0]} after it was deleted.")
+
+
+def _delete_log(vault: WritableVault, log_index: int, time_ms: int, progress: Progress) -> None:
+    """Deletes the entries up to `log_index`, whose time is `time_ms`, and their key filters."""
     segments = [segment for segment in list_segments(vault) if segment.first_index <= log_index]
     for done, segment in enumerate(segments):  # oldest first, since the archiver would repair a gap
         progress("log", done, len(segments))
         if segment.last_index > log_index:
-            _keep_tail(vault, segment, log_index, manifest.time_ms)
+            _keep_tail(vault, segment, log_index, time_ms)
         vault.delete(segment.name)
     for name in list(_older_filters(vault, log_index)):
         vault.delete(name)
     for directory in (LOG, FILTERS):
         vault.sweep(directory)
-    left = [name for name in _older_images(vault, image, log_index) if vault.files(f"{IMAGES}/{name}")]
-    left += _older_filters(vault, log_index)
-    left += [segment.name for segment in list_segments(vault) if segment.first_index <= log_index]
-    if left:
-        raise RewindError(f"The vault {vault.url} still has {left[0]} after it was deleted.")
-    return older
 
 
 def _older_images(vault: Vault, image: str, log_index: int) -> list[str]:

@@ -22,7 +22,7 @@ from rewinddb.backup.vaults.restorable import (
     older_base,
     skipped_images,
 )
-from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import (
     VaultContents,
     image_of,
@@ -46,6 +46,14 @@ class DamagedImage(UnfitArchive):
 
     def as_plain(self) -> dict[str, str | bool]:
         return {**super().as_plain(), "image": self.image}
+
+
+class VanishedImage(DamagedImage):
+    """A base backup lacks an object. If it was deleted or consolidated during the read, a new plan succeeds."""
+
+
+def _image_error(error: RewindError, hint: str, image: str) -> DamagedImage:
+    return (VanishedImage if isinstance(error, NotInVault) else DamagedImage)(error.message, hint, image)
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,18 +196,23 @@ def retry_with_older_image(
 ) -> tuple[P, T]:
     """Plans and runs `work`, again from an older base backup if it meets damage and one reaches the target.
 
-    `plan` receives the backups to exclude, and `on_retry` the reason for each one that is passed over.
+    `plan` receives the backups to exclude, and `on_retry` the reason for each one that is passed over. A missing
+    object first causes one new plan, because retention may have deleted it.
     """
     without: list[str] = []
+    is_replanned = False
     while True:
         planned = plan(without)
-        for warning in () if without else planned.base.damage_warnings():
+        for warning in () if without or is_replanned else planned.base.damage_warnings():
             on_retry(warning)
         try:
             with suggesting_workarounds(planned.base):
                 return planned, work(planned)
-        except DamagedImage as error:
-            if not error.image:
+        except (DamagedImage, NotInVault) as error:
+            if isinstance(error, VanishedImage | NotInVault) and not is_replanned:
+                is_replanned = True
+                continue
+            if isinstance(error, NotInVault) or not error.image:
                 raise
             on_retry(f"{error.message} Retrying with the previous base backup.")
             without.append(error.image)
@@ -217,7 +230,7 @@ def suggesting_workarounds(planned: RestorePlan) -> Iterator[None]:
                 error.hint = f"An older base backup reaches the same state: `--to index:{planned.plan.last_index}`."
                 raise
             hint = f"The base backup {other.image} also reaches the target: use it (--image {other.image})."
-            raise DamagedImage(error.message, hint, image) from error
+            raise _image_error(error, hint, image) from error
         for replay in planned.plan.replays:
             if replay.segment.name == error.object_name:
                 error.hint = f"The log before it can be restored: `--to index:{replay.first_index - 1}`."
@@ -231,7 +244,7 @@ def reporting_damaged_images() -> Iterator[None]:
         yield
     except (UnfitArchive, VaultUnavailable) as error:
         if damaged := image_of(error.object_name):
-            raise DamagedImage(error.message, error.hint, damaged) from error
+            raise _image_error(error, error.hint, damaged) from error
         raise
 
 

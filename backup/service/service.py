@@ -109,7 +109,7 @@ class BackupService:
         self._checkpoints = checkpoints
         self._source = ServerData(server.machine, server.log_store, in_thread, checkpoints.retained)
         self._backups = BackupRunner(context, self._source, self.archiver)
-        self.tasks = VaultTaskRunner(context, self.inventory, server.log_time.retention_ms)
+        self.tasks = VaultTaskRunner(context, self.inventory, self.archiver.statuses, server.log_time.retention_ms)
         self._log_store = server.log_store
         self.key_filters = KeyFilterUpdater(launcher)
         self._checks = VaultChecks(launcher, documents)

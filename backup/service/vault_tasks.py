@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import secrets
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, Never
@@ -14,6 +14,7 @@ from msgspec import structs
 from twisted.internet.defer import ensureDeferred
 from twisted.python.failure import Failure
 
+from rewinddb.backup.service.archiver import OK, STARTING, ArchiveStatus
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.documents import BACKUPS, TASKS, TaskJob, VaultDocument, find_vault, new_task
 from rewinddb.backup.service.vault_inventory import VaultInventory
@@ -54,6 +55,7 @@ from rewinddb.server.jobs.queue import INTERRUPTED, RUNNING, SUCCESSFUL, Job
 
 log = logging.getLogger("rewinddb.backup")
 
+POLL_S: Final = 0.2
 RETENTION_USER: Final = "retention"  # `requested_by` of the expiry task that follows a backup
 
 TaskResult = (
@@ -71,10 +73,17 @@ TaskResult = (
 class VaultTaskRunner:
     """Runs the jobs of `backup_tasks`. `retention_ms` is the clock by which backups age."""
 
-    def __init__(self, context: BackupContext, inventory: VaultInventory, retention_ms: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        context: BackupContext,
+        inventory: VaultInventory,
+        statuses: Mapping[str, ArchiveStatus],
+        retention_ms: Callable[[], int],
+    ) -> None:
         self._context = context
         self._documents = context.documents
         self._inventory = inventory
+        self._statuses = statuses
         self._retention_ms = retention_ms
 
     async def recover(self, job: Job[TaskJob]) -> TaskJob:
@@ -163,6 +172,9 @@ class VaultTaskRunner:
                 job.row = replace(job.row, phase=f"{report.phase} of {vault.name}")
             job.progress(report.percent or 0.0, report.rows, report.bytes)
 
+        target = self._vault(job.row.to) if job.row.task == "sync" and job.row.to else None
+        if target is not None:
+            await self._wait_for_archivers(job, vault, target)
         job.check_cancelled()
         began_ms, scratch = self._documents.now_ms(), self._context.work_dir / f"scratch-{secrets.token_hex(6)}"
         self._context.work_dir.mkdir(parents=True, exist_ok=True)
@@ -178,11 +190,31 @@ class VaultTaskRunner:
         if isinstance(result, DeletionReport) and not result.dry_run:
             result = structs.replace(result, images=list(dict.fromkeys([*deleted, *result.images])))
             await self._mark_expired(vault, result.images)
-        if isinstance(result, VaultListing):
+        if target is not None:
+            await job.wait_for(self.refresh_listing(target), keeps_running=True)
+        elif isinstance(result, VaultListing):
             await job.wait_for(self._record_listing(vault, result, began_ms), keeps_running=True)
         elif isinstance(result, VerifySummary) or not _problems(result):  # a verification marks damaged backups
             await job.wait_for(self.refresh_listing(vault), keeps_running=True)
         return result
+
+    async def _wait_for_archivers(self, job: Job[TaskJob], source: VaultDocument, target: VaultDocument) -> None:
+        """Delays a copy into a vault that was just added, for as long as the archivers are working towards it.
+
+        Without its lease, the target's archiver would take the copy for another server's writes. And the source needs
+        the entries up to the one after which that archiver starts, or the copy would have a gap.
+        """
+
+        def is_behind(vault: VaultDocument, log_index: int) -> bool:
+            if vault.pause or (status := self._statuses.get(vault.id)) is None:
+                return not vault.pause
+            return status.state == STARTING or (status.state == OK and (status.shipped_index or 0) < log_index)
+
+        seconds = self._context.launcher.seconds
+        until_s = seconds() + self._context.stall_s
+        while (is_behind(target, 0) or is_behind(source, target.since_index)) and seconds() < until_s:
+            job.check_cancelled()
+            await self._context.sleeper.sleep(POLL_S)
 
     def _request(self, task: TaskJob, vault: VaultDocument, scratch: Path) -> SimpleRequest[Any]:
         ref, writer, skip_missing = self._owned_ref(vault), ServerJob(self._context.data_dir), len(task.vaults) > 1

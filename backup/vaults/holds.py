@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from rewinddb.backup.vaults.tombstones import TOMBSTONES
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import HOLDS, IMAGES
 from rewinddb.backup.vaults.writable import WritableVault
@@ -13,7 +14,13 @@ def hold(vault: WritableVault, image: str) -> None:
     if not image_exists(vault, image):
         raise UnfitArchive(f"There is no base backup {image} in {vault.url}.")
     if not vault.exists(f"{HOLDS}/{image}"):
-        vault.put(f"{HOLDS}/{image}", b"")
+        vault.put_marker(f"{HOLDS}/{image}")
+        if vault.exists(tombstone := f"{TOMBSTONES}/{image}"):
+            vault.delete(f"{HOLDS}/{image}")
+            raise UnfitArchive(
+                f"The base backup {image} is being deleted from {vault.url}.",
+                f"If that was interrupted and the backup is still listed, remove {tombstone} there and hold it again.",
+            )
 
 
 def image_exists(vault: Vault, image: str) -> bool:

@@ -83,6 +83,8 @@ def check_lease(vault: Vault, data_dir: Path, known: str = "") -> str:
     newest = tokens[-1]
     is_mine = mine is not None and (newest.epoch, newest.writer) == (mine.epoch, mine.writer)
     if not is_mine and not LastToken(data_dir, vault.label()).matches(newest):
+        if any(token.epoch > newest.epoch for token in list_tokens(vault)):  # the record may have moved on too
+            return check_lease(vault, data_dir, known)
         raise LeaseHeld(
             f"{_describe_holder(vault, newest)} writes into the vault {vault.url}, so this one does not.", True
         )

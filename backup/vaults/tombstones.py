@@ -3,6 +3,8 @@
     deleted/<image>    an empty object
 
 The record is in the vault, because the job that deletes may be interrupted, or may run without a server.
+
+It also orders a deletion and a concurrent hold: each writes its own object and then checks for the other's.
 """
 
 from __future__ import annotations
@@ -11,8 +13,9 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from rewinddb.backup.vaults.retention import StillRequired
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import manifest_name
+from rewinddb.backup.vaults.vault_contents import HOLDS, manifest_name
 from rewinddb.backup.vaults.writable import WritableVault
 
 TOMBSTONES: Final = "deleted"
@@ -21,12 +24,18 @@ MAX_TOMBSTONES: Final = 1000  # more than the backup jobs that a server keeps
 
 @contextmanager
 def recording_deletion(vault: WritableVault, image: str) -> Iterator[None]:
-    """Writes a tombstone before the block, or after it if that fails: a full vault must allow deletions."""
+    """Writes a tombstone before the block, or after it if that fails: a full vault must allow deletions.
+
+    Raises StillRequired if the base backup is held.
+    """
     is_recorded = True
     try:
         vault.put_marker(f"{TOMBSTONES}/{image}")
     except VaultUnavailable:
         is_recorded = False
+    if vault.exists(f"{HOLDS}/{image}") and vault.exists(manifest_name(image)):
+        vault.delete(f"{TOMBSTONES}/{image}")
+        raise StillRequired(f"The base backup {image} was about to be deleted, but is held now.", "Try again.")
     yield
     if not is_recorded:
         vault.put_marker(f"{TOMBSTONES}/{image}")

@@ -17,6 +17,7 @@ from twisted.internet.defer import Deferred
 from rewinddb.backup.recovery.checkpoints import CheckpointDeleted
 from rewinddb.backup.recovery.history_source import HistoryRequest, HistorySource, SimpleHistoryRequest
 from rewinddb.backup.recovery.local_log import LocalLogInfo, LogSegmentReleased
+from rewinddb.backup.recovery.restore_plan import VanishedImage
 from rewinddb.backup.service.archiver import OK, STARTING, Archiver, LogState
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, VaultDocument
@@ -26,6 +27,7 @@ from rewinddb.backup.vaults.access import VaultAccess, VaultRef
 from rewinddb.backup.vaults.inventory import VaultListing
 from rewinddb.backup.vaults.plan import LogEndsEarly, NoBaseImage
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.vault import NotInVault
 from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, parse_steps
 from rewinddb.model.documents import replace
 from rewinddb.model.erasure import ERASURE_LIST
@@ -43,7 +45,9 @@ ARCHIVE_WAIT_S: Final = 3.0
 POLL_S: Final = 0.05
 MAX_AHEAD_MS: Final = 4000  # more than the log's clock can lag the system clock, plus a second for rounding
 OUTSIDE_HISTORY: Final = ("NoBaseImage", "NotInLog", "OutsideHistory")  # as `WorkerFailed.kind`
-HISTORY_DELETED: Final = (LogSegmentReleased.__name__, CheckpointDeleted.__name__)
+HISTORY_DELETED: Final = tuple(
+    kind.__name__ for kind in (LogSegmentReleased, CheckpointDeleted, NotInVault, VanishedImage)
+)
 MAX_RETRIES: Final = 2  # one purge can interrupt a read twice: it releases the log, and then deletes the checkpoints
 
 T = TypeVar("T")
@@ -177,7 +181,7 @@ class HistoryReader:
         raise self._explain_in_branch(first) if self._is_branch else first
 
     async def _retry_if_deleted(self, attempt: Callable[[HistorySource], Awaitable[T]], source: HistorySource) -> T:
-        """Retries an attempt with the remaining local history if some was deleted during the read.
+        """Retries an attempt with the remaining history if some was deleted during the read.
 
         Deleting files during a read can cause any error, even one that reports corruption. Every error is therefore
         retried if the generation has changed.

@@ -149,8 +149,14 @@ class ThreadLauncher:
         for worker in self.started:
             worker.done.addErrback(lambda failure: None)
             worker.kill("The server was stopped.")
+        self.join()
+
+    def join(self) -> None:
         for worker in self.started:
             worker.thread.join(20)
+
+    def in_thread(self, call: Callable[..., Any], *arguments: Any) -> Deferred[Any]:
+        return succeed(call(*arguments))
 
     def of(self, kind: str) -> list[ThreadWorker]:
         return [worker for worker in self.started if worker.job["job"] == kind]
@@ -188,6 +194,7 @@ class FakeServer(SmallWorld):
         make_log: Callable[[Machine, LogStore], DiskLog] = DiskLog,
         disk_percent: int = 0,
         takes_vaults: bool = True,
+        make_launcher: Callable[[Clock], ThreadLauncher] = ThreadLauncher,
     ) -> None:
         """`path` holds the vaults, and the data unless `folder` is given. `disk_percent` limits checkpoints, and
         `takes_vaults` is the setting `backup.enabled`.
@@ -213,9 +220,9 @@ class FakeServer(SmallWorld):
         written = lambda: self.now_ms  # noqa: E731
         super().__init__(machine, make_log(machine, store), FiberPool(self.clock), written)
         self.data.past = store
-        self.launcher = ThreadLauncher(self.clock)
+        self.launcher = make_launcher(self.clock)
         monkeypatch.setattr(pipe, "PROGRESS_INTERVAL_S", 0)
-        in_thread = lambda call, *arguments: succeed(call(*arguments))  # noqa: E731
+        in_thread = self.launcher.in_thread
         self.checkpoints = CheckpointManager(
             directory=kept,
             rows=machine,

@@ -3,6 +3,7 @@
 import pytest
 from twisted.internet.defer import ensureDeferred
 
+from rewinddb.backup.service.archiver import OK, STARTING, ArchiveStatus
 from rewinddb.backup.service.documents import BACKUPS, new_task
 from rewinddb.backup.service.vault_inventory import VaultInventory
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner
@@ -35,7 +36,10 @@ class Server(ScriptedServer):
         self.add_vault("main", retention={"keep_images": 2})
         self.add_vault("far")
         self.inventory = VaultInventory(self.documents)
-        self.runner = VaultTaskRunner(self.context, self.inventory, lambda: RETENTION_MS)
+        self.statuses = {name: ArchiveStatus(self.vault(name), 0) for name in ("main", "far")}
+        for status in self.statuses.values():
+            status.state = OK
+        self.runner = VaultTaskRunner(self.context, self.inventory, self.statuses, lambda: RETENTION_MS)
 
     def start(self, task, *vaults, **fields):
         job = self.running_job(replace(new_task(task, list(vaults), 5, "admin"), **fields))
@@ -163,3 +167,12 @@ def test_failed_listing_keeps_the_last_one_unless_the_vault_is_missing(server, k
     server.workers[0].done.callback(listing(i=1))
     server.workers[1].fail("failed", kind)
     assert (len(server.inventory.listing(server.vault()).images), server.feed_wakeups) == (images, 2)
+
+
+def test_copy_into_a_new_vault_waits_for_both_archivers(server):
+    server.change_vault("far", since_index=9)
+    server.start("sync", "main", to="far")
+    for shipped_index, state, workers in ((8, OK, 0), (9, STARTING, 0), (9, OK, 1)):
+        server.statuses["main"].shipped_index, server.statuses["far"].state = shipped_index, state
+        server.advance(1)
+        assert len(server.workers) == workers

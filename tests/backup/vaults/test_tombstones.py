@@ -1,14 +1,18 @@
 """A base backup that was deleted on purpose can be distinguished from a lost one, wherever its deletion stopped."""
 
 from contextlib import suppress
+from itertools import count
 
 import pytest
 
 from rewinddb.backup.images.expire import retire_images
 from rewinddb.backup.vaults import tombstones
+from rewinddb.backup.vaults.holds import hold
+from rewinddb.backup.vaults.retention import StillRequired
 from rewinddb.backup.vaults.tombstones import deleted_images
+from rewinddb.model.errors import UnfitArchive
 from tests.backup.faults import WRITES, Killed, at_operation, make_faulty
-from tests.backup.vault_kit import new_vault, put_image
+from tests.backup.vault_kit import OfflineVault, new_vault, put_image
 
 
 @pytest.mark.parametrize("operation", range(1, 16))
@@ -36,3 +40,18 @@ def test_old_tombstones_are_removed(monkeypatch):
     for name in names:
         retire_images(vault, [name])
     assert deleted_images(vault, names) == names[2:]
+
+
+@pytest.mark.parametrize("operation", range(8))
+def test_hold_during_a_deletion_keeps_the_backup_or_fails(operation):
+    vault, operations, held = new_vault(), count(), []
+    put_image(vault, 1)
+
+    def hold_once(name):
+        if next(operations) == operation:
+            with suppress(UnfitArchive):
+                held.append(hold(vault, "i1"))
+
+    with suppress(StillRequired):
+        retire_images(make_faulty(OfflineVault(vault.url), hold_once), ["i1"])
+    assert bool(held) == vault.exists("images/i1/manifest") == vault.exists("holds/i1") != vault.exists("deleted/i1")
