@@ -12,7 +12,7 @@ from functools import cached_property
 from itertools import islice
 from typing import Final
 
-from rewinddb.dump.csv_header import DELIMITERS, column_count_error
+from rewinddb.dump.csv_header import DELIMITERS, column_count_error, several_tables_error
 from rewinddb.dump.csv_reader import CsvReader
 from rewinddb.dump.csv_title import CsvRecord, begins_notes
 from rewinddb.dump.csv_values import TEXT, is_repeated_header, is_value, kind_of
@@ -204,11 +204,4 @@ class TableBody:
         return lines
 
     def _several_tables_error(self, lines: Sequence[int]) -> UnfitArchive:
-        listed = ", ".join(map(str, [self._first_line, *lines[:-1]]))
-        hint = "Save each table in a file of its own."
-        if not self._records.peek(1):
-            hint += f" --skip-lines {lines[-1] - 1} imports only the last one."
-        return UnfitArchive(
-            f"{self._name} has several tables, which begin in lines {listed} and {lines[-1]}.",
-            f"{hint} If all lines are rows of one table, name its columns with --custom-header.",
-        )
+        return several_tables_error(self._name, [self._first_line, *lines], is_complete=not self._records.peek(1))

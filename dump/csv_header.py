@@ -142,6 +142,16 @@ def column_count_error(fields: list[str], columns: list[str], line: int, name: s
     )
 
 
+def several_tables_error(name: str, lines: list[int], *, is_complete: bool) -> UnfitArchive:
+    """Returns the error for tables that begin in these lines. `is_complete` means that no others are expected."""
+    last = f" --skip-lines {lines[-1] - 1} imports only the last one." if is_complete else ""
+    return UnfitArchive(
+        f"{name} has several tables, which begin in lines {', '.join(map(str, lines[:-1]))} and {lines[-1]}.",
+        f"Save each table in a file of its own.{last} If all lines are rows of one table, name its columns with "
+        "--custom-header.",
+    )
+
+
 def format_fields(fields: list[str]) -> str:
     """Formats fields for a message, truncated if long."""
     text = str(fields)

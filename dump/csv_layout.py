@@ -11,10 +11,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from rewinddb.dump.csv_header import DELIMITERS, format_delimiter, format_fields, no_header_options
+from rewinddb.dump.csv_header import (
+    DELIMITERS,
+    format_delimiter,
+    format_fields,
+    no_header_options,
+    several_tables_error,
+)
 from rewinddb.dump.csv_quoting import Quoting, csv_mode, detect_tsv_quoting, splits_at_quotes
 from rewinddb.dump.csv_title import CsvRecord, find_table, is_evident_title, without_notes
-from rewinddb.dump.csv_values import LineEvidence
+from rewinddb.dump.csv_values import LineEvidence, is_value
 from rewinddb.model.errors import UnfitArchive
 
 _UNSPLIT_WEIGHT: Final = 2  # a line without the delimiter cancels so many that fit
@@ -101,6 +107,8 @@ def detect_layout(
             f"The fields of {name} are separated by {right}, not by {format_delimiter(delimiter)}.",
             f"Use --delimiter {right}.",
         )
+    if _holds_other_table(lines[: best.title_lines], best.delimiter):
+        raise several_tables_error(name, [first_line, first_line + best.title_lines], is_complete=True)
     if not best.is_certain:
         count = first_line - 1 + best.title_lines
         hint = f"If the names are in line {count + 1}, add --skip-lines {count}."
@@ -111,6 +119,19 @@ def detect_layout(
             f"{hint} If names are missing, give all of them with --custom-header.",
         )
     return CsvLayout(best.delimiter, best.title_lines, is_contested=delimiter is None and len(tied) > 1)
+
+
+def _holds_other_table(title: Sequence[str], delimiter: str) -> bool:
+    """Whether lines that this delimiter does not split are a column of values, or a table with another delimiter."""
+    lines = [line.rstrip(delimiter + "\r\n") for line in title if not line.startswith("#")]
+    lines = [line for line in lines if line and delimiter not in line]
+    if sum(map(is_value, lines)) > max(len(lines) / 2, 2):
+        return True
+    others = (
+        _read(lines, _sample_records(lines, mark, None, is_complete=True), mark, None, may_have_title=True)
+        for mark in DELIMITERS
+    )
+    return any(other and other.score > 1 and other.evidence.is_header and not other.is_punctuation for other in others)
 
 
 def _read(

@@ -6,6 +6,7 @@ a table of their own are never a title.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import pairwise, takewhile
@@ -14,6 +15,8 @@ from typing import Final
 from rewinddb.dump.csv_values import LineEvidence, compare_line, is_value, kind_of
 
 _MAX_LABELED_VALUES: Final = 30
+_UNIFORM_SHARE: Final = 0.8  # of lines with one kind of value, from which on they look like a column
+_MAX_UNIFORM_VALUES: Final = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +75,7 @@ def find_table(records: Sequence[CsvRecord]) -> int:
         if start is None:
             start = at
         elif _may_follow_title(record, above, rows):
-            if _form_table(above):
+            if _form_table(above, len(rows)):
                 break
             start = at
         above.append(record)
@@ -127,17 +130,19 @@ def _has_label(record: CsvRecord) -> bool:
     return record.cells[0].endswith((":", "\uff1a")) or ": " in record.cells[0]
 
 
-def _form_table(records: list[CsvRecord]) -> bool:
+def _form_table(records: list[CsvRecord], rows_below: int) -> bool:
     """Whether lines are a table, and not labeled values such as `Account,4711`."""
-    records = [record for record in records if not _has_label(record)]
+    if _has_label(records[0]) or len(records[0].cells) == 2:
+        records = [record for record in records if not _has_label(record)]
     for first, second in pairwise(records):
         if len(first.fields) == len(second.fields) and (
-            is_value(second.fields[0]) or (len(first.cells) > 2 and len(second.cells) > 2)
+            is_value(second.fields[0]) or (len(first.cells) > 2 and second.width > 2)
         ):
             return True
     if len(records) < 3:
         return False
-    kinds = {kind_of(record.cells[-1]) for record in records[1:]} - {None}
-    if kinds == {"number"} and records[0].compare(records[1:]).is_header:
-        return True
-    return len(kinds) == 1 and len(records) > 4
+    [(kind, count)] = Counter(kind_of(record.cells[-1]) for record in records[1:]).most_common(1)
+    if count < _UNIFORM_SHARE * (len(records) - 1):
+        return False
+    has_header = kind == "number" and records[0].compare(records[1:]).is_header
+    return has_header or count > min(rows_below, _MAX_UNIFORM_VALUES)

@@ -88,6 +88,8 @@ def compare_line(line: Sequence[str], rows: Rows) -> LineEvidence:
         return LineEvidence(len(names) + len(values), 0)
     if names or values:
         return LineEvidence(len(names), len(values) + sum(column.is_recurring for column in columns if values))
+    if "id" in line:  # the default primary key outweighs words that happen to recur
+        return LineEvidence(0, 0)
     return LineEvidence(0, sum(column.is_recurring or (len(line) > 1 and column.is_repeated) for column in columns))
 
 
@@ -135,7 +137,7 @@ class _Column:
 
     @property
     def is_repeated(self) -> bool:
-        return self.below.count(self.cell) >= (1 if len(self.below) <= 4 else max(2, len(self.below) / 5))
+        return self.below.count(self.cell) >= (1 if len(self.below) <= 4 else 2)
 
 
 def _are_labels(columns: list[_Column], follows_name: bool) -> bool:

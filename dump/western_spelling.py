@@ -74,6 +74,8 @@ def western_spellings(words: tuple[str, ...]) -> list[bool]:
 
 
 def _is_western_word(word: str) -> bool:
+    if re.search(r"\bè\.", word):  # `č.`, for "number" in Czech and Slovak
+        return False
     return all(map(_is_western, _RUN.findall(_USUAL_SYMBOL.sub(" ", word))))
 
 

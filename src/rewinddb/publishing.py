@@ -30,8 +30,8 @@ def check_file(path: Path, *, overwrite: bool) -> Path:
     with _reporting_os_errors(path):
         target = _resolve(path)
         if path.exists() and not (overwrite and path.is_file()):
-            hint = "" if path.is_file() else "It is not a regular file."
-            raise BadSetting(f"Output file already exists: {path}", hint)
+            kind = "" if path.is_file() else " (not a regular file)"
+            raise BadSetting(f"Output file already exists: {path}{kind}")
         if _is_mount_point(target):
             raise BadSetting(f"{path} is a mount point, which cannot be replaced.", "Mount its directory instead.")
         _check_writable(target.parent)

@@ -58,6 +58,7 @@ def follow_hint(text, **options):
         ("lines,0.01,0.02,0.05", "1,0.0101,0.0204,0.0526"),
         ("id,404,200", "7,12,3400"),
         ("# of items,name", "3,Ann"),
+        ("id,yes,no", "en,yes,no"),
         (",value", "0,7"),
     ],
 )
@@ -122,9 +123,20 @@ def test_several_tables_are_refused_with_their_lines(second, count):
     assert follow_hint(text) == read(second)
 
 
-@pytest.mark.parametrize("first", ["day,rate\n2024-05-02,1.1\n", "item,price\nTea,2\nJam,3\n", "a,b,c\nx,y,z\n"])
+@pytest.mark.parametrize(
+    "first",
+    [
+        "day,rate\n2024-05-02,1.1\n",
+        "item,price\nTea,2\nJam,3\n",
+        "a,b,c\nx,y,z\n",
+        "name,city\n" + "Ann,Bonn\n" * 4,
+        "item,price\nTea,free\n" + "Jam,3\n" * 9,
+        "total\n1\n2\n3\n",
+        "a;b\nx;1\ny;2\n",
+    ],
+)
 def test_small_table_is_not_a_title(first):
-    assert "several tables" in refusal(f"{first}\n{TABLE}").message
+    assert "several tables" in refusal(f"{first}\n{TABLE}2024-05-04,Shop,1.00\n").message
 
 
 def test_hint_joins_a_header_of_two_lines():

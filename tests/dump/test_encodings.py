@@ -10,10 +10,10 @@ from rewinddb.model.errors import UnfitArchive
 
 WORDS = {
     "Müller Genève Besançon Straße José Muñoz Ångström": ("windows-1252", "cp850", "mac-roman"),
-    "Plzeň částka město Dvořák Šťastný": ("windows-1250", "cp852", "iso-8859-2"),
+    "Plzeň č. částka město Dvořák Šťastný": ("windows-1250", "cp852", "iso-8859-2"),
     "Łódź Kraków Gdańsk Wałęsa Świętokrzyska": ("windows-1250", "cp852"),
     "Şişli İstanbul Çağrı Şanlıurfa": ("windows-1254", "cp857"),  # noqa: RUF001
-    "Rīga Liepāja Jēkabpils Šiauliai": ("windows-1257",),
+    "Rīga Liepāja Jēkabpils Šiauliai namų": ("windows-1257",),
     "Поставщик Москва объем Иванов улица": ("windows-1251", "cp866", "koi8-r"),
     "Αθήνα Θεσσαλονίκη Πάτρα όνομα": ("windows-1253", "cp737"),
     "ירושלים חיפה שלום": ("windows-1255",),
