@@ -23,7 +23,7 @@ ARGS ?=
 TESTS := tests -q -rfEs -n $(CORES) --dist worksteal $(ARGS)
 # Integration tests need no reactor and mostly wait for servers, so they get more workers than there are cores.
 REAL := -q -rfEs -p no:twisted -o addopts=--import-mode=importlib -n $$((3 * $(CORES))) --maxprocesses 24 \
-	--dist loadfile --no-loadscope-reorder --durations 15 $(ARGS)
+	--dist loadfile --no-loadscope-reorder --durations 15
 ALONE := $(BIN)/pytest integration -q -p no:twisted -o addopts=--import-mode=importlib -m alone
 # Without cached bytecode, every process that a test starts would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -79,14 +79,14 @@ format: $(VENV)/.tools
 	$(BIN)/ruff check --fix .
 
 integration: $(VENV)/.tools $(VENV)/.compiled  ## real processes: kill -9, the official tools, full disk
-	$(BIN)/pytest integration $(REAL) -m "not alone and not release" --rounds $(ROUNDS) --cluster-seconds $(FAULTS_S)
+	$(BIN)/pytest integration $(REAL) -m "not alone and not release" --rounds $(ROUNDS) --cluster-seconds $(FAULTS_S) $(ARGS)
 	$(ALONE)
 
 integration-core: $(VENV)/.tools $(VENV)/.compiled  ## the integration tests that protect data
-	$(BIN)/pytest integration $(REAL) -m "not extended and not release" --rounds 6 --cluster-seconds 30 --seed 1
+	$(BIN)/pytest integration $(REAL) -m "not extended and not release" --rounds 6 --cluster-seconds 30 --seed 1 $(ARGS)
 
 integration-extended: $(VENV)/.tools $(VENV)/.compiled  ## the others: see integration/suites.py
-	$(BIN)/pytest integration $(REAL) -n $$((2 * $(CORES))) -m "extended and not alone" --rounds 6 --cluster-seconds 30 --seed 1
+	$(BIN)/pytest integration $(REAL) -n $$((2 * $(CORES))) -m "extended and not alone" --rounds 6 --cluster-seconds 30 --seed 1 $(ARGS)
 	$(ALONE)
 
 conformance: $(VENV)/.tools $(VENV)/.compiled  ## compares answers with those recorded from RethinkDB
@@ -103,30 +103,30 @@ conformance-upstream: $(VENV)/.tools $(VENV)/.compiled  ## the suites of RETHINK
 
 upgrades: $(VENV)/.tools $(VENV)/.compiled  ## opens what each release stores, and upgrades a cluster of each
 	$(BIN)/pytest integration/test_released_data.py integration/test_rolling_upgrade.py integration/test_public_surface.py \
-		$(REAL) -n $(CORES) --dist worksteal
+		$(REAL) -n $(CORES) --dist worksteal $(ARGS)
 
 dist: $(VENV)/.tools $(VENV)/.extra-release  ## an sdist and a wheel in dist/, each checked by a backup and a restore
 	rm -rf dist src/*.egg-info/SOURCES.txt
 	$(BIN)/python -m build --quiet --no-isolation
 	$(BIN)/twine check --strict dist/*
-	$(BIN)/pytest integration/test_dist.py $(REAL) -n $(CORES) --dist load
+	$(BIN)/pytest integration/test_dist.py $(REAL) -n $(CORES) --dist load $(ARGS)
 
 bench: $(VENV)/.tools $(VENV)/.extra-plots $(VENV)/.compiled  ## measures and writes the README's figures, or ONLY="disk undo"; SHORT=1 for a trial
 	$(BIN)/python -m benchmarks.report $(ONLY) $(if $(SHORT),--short)
 
 explore: $(VENV)/.tools  ## random tests with new examples, many more of them
 	HYPOTHESIS_PROFILE=explore $(BIN)/pytest $(TESTS) --timeout 1200
-	HYPOTHESIS_PROFILE=explore $(BIN)/pytest integration/stateful $(REAL) --dist load
+	HYPOTHESIS_PROFILE=explore $(BIN)/pytest integration/stateful $(REAL) --dist load $(ARGS)
 	$(BIN)/python -m integration.chaos --seeds 20 --rounds 3 --jobs $(CORES)
 
 crash: $(VENV)/.tools  ## the long crash test
-	$(BIN)/pytest integration/test_crash.py $(REAL) --dist load --rounds 200
+	$(BIN)/pytest integration/test_crash.py $(REAL) --dist load --rounds 200 $(ARGS)
 
 starts: $(VENV)/.tools  ## a hundred starts of three servers at once, with changed addresses: always one cluster
-	$(BIN)/pytest integration/test_peers.py $(REAL) -k many_starts --rounds 100 --timeout 0
+	$(BIN)/pytest integration/test_peers.py $(REAL) -k many_starts --rounds 100 --timeout 0 $(ARGS)
 
 soak: $(VENV)/.tools  ## ten minutes of every kind of load, and what of the memory does not come back
-	$(BIN)/pytest integration/test_soak.py $(REAL) --soak-seconds $(SOAK_S) --timeout 0 -s
+	$(BIN)/pytest integration/test_soak.py $(REAL) --soak-seconds $(SOAK_S) --timeout 0 -s $(ARGS)
 
 sim: $(VENV)/.tools  ## a simulated cluster: SEEDS=20000 histories, JOBS=2 processes
 	$(BIN)/python -m tests.sim --start $(START) --seeds $(SEEDS) --jobs $(JOBS)

@@ -17,6 +17,7 @@ from rewinddb.app.server_process import COMMAND
 
 SYSTEM = r.db("rethinkdb")
 TARGETS = SYSTEM.table("alert_targets")
+WITH_PEERS = RELEASES[RELEASES.index("827bca5c") :]
 OPERATIONS_PER_STEP = 200
 
 pytestmark = pytest.mark.release
@@ -103,6 +104,7 @@ def test_join_with_a_token_across_versions(tmp_path, previous, is_founder_old):
             assert r.table_create("t").run(conn)["tables_created"] == 1
 
 
+@pytest.mark.parametrize("previous", [OTHER_BUILD] if OTHER_BUILD else WITH_PEERS, indirect=True)
 def test_peers_of_both_versions_found_one_cluster(tmp_path, previous):
     secret = tmp_path / "secret"
     secret.write_text(secrets.token_hex(24))
