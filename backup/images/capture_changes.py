@@ -39,7 +39,7 @@ class ChangeSet(NamedTuple):
 
 
 def capture_changes(
-    image: CheckpointReader,
+    checkpoint: CheckpointReader,
     vault: WritableVault,
     changes: ChangeSet,
     directory: str,
@@ -52,8 +52,8 @@ def capture_changes(
     limit, total_rows, total_bytes = RateLimit(max_bytes_per_s), 0, 0
     with closing(BlockWriter(vault)) as writer:
         for table_id, items in groupby(changes.keys, itemgetter(0)):
-            table = image.catalog.tables[table_id]
-            for number, (keys, rows) in enumerate(_blocks(image, table_id, map(itemgetter(1), items))):
+            table = checkpoint.catalog.tables[table_id]
+            for number, (keys, rows) in enumerate(_blocks(checkpoint, table_id, map(itemgetter(1), items))):
                 stored += writer.write(f"{directory}/{table.uuid}/{number:08d}", table_id, keys, rows)
                 written[table_id] += len(rows) - rows.count(DELETED)
                 size = sum(map(len, rows))
@@ -67,16 +67,20 @@ def capture_changes(
         blocks[one.table_id].append(one.block)
     for table_id in blocks:
         vault.sync(f"{directory}/{changes.tables[table_id].uuid}")
-    return [_table_image(image, one, blocks[table_id], written[table_id]) for table_id, one in changes.tables.items()]
+    return [
+        _table_image(checkpoint, one, blocks[table_id], written[table_id]) for table_id, one in changes.tables.items()
+    ]
 
 
-def _blocks(image: CheckpointReader, table_id: int, keys: Iterator[bytes]) -> Iterator[tuple[list[bytes], list[bytes]]]:
+def _blocks(
+    checkpoint: CheckpointReader, table_id: int, keys: Iterator[bytes]
+) -> Iterator[tuple[list[bytes], list[bytes]]]:
     """Yields (keys, rows) of about BLOCK_BYTES each. The number of keys per lookup adapts to the row size."""
     block_keys: list[bytes] = []
     rows: list[bytes] = []
     size, count = 0, 1
     while chunk := list(islice(keys, count)):
-        found = [DELETED if row is None else row for row in image.get_many(table_id, chunk)]
+        found = [DELETED if row is None else row for row in checkpoint.get_many(table_id, chunk)]
         count = max(1, min(2 * count, MAX_LOOKUP_KEYS, BLOCK_BYTES // max(1, *map(len, found))))
         for key, row in zip(chunk, found, strict=True):
             block_keys.append(key)
@@ -89,13 +93,15 @@ def _blocks(image: CheckpointReader, table_id: int, keys: Iterator[bytes]) -> It
         yield block_keys, rows
 
 
-def _table_image(image: CheckpointReader, previous: TableImage, blocks: list[ImageBlock], written: int) -> TableImage:
+def _table_image(
+    checkpoint: CheckpointReader, previous: TableImage, blocks: list[ImageBlock], written: int
+) -> TableImage:
     """Builds a manifest entry. The sizes of replaced rows are unknown, so they are taken to be the table's average."""
-    table, rows = image.catalog.tables[previous.table_id], image.count(previous.table_id)
+    table, rows = checkpoint.catalog.tables[previous.table_id], checkpoint.count(previous.table_id)
     unchanged_bytes = previous.row_bytes * (rows - written) // max(previous.rows, 1)
     return replace(
         previous,
-        database=image.catalog.databases_by_uuid[table.database].name,
+        database=checkpoint.catalog.databases_by_uuid[table.database].name,
         name=table.name,
         rows=rows,
         row_bytes=unchanged_bytes + sum(block.row_bytes for block in blocks),
