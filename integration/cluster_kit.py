@@ -28,6 +28,7 @@ from integration import DEADLINE_S
 from integration.server_watch import expect_exit, expect_traceback, poll_pause
 from integration.small_disk import SmallDisk
 from rewinddb.app.server_process import COMMAND, ServerProcess, StartupFailed
+from rewinddb.backup.recovery.checkpoints import CHECKPOINTS_DIR, list_checkpoints
 from rewinddb.server.cluster.join_protocol import SECRET_BYTES, Invitation, encode_token, invitation_key
 
 READER = "rewinddb.app.reader"
@@ -239,6 +240,13 @@ class Member:
     def connect(self, timeout_s=60):
         return r.connect(host="127.0.0.1", port=self.driver_port, timeout=timeout_s)
 
+    def first_indexes(self, directory="log"):
+        """The first log index of each WAL segment, in order."""
+        return sorted(int(path.stem[-16:], 16) for path in self.folder.glob(f"{directory}/[0-9a-f]*-*.wal"))
+
+    def checkpoint_indexes(self):
+        return [checkpoint.log_index for checkpoint in list_checkpoints(self.folder / CHECKPOINTS_DIR)]
+
     def kill(self):
         self.resume()
         self.process.kill()
@@ -297,6 +305,7 @@ class Cluster:
         self.commands = itertools.cycle(commands)
         self.proxies = LinkProxies()
         self.members = []
+        self.removed = []
 
     def grow(self, count, *flags, **options):
         """Adds servers until there are that many, and waits until all vote."""
@@ -305,8 +314,11 @@ class Cluster:
         self.wait_for_voters(count)
         return self
 
+    def next_name(self):
+        return f"s{len(self.members) + len(self.removed) + 1}"
+
     def add(self, *flags, name="", **options):
-        name = name or f"s{len(self.members) + 1}"
+        name = name or self.next_name()
         disk = SmallDisk(self.folder / f"disk of {name}", self.disk_megabytes) if self.disk_megabytes else None
         member = Member(self, name, disk)
         join = ("--join", self.invite()) if self.members else ()
@@ -372,7 +384,7 @@ class Cluster:
         self.proxies.cut = set()
 
     def close(self):
-        for member in self.members:
+        for member in (*self.members, *self.removed):
             if member.process is not None:
                 member.kill()
             if member.disk is not None and self.disk_megabytes:

@@ -3,12 +3,14 @@
 import os
 import random
 import signal
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S
+from integration.aging import OLD_ROWS, OLD_TABLE, AgingCluster
 from integration.console_kit import browser, page, people  # noqa: F401  (fixtures
 from integration.readers_kit import BY_READERS
 from integration.replication_kit import impatient, source, there  # noqa: F401  (fixtures
@@ -85,6 +87,18 @@ def start(tmp_path):
     yield start
     for server in servers:
         server.kill()
+
+
+@pytest.fixture
+def aged_cluster(tmp_path):
+    """A cluster of one member with a vault and a month's past: see `integration/aging.py`."""
+    with closing(AgingCluster(tmp_path / "aged", has_web=True)) as cluster:
+        with cluster.add().connect() as conn:
+            r.table_create("old").run(conn)
+            OLD_TABLE.insert(OLD_ROWS).run(conn)
+        cluster.aging.set_up()
+        cluster.aging.age()
+        yield cluster
 
 
 @pytest.fixture

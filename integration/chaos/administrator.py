@@ -62,15 +62,7 @@ SCHEMA_ACTIONS = (replace_table, rename_table, recreate_index, replace_index, re
 # -- jobs
 
 
-def add_vault(actor):
-    """Adds the vault, and takes the base backup that restores and undos start from."""
-    vaults, url = SYSTEM.table("vaults"), (actor.cluster.folder / "vault").as_uri()
-    adding = r.branch(vaults.is_empty(), vaults.insert({"name": "main", "url": url}), {})
-    actor.history.until(lambda: actor.write(adding) is not None, "the vault is added")
-    actor.history.until(lambda: _finish(actor, "backups"), "the first backup succeeds", pause_s=0.5)
-
-
-def _finish(actor, table, **request):
+def finish_job(actor, table, /, **request):
     """Runs a job, and returns its row. A job that fails counts as unavailable."""
     job = actor.write(SYSTEM.table(table).insert({**request, "wait": True}, return_changes=True))
     return job["changes"][0]["new_val"]
@@ -84,7 +76,7 @@ def _cancel(actor, table, **request):
 
 
 def backup(actor):
-    job = _finish(actor, "backups", tables=["test.template"], full=True)
+    job = finish_job(actor, "backups", tables=["test.template"], full=True)
     require(job["rows"] == len(ITEM_IDS), COMPLETE, f"a backup has {job['rows']} rows")
 
 
@@ -103,7 +95,7 @@ def _check_restored(actor, name):
 
 def restore(actor):
     """Replaces `items` under its readers."""
-    _finish(actor, "restores", **_restore_template_as("items"), replace=True)
+    finish_job(actor, "restores", **_restore_template_as("items"), replace=True)
     _check_restored(actor, "items")
 
 
@@ -133,7 +125,7 @@ def _make_mistake(actor):
 
 def undo(actor):
     name, request = _make_mistake(actor)
-    _finish(actor, "undos", **request)
+    finish_job(actor, "undos", **request)
     wrong = [row for row in actor.run(r.table(name)) if row["price"] != row["id"]]
     require(not wrong, COMPLETE, f"a successful undo left {len(wrong)} rows unchanged")
     drop_table(actor, name)

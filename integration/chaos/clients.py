@@ -1,5 +1,6 @@
 """What clients do. Each function is one action, which either fails as unavailable or checks its answers."""
 
+import itertools
 from dataclasses import dataclass, field
 
 from rethinkdb import errors, r
@@ -45,6 +46,7 @@ class Records:
 
     transfers: Outcomes = field(default_factory=Outcomes)
     sign_ups: Outcomes = field(default_factory=Outcomes)
+    hands: itertools.count = field(default_factory=itertools.count)  # numbers the ranges of `cards`
     copy_targets: set = field(default_factory=set)
     cancelled_restores: set = field(default_factory=set)
 

@@ -2,20 +2,33 @@
 
 import socket
 import ssl
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 
 from rethinkdb import r
 
-from integration.chaos import logins
+from integration.aging import PADDING, SNAPSHOT_INSTALLED
+from integration.chaos import logins, past
 from integration.chaos.history import Actor, disconnect, require
-from integration.chaos.schema import BOARD, FILLER, NOTES, succeed_if
+from integration.chaos.schema import BOARD, NOTES, succeed_if
 from integration.cluster_kit import reset_on_close
 from integration.raw_driver import LOG_IN, RawDriver, encode
 
 BEYOND_PING_INTERVAL_S = 1.1
 BEYOND_PING_TIMEOUT_S = 7.0
-KINDS = ("reset_links", "reset_clients", "one_way_link", "silent_links", "pause", "kill", "planned_restart", "snapshot")
-SNAPSHOT_INSTALLED = "installed a snapshot"
+KINDS = (
+    "reset_links",
+    "reset_clients",
+    "one_way_link",
+    "silent_links",
+    "pause",
+    "kill",
+    "planned_restart",
+    "snapshot",
+    "replace_member",
+    "hang_vault",
+    "pause_vault",
+    "trim_log",
+)
 
 
 class Faults(Actor):
@@ -127,6 +140,40 @@ class Faults(Actor):
         require(code == 0, "a planned stop succeeds", f"{victim.name} exited with {code}")
         victim.restart()
 
+    def replace_member(self):
+        """A new member joins and leads, perhaps while the vault is away. Then an old one is lost and removed."""
+        history, aging, victim = self.history, self.cluster.aging, self._victim()
+        outage = self.rng.choice((nullcontext, aging.vault_paused, aging.vault_hanging))
+        history.note(f"  in {outage.__name__}")
+        clerk = history.until(lambda: past.Clerk(self), "a user writes")
+        with outage():
+            successor = self.cluster.add(victim.is_tls, victim.readers)
+            if self.cluster.is_aged:
+                history.until(successor.checkpoint_indexes, "the new member takes a checkpoint")
+            has_mistakes = history.attempt("writes after a member has joined", clerk.make_mistakes)
+            aging.lead(successor)
+        aging.wait_until_archived()
+        victim.successor, victim.is_meant_to_run = successor, False
+        aging.remove(victim)
+        if has_mistakes:
+            history.attempt("an undo on a new member", clerk.undo_mistakes)
+        history.until(lambda: past.erase(self) is None, "an erasure succeeds after a member was removed", pause_s=1)
+
+    def hang_vault(self):
+        with self.cluster.aging.vault_hanging():
+            self.history.sleep(self._duration_s())
+
+    def pause_vault(self):
+        with self.cluster.aging.vault_paused():
+            self.history.sleep(self._duration_s())
+
+    def trim_log(self):
+        """Only an aged cluster has checkpoints, which expire too."""
+        if self.cluster.is_aged:
+            self.cluster.aging.expire_checkpoints()
+        else:
+            self.cluster.aging.trim_log()
+
     def snapshot(self):
         """A follower is cut off until it needs a snapshot, in which a user is recreated and a password is changed."""
         self.history.until(self._lag_until_snapshot, "a member catches up by a snapshot")
@@ -169,14 +216,16 @@ class Faults(Actor):
             self.cluster.heal()
 
     def _release_log_beyond(self, victim):
-        """Writes until the leader has released entries that the victim lacks. Followers retain them for the vault."""
+        """Writes until the leader has released entries that the victim lacks."""
         others = [server for server in self.cluster.members if server is not victim]
         self.write(NOTES.insert({}))
         newest = max(server.first_indexes()[-1] for server in others)
 
         def is_released():
             if any(server.first_indexes()[-1] <= newest for server in others):
-                self.write(FILLER.insert({"id": 1, "noise": r.binary(self.rng.randbytes(300_000))}, conflict="replace"))
+                self.write(
+                    PADDING.insert({"id": 1, "noise": r.binary(self.rng.randbytes(300_000))}, conflict="replace")
+                )
             return any(server.first_indexes()[0] > newest for server in others)
 
         self.history.until(is_released, "the log is released")

@@ -180,12 +180,19 @@ class Actor:
         self.history = history
         self.cluster = cluster
         self.name = name
-        self.home = home
+        self._home = home
         self.rng = history.rng(name)
         self.avoided = None  # a server that `write` does not use
         self._connections = {}
         self._serial = 0
         self._todo = []
+
+    @property
+    def home(self):
+        server = self._home
+        while server is not None and server.successor is not None:
+            server = server.successor
+        return server
 
     def new_name(self, prefix):
         self._serial += 1
@@ -248,7 +255,7 @@ class Actor:
 
     def _labels(self, action, modes):
         name = action.__name__
-        return [name] if self.home is None else [name, *(f"{name} on {where}" for where in (self.home.name, *modes))]
+        return [name] if self.home is None else [name, *(f"{name} on {where}" for where in (self._home.name, *modes))]
 
 
 def disconnect(connection):

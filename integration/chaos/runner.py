@@ -1,16 +1,16 @@
 """Runs one seed: starts the cluster, the clients and the faults, and then checks the cluster at rest."""
 
-import re
 import threading
 import traceback
 
 from rethinkdb import r
 
-from integration.chaos import administrator, clients, logins
+from integration.chaos import administrator, clients, logins, past
 from integration.chaos.faults import KINDS, Faults
 from integration.chaos.history import Actor, History, Stopped, Violation, dropping, require
 from integration.chaos.schema import SYSTEM, create_tables, succeed_if
 from integration.chaos.servers import Servers
+from integration.server_watch import tracebacks
 from rewinddb.app.server_process import COMMAND
 
 PATIENCE_S = 180
@@ -35,11 +35,10 @@ def run_seed(seed, folder, command=COMMAND, rounds=1, kinds=KINDS, patience_s=PA
         history.stop()
         steps.join(10)  # it may be starting a server
         cluster.close()
-        for server in cluster.members:
+        for server in (*cluster.removed, *cluster.members):
             (folder / f"{server.name}.log").write_text(server.output)
-    for server in cluster.members:
-        if found := re.search(r"^.*\n.*Traceback \(most recent call last\)(.*\n?){1,60}", server.output, re.MULTILINE):
-            history.violations.append(f"no server logs a traceback: {server.name}\n{found[0]}")
+            if found := tracebacks(server.output.splitlines()):
+                history.violations.append(f"no server logs a traceback: {server.name}\n{found[0]}")
     return history
 
 
@@ -63,10 +62,8 @@ def _check_servers(history, cluster):
 
 def _run(history, cluster, rounds, kinds):
     try:
-        cluster.found()
         founder = Actor(history, cluster, "founder")
-        create_tables(founder)
-        administrator.add_vault(founder)
+        cluster.found(lambda: create_tables(founder))
         history.note("the clients start")
         faults = Faults(history, cluster, "faults")
         actors = [founder, faults, *_start_actors(history, cluster)]
@@ -100,7 +97,9 @@ def _start_actors(history, cluster):
         yield start(f"feeds_{server.name}", [clients.feed_across_a_fault], 0.1, server)
         yield start(f"cursors_{server.name}", [clients.cursor_across_a_fault], 0.1, server)
     yield start("schema", administrator.SCHEMA_ACTIONS, 0.8)
-    yield start("jobs", administrator.JOB_ACTIONS, 1.0)
+    yield start("jobs", [*administrator.JOB_ACTIONS, past.erase], 1.0)
+    yield start("subscriber", [past.resumed_feed, past.feed_resumed_after_a_fault], 0.5)
+    yield start("clerk", [past.undo_by_user_across_faults], 0.5)
 
 
 def _wait_for_every_action(history):
@@ -126,6 +125,6 @@ def _check_at_rest(cluster, server):
         succeed_if(len(queries) <= 1, f"no cursor or subscription remains: {queries}")
         connections = local(SYSTEM.table("connections"))
         succeed_if(len(connections) == 1, f"no connection remains: {connections}")
-        scratch = [name for name in r.db_list().run(connection) if name not in ("rethinkdb", "test")]
+        scratch = [name for name in r.db_list().run(connection) if name not in ("rethinkdb", "test", "aging")]
         succeed_if(not scratch, f"no database of a restore remains: {scratch}")
     return True

@@ -14,12 +14,17 @@ ACCOUNTS, LEDGER = r.table("accounts"), r.table("ledger")
 SIGN_UPS = r.table("sign_ups")
 BOARD = r.table("board")  # each changefeed has its own rows here
 NOTES, SECRETS = r.table("notes"), r.table("secrets")
-FILLER = r.table("filler")
+CARDS = r.table("cards")
 
 ITEM_COUNT, GROUP_COUNT = 1000, 10
 ITEM_IDS = list(range(ITEM_COUNT))
 ITEM_ROWS = r.range(ITEM_COUNT).map(lambda n: {"id": n, "group": n % GROUP_COUNT})
 ACCOUNT_COUNT, OPENING_BALANCE = 4, 100
+CARD_COUNT = 1200
+
+
+def new_card(key):
+    return {"id": key, "n": 0, "is_open": True}
 
 
 def create_tables(actor):
@@ -42,7 +47,7 @@ def create_tables(actor):
         "board",
         "notes",
         "secrets",
-        "filler",
+        "cards",
     ):
         ensure(r.branch(r.table_list().contains(name), {}, r.table_create(name)))
     for table in (ITEMS, TEMPLATE):
@@ -50,6 +55,7 @@ def create_tables(actor):
         ensure_index(table, "group")
     ensure(GROUPS.insert([{"id": n, "weight": n} for n in range(GROUP_COUNT)], conflict="replace"))
     ensure(ACCOUNTS.insert([{"id": n, "balance": OPENING_BALANCE} for n in range(ACCOUNT_COUNT)], conflict="replace"))
+    ensure(CARDS.insert(r.range(CARD_COUNT).map(new_card), conflict="replace"))
     ensure(SECRETS.insert({"id": 1}, conflict="replace"))
     ensure_index(BOARD, "rank", lambda row: [row["owner"], row["score"]])
     ensure(r.branch(SIGN_UPS.index_list().contains("email"), {}, SIGN_UPS.index_create("email")))

@@ -1,19 +1,18 @@
 """The three servers of a run. A driver port has TLS or not, so servers change that setting when they restart."""
 
-from concurrent.futures import ThreadPoolExecutor
-
 import yaml
 from rethinkdb import r
 
+from integration import aging
 from integration.chaos.clients import Records
 from integration.chaos.schema import SYSTEM
 from integration.cluster_kit import Cluster, Member, free_port
+from integration.patches import patched
 from tests import pem
 
-SETTINGS = {
-    "cluster": {"election_timeout_ms": 1000},
-    # A member that misses about two megabytes of writes needs a snapshot.
-    "log": {"segment_bytes": 1 << 20, "retain_bytes": 0, "catch_up_bytes": 0},
+AGED_SETTINGS = aging.SETTINGS | {"cluster": {"election_timeout_ms": 1000}}
+"""A member that misses about two megabytes of writes needs a snapshot."""
+NEW_SETTINGS = AGED_SETTINGS | {
     "storage": {"flush_interval_ms": 1000, "cache_bytes": 64 << 20},
     "checkpoints": {"disk_percent": 0},
 }
@@ -26,16 +25,15 @@ class Server(Member):
         self.http_port = free_port()
         self.is_meant_to_run = False
         self.processes = []
-        self._readers = readers
+        self.successor = None  # the member that has replaced it
+        self.readers = readers
 
     def start(self, *flags):
         certificate, key = map(str, self.cluster.certificate)
         tls = {"driver": {"tls": {"certificate_file": certificate, "key_file": key}}} if self.is_tls else {}
         file = self.cluster.folder / f"{self.name}.yaml"
-        file.write_text(yaml.safe_dump(SETTINGS | tls))
-        super().start(
-            "--config", str(file), "--readers", str(self._readers), "--http-port", str(self.http_port), *flags
-        )
+        file.write_text(yaml.safe_dump((AGED_SETTINGS if self.cluster.is_aged else NEW_SETTINGS) | tls))
+        super().start("--config", str(file), "--readers", str(self.readers), "--http-port", str(self.http_port), *flags)
         self.processes.append(self.process)
         self.is_meant_to_run = True
 
@@ -53,10 +51,6 @@ class Server(Member):
         """A query for this server's own view of its row in `members`."""
         return SYSTEM.table("members", read_mode="outdated").get(self.id)
 
-    def first_indexes(self):
-        """The first log index of each WAL segment, in order."""
-        return sorted(int(path.stem[-16:], 16) for path in self.folder.glob("log/[0-9a-f]*-*.wal"))
-
     @property
     def output(self):
         return "\n".join(process.output for process in self.processes)
@@ -64,26 +58,36 @@ class Server(Member):
 
 class Servers(Cluster):
     def __init__(self, folder, command, history):
-        super().__init__(folder, has_web=True, commands=(command,))
+        self.is_aged = history.seed % 2 == 1
+        patches = ("fast_aging", "small_caches") if self.is_aged else ("fast_aging",)
+        super().__init__(folder, has_web=True, commands=(patched(command, *patches),))
+        self.aging = aging.Aging(self, history.until)
         self.certificate = pem.make(folder)
         self.timeout_s = 2 * history.patience_s  # `History.join` reports a login that hangs
         self.records = Records()
         self._history = history
 
-    def found(self):
+    def found(self, create_tables):
         """Starts the servers. One has TLS, and one a reader process."""
         rng = self._history.rng("servers")
         with_tls, with_reader = rng.randrange(3), rng.randrange(3)
-        self.members += [Server(self, f"s{n + 1}", n == with_tls, int(n == with_reader)) for n in range(3)]
-        first, *others = self.members
-        first.start()
-        tokens = [self.invite() for _ in others]  # while no election can interfere
-        with ThreadPoolExecutor() as threads:
-            list(threads.map(lambda server, token: server.start("--join", token), others, tokens))
+        first, *others = [(n == with_tls, int(n == with_reader)) for n in range(3)]
+        self.add(*first)
+        create_tables()
+        self.aging.set_up()
+        if self.is_aged:
+            self.aging.age(*first)
+        for options in others:
+            self.add(*options)
+
+    def add(self, is_tls, readers):
+        server = Server(self, self.next_name(), is_tls, readers)
+        join = ("--join", self._history.until(self.invite, "a member is invited")) if self.members else ()
+        self.members = [*self.members, server]
+        server.start(*join)
+        server.id = self._history.until(lambda: self.row_of(server.name), "the new member is listed")["id"]
         self.wait_until_healthy()
-        ids = {row["name"]: row["id"] for row in self._history.until(self.rows, "the members are listed")}
-        for server in self.members:
-            server.id = ids[server.name]
+        return server
 
     def wait_until_healthy(self):
         """Waits until all servers vote and have caught up. Returns the leader."""

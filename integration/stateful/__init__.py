@@ -13,6 +13,8 @@ tables, hooks and permissions must equal the model's, so nothing can change that
     runner        combines the groups and runs Hypothesis
     tour          runs histories until every rule has run
 
+Odd seeds run on an aged server (`integration/aging.py`), with the rules of `rules/aging`.
+
 To add a command, write a method with `@step` in a module of `rules/`; list a new module's class in `runner.GROUPS`.
 Describe the command with `self.log`, run it, update `self.model`, and call `self.commit` if anything was written.
 

@@ -176,6 +176,7 @@ class Machine(RuleBasedStateMachine):
     # -- invariants
 
     def check_state(self):
+        self.server.check_log()
         model = self.model
         require_equal(self.read_tables(), model.rows, "unexpected-change", "tables differ from the model")
         on_tables = {(user, table.full_name): grant for table in model.tables for user, grant in table.grants.items()}

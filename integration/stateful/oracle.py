@@ -82,6 +82,7 @@ class Table:
     grants: dict[str, dict[str, bool]] = field(default_factory=dict)
     is_append_only: bool = False  # by a write hook
     is_dropped: bool = False
+    drops: int = 0  # how often it was dropped or replaced
     was_restored: bool = False
     former_names: set[str] = field(default_factory=set)
     source: Table | None = None  # the table of which a restore or an undo made it a copy
@@ -157,6 +158,7 @@ class Model:
 
     def note_drop(self, table):
         """Call before the snapshot of a drop. Replacing a table drops the old one, too."""
+        table.drops += 1
         self.before_drop[table.full_name] = self.snapshots[-1]
 
     def permissions(self, user, table):

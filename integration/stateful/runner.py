@@ -9,16 +9,18 @@ from hypothesis import HealthCheck, Phase, Verbosity, assume, seed, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, precondition, rule, run_state_machine_as_test
 
+from integration.stateful.rules.aging import AgingRules
 from integration.stateful.rules.atomic import AtomicRules
 from integration.stateful.rules.branches import BranchRules
 from integration.stateful.rules.clients import ClientRules
-from integration.stateful.rules.compaction import ENVIRONMENT, CompactionRules
+from integration.stateful.rules.compaction import CompactionRules
 from integration.stateful.rules.constraints import ConstraintRules
 from integration.stateful.rules.erasure import ErasureRules
 from integration.stateful.rules.interruptions import InterruptionRules
 from integration.stateful.rules.lineage import LineageRules
 from integration.stateful.rules.restart import RestartRules
 from integration.stateful.rules.restore import RestoreRules
+from integration.stateful.rules.subscriber import SubscriberRules
 from integration.stateful.rules.time_travel import TimeTravelRules
 from integration.stateful.rules.undo import UndoOptionRules, UndoRules
 from integration.stateful.rules.vaults import VaultRules
@@ -29,6 +31,8 @@ GROUPS = {
     "undo": UndoRules,
     "undo_options": UndoOptionRules,
     "atomic": AtomicRules,
+    "subscriber": SubscriberRules,
+    "aging": AgingRules,
     "restore": RestoreRules,
     "time_travel": TimeTravelRules,
     "branches": BranchRules,
@@ -40,7 +44,7 @@ GROUPS = {
     "compaction": CompactionRules,
     "interruptions": InterruptionRules,
 }
-CRASHING_GROUPS = ("compaction", "interruptions")  # these need a server with ENVIRONMENT
+CRASHING_GROUPS = ("compaction", "interruptions")  # these need the patch `fast_compaction`
 SOLITARY_GROUPS = ("lineage",)  # these cannot be combined with others
 DEFAULT_GROUPS = tuple(name for name in GROUPS if name not in (*CRASHING_GROUPS, *SOLITARY_GROUPS))
 BESIDE_CONSTRAINTS = ("branches", "vaults", "erasure", "restart")  # the others' writes would not observe them
@@ -88,12 +92,13 @@ class Report:
 def run_batch(command, report, batch_seed, names=DEFAULT_GROUPS, shrink=False):
     """Runs the histories of one seed on a new server. Raises the error of the first that fails.
 
-    names: the groups and single rules to use.
+    names: the groups and single rules to use. Only odd seeds use those of `aging`, and with them an aged server.
 
     In a longer run Hypothesis would spend most of its examples on variations of earlier ones. The first few are
     independent of each other, as long as a health check is enabled.
     """
     rules = [RULES[name] for name in RULES if {name, RULES[name].group_name} & set(names)]
+    rules = [one for one in rules if batch_seed % 2 or one.group_name != "aging"] or rules
     machine, server = machine_class(report, rules), new_server(command, rules)
     options = settings(hypothesis_settings(BATCH, shrink), stateful_step_count=STEPS + 1)
     try:
@@ -116,7 +121,8 @@ def hypothesis_settings(histories, shrink=False):
 
 
 def new_server(command, rules):
-    return Server(command, ENVIRONMENT if any(one.group_name in CRASHING_GROUPS for one in rules) else {})
+    groups = {one.group_name for one in rules}
+    return Server(command, ["fast_compaction"] if groups & {*CRASHING_GROUPS} else [], is_aged="aging" in groups)
 
 
 def machine_class(report, rules):
@@ -148,6 +154,7 @@ def machine_class(report, rules):
 
         def run_step(self, method):
             try:
+                self.server.ensure_started()  # aging it can fail like a rule
                 method(self)
                 self.check_state()
             except KeyboardInterrupt:

@@ -1,12 +1,10 @@
 """Compaction of a vault's log, interrupted at any step, changes no recovery target.
 
-At its real pace it takes a quarter of an hour, so this group runs only on request, on a server with `ENVIRONMENT`. The
-rules of the other groups then race with it.
+At its real pace it takes a quarter of an hour, so this group runs only on request, with the patch `fast_compaction`.
+The rules of the other groups then race with it.
 """
 
-import os
 import time
-from pathlib import Path
 
 from rethinkdb import r
 
@@ -15,8 +13,6 @@ from integration.stateful.machine import step
 from integration.stateful.oracle import require
 from integration.stateful.rules.vaults import VAULTS, VaultRules
 
-FAST_COMPACTION = str(Path(__file__).parents[1] / "fast_compaction")
-ENVIRONMENT = {"PYTHONPATH": os.pathsep.join(filter(None, [FAST_COMPACTION, os.environ.get("PYTHONPATH")]))}
 MAX_CHANGES = 8  # a merge, its filter and the deletion of its parts are five
 
 

@@ -1,6 +1,6 @@
 """A backup, consolidation or expiry that dies at any step leaves every listed point restorable, and can be repeated.
 
-This group runs only on request, on a server with `compaction.ENVIRONMENT`.
+This group runs only on request, on a server with the patch `fast_compaction`.
 """
 
 from integration.stateful.machine import step

@@ -158,7 +158,7 @@ class UndoRules(ClientRules):
         """The lines of this history that count rows."""
         span = [time_text(self.model.snapshots[0].time_ms + 1), "latest", {**filters, "limit": 1000}]
         lines = self.server.run(SYSTEM.table("writes").get(span))["writes"]
-        return [line for line in lines if any(line[name] for name in COUNTS)]
+        return [line for line in lines if any(line[name] for name in COUNTS) and "aging.padding" not in line["tables"]]
 
     def query_at(self, time):
         found = [query for query in self.model.queries if query.start_ms < time_ms(time) <= query.end_ms]

@@ -4,11 +4,13 @@ from dataclasses import dataclass, field
 
 from rethinkdb import r
 
+from integration.aging import VAULT_NAME
 from integration.stateful.machine import Machine, step
 from integration.stateful.oracle import ADMIN, USERS, Origin, Query, Snapshot, Table, require, require_equal
 from integration.stateful.server import SYSTEM
 
 VAULTS = SYSTEM.table("vaults")
+OWN_VAULTS = VAULTS.filter(r.row["name"] != VAULT_NAME)  # an aged server has one that outlasts the histories
 
 
 @dataclass
@@ -172,10 +174,12 @@ class VaultRules(Machine):
     def check_state(self):
         super().check_state()
         if self.vaults:
-            actual = {row.pop("name"): row for row in self.server.run(VAULTS.pluck("name", "retention", "required"))}
+            actual = {
+                row.pop("name"): row for row in self.server.run(OWN_VAULTS.pluck("name", "retention", "required"))
+            }
             require_equal(actual, {vault.name: vault.settings for vault in self.vaults}, "vault-settings", "vaults")
 
     def clean_up(self):
         if self.vaults:
-            self.server.run(VAULTS.delete())
+            self.server.run(OWN_VAULTS.delete())
         super().clean_up()

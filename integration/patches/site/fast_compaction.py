@@ -1,13 +1,11 @@
-"""With this directory in PYTHONPATH, a server compacts its vaults within seconds, and its workers can be crashed.
+"""A server compacts its vaults within seconds, and its workers can be crashed.
 
 A file `crash-after` in a vault's directory holds a number. The archiver exits after so many writes and deletions of its
 maintenance thread, and removes the file. With a file `crash-job`, a backup, consolidation or expiry does the same.
 """
 
 import os
-import sys
 import threading
-from importlib.machinery import PathFinder
 from pathlib import Path
 
 CONSTANTS = {
@@ -16,7 +14,6 @@ CONSTANTS = {
     "rewinddb.backup.vaults.compaction_plan": {"MIN_MERGE_SEGMENTS": 3},
     "rewinddb.backup.vaults.maintenance": {"ROUND_INTERVAL_S": 0.5},
     "rewinddb.backup.vaults.segment_listing": {"REFRESH_INTERVAL_S": 0.0, "UNRANGED_INTERVAL_PER_SEGMENT_S": 0.0},
-    "rewinddb.backup.stores.directory": {},
 }
 
 
@@ -52,25 +49,9 @@ def crashing(change):
     return counted
 
 
-class Patcher:
-    """Changes the modules when they are imported, so that processes that do not need them start as fast as ever."""
-
-    @staticmethod
-    def find_spec(name, path, target=None):
-        spec = PathFinder.find_spec(name, path) if name in CONSTANTS else None
-        if spec is not None:
-            execute = spec.loader.exec_module
-
-            def exec_module(module):
-                execute(module)
-                assert CONSTANTS[name].keys() <= vars(module).keys(), name
-                vars(module).update(CONSTANTS[name])
-                if name.endswith(".directory"):
-                    store = module.DirectoryStore
-                    store.write, store.delete = crashing(store.write), crashing(store.delete)
-
-            spec.loader.exec_module = exec_module
-        return spec
+def crash_on_request(directory):
+    store = directory.DirectoryStore
+    store.write, store.delete = crashing(store.write), crashing(store.delete)
 
 
-sys.meta_path.insert(0, Patcher)
+CHANGES = {"rewinddb.backup.stores.directory": crash_on_request}
