@@ -14,6 +14,7 @@ CONSTANTS = {
     "rewinddb.backup.service.archiver": {"RECORD_INTERVAL_ENTRIES": 10},  # until then, followers retain the log
     "rewinddb.backup.service.checkpoints.lifecycle": {"MEASURE_INTERVAL_S": 0.5},
     "rewinddb.backup.service.checkpoints.policy": {"MIN_INTERVAL_S": 0.5},
+    "rewinddb.server.cluster.snapshots": {"OUTGOING_TTL_S": 5.0},  # until then, its sender retains the log
 }
 
 
