@@ -24,7 +24,7 @@ from rewinddb.model.catalog import Table
 from rewinddb.model.errors import Corrupt, NoSpace, UnfitArchive
 
 MAX_CHANGED_SHARE: Final = 0.5  # beyond it, scanning all rows is cheaper than looking up the changed ones
-CONCURRENT_INDEXES: Final = 4
+CONCURRENT_INDEXES: Final = 8
 
 
 class StagedTable(msgspec.Struct, frozen=True):

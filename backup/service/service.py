@@ -140,7 +140,7 @@ class BackupService:
             in_thread=in_thread,
         )
         self.restores = RestoreRunner(ports, documents)
-        self.restored_indexes = RestoredIndexBuilds(context, server.machine)
+        self.restored_indexes = RestoredIndexBuilds(context, server.machine, self.restores.staged_entries)
         self.undos = UndoRunner(ports)
         self._create_queues()
 

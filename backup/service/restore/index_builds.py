@@ -33,9 +33,7 @@ STALL_RETRY_S: Final = 0.05
 class RestoredIndexBuilds:
     """The bulk builds of one server. `staged` returns the stored entries of the restore that it leads, if any."""
 
-    def __init__(
-        self, context: BackupContext, machine: Machine, staged: Callable[[], list[StagedTable]] = list
-    ) -> None:
+    def __init__(self, context: BackupContext, machine: Machine, staged: Callable[[], list[StagedTable]]) -> None:
         self._staged = staged
         self._context = context
         self._machine = machine

@@ -3,9 +3,12 @@
 import pytest
 from rethinkdb import r
 
+from rewinddb.backup.images import index_entries
 from rewinddb.backup.service.restore import index_builds
+from rewinddb.backup.service.restore.writing import TableRestore
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import Overloaded
+from rewinddb.model.keys import primary_key_bytes
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Progress
 from tests.backup.service.fake_server import SYSTEM
@@ -18,6 +21,7 @@ ROWS = [{"id": at, "n": -at, "tags": [at % 3, "all"]} for at in range(50)]
 def dropped(world, monkeypatch):
     """A dropped table with 50 rows and two indexes, on a server that is wired as in `Assembly`."""
     monkeypatch.setattr(index_builds, "MIN_ENTRIES", 100)
+    monkeypatch.setattr(index_entries, "MIN_ROWS", 0)
     world.wakes = []
 
     def on_catalog(effect):
@@ -95,3 +99,38 @@ def test_cancelled_restore_kills_the_worker(dropped, caplog):
     worker.say(Progress("indexes", 0, 0, percent=1))
     dropped.until(lambda: worker.is_killed)
     assert list(dropped.service.context.work_dir.glob("indexes-*")) == [] and "one core" not in caplog.text
+
+
+def undrop_with_entries(world, monkeypatch, **request):
+    """Returns the job, and the names of the indexes that reused stored entries."""
+    monkeypatch.setattr(world.machine, "build_step", lambda: False)
+    row = world.do("restores", undrop="test.t", **request)
+    return row, [name for table in world.launcher.of(JOB)[-1].job["staged"] for name in table["indexes"]]
+
+
+def test_undrop_reuses_the_stored_entries(dropped, monkeypatch):
+    row, reused = undrop_with_entries(dropped, monkeypatch, vault="main")
+    assert sorted(reused) == ["n", "tags"] and not row["warnings"]
+    assert_restored(dropped)
+
+
+def test_undrop_warns_of_missing_entries_and_rebuilds_only_their_index(dropped, monkeypatch, tmp_path):
+    min(tmp_path.rglob("images/*/*/i*")).unlink()
+    row, reused = undrop_with_entries(dropped, monkeypatch, vault="main")
+    assert reused == ["tags"] and ["`n`" in warning for warning in row["warnings"]] == [True]
+    assert_restored(dropped)
+
+
+def test_entries_are_not_reused_if_a_query_wrote_to_the_unfinished_table(dropped, monkeypatch):
+    build = TableRestore._build_indexes
+
+    def write_and_build(restore):
+        [table_id], data, key = restore._ids.values(), restore._data, primary_key_bytes(0)
+        batch = data.writing(table_id, restore._query)
+        batch.put(key, data.get_pending(table_id, key), b'{"id":0,"n":7}')
+        batch.commit()
+        build(restore)
+
+    monkeypatch.setattr(TableRestore, "_build_indexes", write_and_build)
+    assert undrop_with_entries(dropped, monkeypatch, vault="main")[1] == []
+    assert dropped.ask(r.table("t").get_all(7, index="n").count()) == 1
