@@ -1,10 +1,11 @@
-"""The cost of `filter` on an indexed field, compared with the query that it should be as cheap as."""
+"""The cost of filters, sorts and joins on indexed fields, compared with the queries that they should be as cheap as."""
 
 from __future__ import annotations
 
 import tempfile
+from collections.abc import Callable
 from contextlib import ExitStack
-from functools import partial
+from functools import partial, reduce
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -22,6 +23,10 @@ CUSTOMERS: Final = range(0, 1000, 10)  # that are looked up in turn
 STRIDE: Final = 7919  # a prime, which spreads the rows of one value over the table
 
 CUSTOMER: Final = r.row["customer"]
+SERIAL: Final = r.row["serial"]
+PAGE: Final = 20
+NEWEST: Final = TABLE.order_by(index=r.desc("at"))
+NEWEST_PAID: Final = TABLE.between([1], [2], index="paid_at").order_by(index=r.desc("paid_at"))
 
 
 class Case(NamedTuple):
@@ -35,6 +40,30 @@ class Case(NamedTuple):
 
 def _half(field: str) -> Any:
     return TABLE.filter((r.row[field] >= 0) & (r.row[field] < 50)).count()
+
+
+def _shape(name: str, planned: Any, explicit: Any) -> Case:
+    return Case(f"{name}, against an explicit index", [planned], [explicit], 2)
+
+
+def _unsuited(name: str, query: Callable[[str], Any], field: str) -> Case:
+    """A query that an index on the field cannot speed up."""
+    return Case(f"{name}, against the scan", [query(field)], [query(f"{field}_copy")], 2)
+
+
+def _customer(*numbers: int) -> Any:
+    return TABLE.get_all(*numbers, index="customer")
+
+
+def _listed(count: int) -> Case:
+    values = list(range(count))
+    planned = TABLE.filter(lambda row: r.expr(values).contains(row["serial"]))
+    return _shape(f"list of {count:,}", planned.sum("total"), TABLE.get_all(*values, index="serial").sum("total"))
+
+
+def _chain(count: int) -> Case:
+    planned = TABLE.filter(lambda row: reduce(r.or_, [row["customer"] == one for one in range(count)]))
+    return _shape(f"`or` of {count}", planned, _customer(*range(count)))
 
 
 CASES: Final = (
@@ -63,6 +92,47 @@ CASES: Final = (
         1.2,
     ),
     Case("half by a range, against the scan", [_half("total")], [_half("total_copy")], 1.2),
+    _shape("`default` of a field", TABLE.filter(CUSTOMER.default(None).eq(7)), _customer(7)),
+    _shape("`default` of a condition", TABLE.filter(CUSTOMER.eq(7).default(False)), _customer(7)),
+    _shape("count of an empty filter", TABLE.filter(lambda row: {}).count(), TABLE.count()),
+    _listed(1500),
+    _chain(50),
+    _chain(120),
+    _shape(
+        "`or` of two fields",
+        TABLE.filter(CUSTOMER.eq(7) | SERIAL.eq(9)),
+        _customer(7).union(TABLE.get_all(9, index="serial")),
+    ),
+    _shape("prefix", TABLE.filter(r.row["code"].match("^100012")), TABLE.between("100012", "100013", index="code")),
+    _shape("one bound", TABLE.filter(SERIAL < PAGE), TABLE.between(r.minval, PAGE, index="serial")),
+    _shape(
+        "choice of two indexes",
+        TABLE.filter(r.row["paid"].eq(1) & SERIAL.lt(400)),
+        TABLE.between(r.minval, 400, index="serial").filter({"paid_copy": 1}),
+    ),
+    _shape("sorted page", TABLE.order_by(r.desc("at")).limit(PAGE), NEWEST.limit(PAGE)),
+    _shape(
+        "fifth sorted page",
+        TABLE.order_by("serial").skip(4 * PAGE).limit(PAGE),
+        TABLE.order_by(index="serial").skip(4 * PAGE).limit(PAGE),
+    ),
+    _shape(
+        "sorted page of an equality",
+        TABLE.filter({"paid": 1}).order_by(r.desc("at")).limit(PAGE),
+        NEWEST_PAID.limit(PAGE),
+    ),
+    _shape("`max`", TABLE.max("serial"), TABLE.max(index="serial")),
+    _shape("filter after a sort", TABLE.order_by("at").filter({"customer": 7}), _customer(7).order_by("at")),
+    _shape("filter after an index order", NEWEST.filter({"customer": 7}), _customer(7).order_by(r.desc("at"))),
+    _shape(
+        "`inner_join`",
+        _customer(7).inner_join(TABLE, lambda left, right: left["total"] == right["customer"]),
+        _customer(7).eq_join("total", TABLE, index="customer"),
+    ),
+    _unsuited("first row of a range", lambda field: TABLE.filter(r.row[field] >= 0).limit(1), "total"),
+    _unsuited(
+        "sorted page without a match", lambda field: TABLE.filter({"note": ""}).order_by(field).limit(1), "total"
+    ),
 )
 
 
@@ -73,14 +143,17 @@ def fill(server: Endpoint, rows: int) -> None:
         spread = number * STRIDE
         values = {"paid": spread % 2, "total": spread % 100}
         copies = {f"{name}_copy": value for name, value in values.items()}
+        serial = spread % rows
+        values |= {"serial": serial, "at": r.epoch_time(serial), "code": (serial + 1_000_000).coerce_to("string")}
         return {"id": number, "customer": spread % (rows // ROWS_PER_CUSTOMER), "note": "x" * 200, **values, **copies}
 
     with app_user.connect(server.port) as conn:
         r.table_create("orders", durability="soft").run(conn)
         for start in range(0, rows, INSERTED_AT_ONCE):
             TABLE.insert(r.range(start, min(rows, start + INSERTED_AT_ONCE)).map(order)).run(conn)
-        for name in ("customer", "paid", "total"):
+        for name in ("customer", "paid", "total", "serial", "at", "code"):
             TABLE.index_create(name).run(conn)
+        TABLE.index_create("paid_at", [r.row["paid"], r.row["at"]]).run(conn)
         TABLE.index_wait().run(conn)
     server.wait_until_idle()
 

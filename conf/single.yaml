@@ -187,7 +187,7 @@ reql:
   http_max_bytes: 67_108_864
   # r.js: lets queries run JavaScript, in sandboxed processes without file or network access.
   js_enabled: true
-  # false: filter always scans the table, even if an index could find its rows (docs/filters.md).
+  # false: filters, sorts and joins scan the table, even if an index could find their rows (docs/filters.md).
   filter_uses_indexes: true
   # Memory of each process for the statistics per shape of query (docs/query-statistics.md). 0: keep none.
   query_stats_bytes: 1048576

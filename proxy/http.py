@@ -48,7 +48,7 @@ from rewinddb.proxy.request_origin import RequestOrigin, header, is_loopback
 from rewinddb.proxy.server_state import ServerState
 from rewinddb.proxy.web_login import HttpError, RequestCredentials, WebLogin
 from rewinddb.reql.permissions import ADMIN
-from rewinddb.reql.planner.advice import suggest_index
+from rewinddb.reql.planner.text_advice import suggest_index
 
 log = logging.getLogger("rewinddb.proxy")
 

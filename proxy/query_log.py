@@ -17,7 +17,8 @@ from rewinddb.model.errors import ReqlError
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the term registry)
 from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
-from rewinddb.reql.planner.advice import IndexSuggestion, python_string, suggest_index
+from rewinddb.reql.planner.advice import IndexSuggestion, python_string
+from rewinddb.reql.planner.text_advice import suggest_index
 from rewinddb.reql.query_parser import parse_query
 from rewinddb.reql.query_text import query_text, redact
 from rewinddb.reql.responses import Response
@@ -103,6 +104,8 @@ class QueryLog:
         if index is None:
             index = found.unused_name(table)
             create = f"run {found.creation_text(index)} and {source}.index_wait({python_string(index)}), and "
+        if found.equals is None and not found.low and not found.high:
+            return create and f"; to avoid the table scan, {create.removesuffix(', and ')}"
         return f"; to avoid the table scan, {create}use {source}.{_lookup_text(found, index)}"
 
     def text(self, body: bytes) -> str:

@@ -24,6 +24,7 @@ from rewinddb.reql.literals import has_terms, literal, mixed_containers
 from rewinddb.reql.nodes import (
     MISSING,
     Captures,
+    Consumer,
     Node,
     Parameter,
     RawWithPath,
@@ -168,9 +169,11 @@ class Compiler:
             self._note_name(number, raw)
         elif spec.traits & MAY_WAIT_FOREVER:
             self.may_wait_forever = True
-        if spec.compile is not None:
-            return spec.compile(self, raw, path)  # type: ignore[no-any-return]
-        return self.compile_call(spec, raw, path)
+        node: Node = self.compile_call(spec, raw, path) if spec.compile is None else spec.compile(self, raw, path)
+        if node.arguments and node.consumers is None and (consumers := node.arguments[0].consumers) is not None:
+            consumers.append(Consumer(number, node.arguments[1:], bool(node.optargs) or any(raw[2:])))
+            node.consumers = consumers
+        return node
 
     def _note_name(self, term: int, raw: list[Any]) -> None:
         if term == Term.TABLE:

@@ -23,7 +23,7 @@ from rewinddb.reql.trace import Trace
 from rewinddb.reql.traffic import TableCounters
 
 if TYPE_CHECKING:
-    from rewinddb.reql.query_stats import QueryStats
+    from rewinddb.reql.query_stats import Call, QueryStats
 
 T = TypeVar("T")
 
@@ -247,7 +247,7 @@ class World(Protocol):
     durability: str  # default for tables and writes
     runs_write_hooks: bool
     query_stats: QueryStats
-    plans_filters: bool  # whether `filter` may use an index
+    plans_filters: bool  # whether filters, sorts and joins may use an index that they do not name
 
     def traffic(self, table_id: int) -> TableCounters:
         """Returns a table's read and write counters."""
@@ -272,6 +272,7 @@ class Env:
         "_now",
         "array_limit",
         "batch_error",
+        "call",
         "checks_text_size",
         "data",
         "feeds",
@@ -299,6 +300,7 @@ class Env:
         "slots",
         "stored",
         "user",
+        "value_sets",
         "world",
     )  # fmt: skip
 
@@ -318,6 +320,8 @@ class Env:
         self.resources: list[Resource] | None = None  # see `own`
         self.rows_read = 0  # from stored tables, so far
         self.index_used = ""  # the name of the last index through which it found rows
+        self.call: Call | None = None  # records it in the statistics
+        self.value_sets: dict[int, tuple[list[Any], frozenset[Any] | None]] | None = None  # see `value_sets`
         self.options: dict[str, Any] = {}
         self.batch_error: ReqlError | None = None  # from invalid batch options; raised when rows are read
         self.profile: Trace | None = None  # of a query that is profiled
@@ -358,6 +362,10 @@ class Env:
             response = build(*arguments)
             response.rows_read, response.index_used = self.rows_read, self.index_used
             return response
+        except BaseException:
+            if self.call is not None:
+                self.call.note_failure(self.rows_read, self.index_used)
+            raise
         finally:
             if self.resources is not None and (response is None or response.cursor is None):
                 self.release()

@@ -31,7 +31,7 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node, convert_at_path
 from rewinddb.reql.noreply_order import NoreplyOrder, connection_of
 from rewinddb.reql.parallel_scan import PartScan, ScanStrategy, read_all
-from rewinddb.reql.planner.advice import default_db_name
+from rewinddb.reql.planner.text_advice import default_db_name
 from rewinddb.reql.point_get import compile_point_get
 from rewinddb.reql.profile import STREAM, TimedData, describe, is_profile_requested
 from rewinddb.reql.query_parser import LARGE_QUERY_BYTES, parse_query
@@ -261,7 +261,7 @@ class ReqlEvaluator:
         if shape.follows_noreply and (self._order.queues or self._order.unapplied):
             self._order.wait_for_earlier(connection_of(context), context.fibers)
             self._show_noreply_writes(shape, context)
-        return self._run(body, shape, parameters, context, parts)
+        return self._run(shape, parameters, context, parts)
 
     def _run_noreply(
         self, body: bytes, context: QueryContext, parts: ScanStrategy | None
@@ -276,7 +276,7 @@ class ReqlEvaluator:
                 self._show_noreply_writes(shape, context)
             if not shape.follows_noreply or shape.may_wait_forever:
                 order.leave(turn)
-            answer = self._run(body, shape, parameters, context, parts)
+            answer = self._run(shape, parameters, context, parts)
         finally:
             order.leave(turn)
         if isinstance(answer, DeferredResponse):
@@ -429,7 +429,6 @@ class ReqlEvaluator:
 
     def _run(
         self,
-        body: bytes,
         shape: CompiledQuery,
         parameters: list[Any],
         context: QueryContext,
@@ -437,9 +436,9 @@ class ReqlEvaluator:
     ) -> Response | DeferredResponse:
         """Runs a query and records it. A part of a scan is recorded by the process that has requested it."""
         world, texts = self._world, None if parts.__class__ is PartScan else shape.stats_texts
-        call = Call(world.query_stats, world.seconds, context.user, texts, parameters, body)
+        call = Call(world.query_stats, world.seconds, context.user, texts, parameters)
         try:
-            answer = self._execute(shape, parameters, context, parts)
+            answer = self._execute(shape, parameters, context, call, parts)
         except NotLeader:  # it is forwarded, and recorded where it runs
             raise
         except (Exception, Interrupted):
@@ -458,15 +457,16 @@ class ReqlEvaluator:
         shape: CompiledQuery,
         parameters: list[Any],
         context: QueryContext,
+        call: Call,
         parts: ScanStrategy | None,
         attempt: Any = None,
     ) -> Response | DeferredResponse:
         env = Env(self._world, context.fibers, context.user, shape.slot_count)
         if shape.is_atomic:
             if attempt is None:
-                return self._run_atomically(shape, parameters, context)
+                return self._run_atomically(shape, parameters, context, call)
             env.data, env.is_atomic = attempt, True
-        env.params = parameters
+        env.params, env.call = parameters, call
         if shape.writes:
             env.query = WritingQuery(*context.client, shape.texts.of(parameters))
         if parts is not None:
@@ -488,10 +488,10 @@ class ReqlEvaluator:
         return self.answer(env, shape.root.run(env), context.returns_empty_batches)
 
     def _run_atomically(
-        self, shape: CompiledQuery, parameters: list[Any], context: QueryContext
+        self, shape: CompiledQuery, parameters: list[Any], context: QueryContext, call: Call
     ) -> Response | DeferredResponse:
         """Its scans are not divided, because other processes cannot read its snapshot."""
-        execute = partial(self._execute, shape, parameters, context, None)
+        execute = partial(self._execute, shape, parameters, context, call, None)
         answer, commit = self._world.data.run_atomically(execute, shape.writes)
         assert isinstance(answer, Response)
         if commit is not None:

@@ -18,6 +18,14 @@ class Parameter(list[int]):
     __slots__ = ()
 
 
+class Consumer(NamedTuple):
+    """A term that is chained to another, without that first argument."""
+
+    term: int
+    arguments: list[Node]
+    has_optargs: bool
+
+
 class Node:
     """A compiled term.
 
@@ -29,6 +37,7 @@ class Node:
         plan: For a term on objects, how it evaluates its other arguments.
         code: For a function body, the code that `row_code` generates after enough rows.
         condition: For the body of a predicate, its `FunctionCondition`, once that is needed.
+        consumers: For a sort and the terms chained to it, the list of those terms, in order.
         run_inline: For a write, a non-blocking `run`. It returns None, with no effect, if the general path is needed
             (see `single_row_write`).
     """
@@ -38,6 +47,7 @@ class Node:
         "code",
         "condition",
         "constant",
+        "consumers",
         "determinism",
         "is_not_generatable",
         "optargs",
@@ -78,6 +88,7 @@ class Node:
         self.rows_seen = 0
         self.code: Any = None
         self.condition: Any = None
+        self.consumers: list[Consumer] | None = None
         self.is_not_generatable = False
         self.run_inline: Run | None = None
         self.producer: Callable[[Any], Node | None] | None = None

@@ -72,8 +72,8 @@ def _nth_of_stream(env: Env, value: Any, number: int) -> Any:
     if number < -1:
         fail(f"Cannot use an index < -1 ({number}) on a stream.")
     are_texts = stream.keeps_texts()
-    if number >= 0 and not stream.operations:
-        stream.expect(number + 1)
+    if number >= 0:
+        stream.expect_output(number + 1)
     found, row = _row_at(env, stream, number, are_texts)
     if not found:
         raise ReqlNonExistenceError(f"Index out of bounds: {number}")

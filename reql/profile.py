@@ -86,7 +86,7 @@ class TimedData(ForwardingData):
         self._trace = trace
         self.get = self._timed(READ, data.get, lambda row: row is not None)
         self.get_pending = self._timed(READ, data.get_pending, lambda row: row is not None)
-        self.get_many = self._timed(READ, data.get_many, _count_found)
+        self.get_many = self.timed_get_many(data.get_many)
         self.get_pending_many = self._timed(READ, data.get_pending_many, _count_found)
         self.scan_rows = self._timed(SCAN, data.scan_rows, lambda found: len(found[0]))
         self.scan_index_chunk = self.timed_index_scan(data.scan_index_chunk)
@@ -94,6 +94,9 @@ class TimedData(ForwardingData):
         self.hold = lambda: _HeldTimedData(data.hold(), trace)
         self.writing = self._writing
         self.write_row = _decline
+
+    def timed_get_many(self, get_many: Callable[_P, Any]) -> Callable[_P, Any]:
+        return self._timed(READ, get_many, _count_found)
 
     def timed_index_scan(self, scan: Callable[_P, Any]) -> Callable[_P, Any]:
         return self._timed(INDEX_SCAN, scan, lambda found: len(found[0]))

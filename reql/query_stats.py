@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
 from typing import Any, Final, TypeVar
@@ -18,10 +17,9 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.errors import ReqlError
 from rewinddb.model.users import USERS
 from rewinddb.reql.permissions import ADMIN
-from rewinddb.reql.planner.advice import IndexSuggestion, suggest_index
+from rewinddb.reql.planner.advice import IndexSuggestion
 from rewinddb.reql.query_text import ShapeTexts
 from rewinddb.reql.responses import ATOM, DoneCallback, Response
 
@@ -30,6 +28,7 @@ _Key = tuple[str, str, str]  # user, default database, text
 
 ENTRY_BYTES: Final = 800  # of an entry's objects, without its texts
 MAX_KEPT_ENTRIES: Final = 64  # by the fast paths of one compiled query
+MAX_ANALYZED_SCANS: Final = 4  # of one call
 SAMPLE_MASK: Final = 63  # one of 64 inline reads is timed, since reading the clock would slow them
 
 
@@ -79,13 +78,12 @@ class Entry:
         revision: That of the catalog in which its user was last seen, or -1 once it is dropped.
     """
 
-    __slots__ = ("_sample_count", "_sample_s", "inline_reads", "is_analyzed", "last_s", "revision", "totals")
+    __slots__ = ("_sample_count", "_sample_s", "inline_reads", "last_s", "revision", "totals")
 
     def __init__(self, totals: ShapeStats, revision: int) -> None:
         self.totals = totals
         self.revision = revision
         self.last_s = 0.0
-        self.is_analyzed = False
         self.inline_reads = self._sample_count = 0
         self._sample_s = 0.0
 
@@ -167,7 +165,6 @@ class QueryStats:
         self._entries: dict[_Key, Entry] = {}
         self._bytes = 0
         self._discarded = Entry(ShapeStats("", "", "", ""), 0)
-        self._discarded.is_analyzed = True
 
     def entry(self, user: str, texts: ShapeTexts | None, parameters: Sequence[Any]) -> Entry:
         """Returns the entry of a query. Without `texts`, it is one that is never shown."""
@@ -265,7 +262,18 @@ class Call:
     It finds its entry again for each response, since a reset or an eviction may have dropped it.
     """
 
-    __slots__ = ("_body", "_elapsed_s", "_parameters", "_rows_read", "_seconds", "_stats", "_texts", "_user", "start_s")
+    __slots__ = (
+        "_analyses_left",
+        "_elapsed_s",
+        "_failure",
+        "_parameters",
+        "_rows_read",
+        "_seconds",
+        "_stats",
+        "_texts",
+        "_user",
+        "start_s",
+    )
 
     def __init__(
         self,
@@ -274,15 +282,14 @@ class Call:
         user: str,
         texts: ShapeTexts | None,
         parameters: Sequence[Any],
-        body: bytes | None = None,
     ) -> None:
-        """`body` is the query's JSON, if it may scan a table."""
         self._stats = stats
         self._seconds = seconds
         self._user = user
         self._texts = texts
         self._parameters = parameters
-        self._body = body
+        self._analyses_left = MAX_ANALYZED_SCANS
+        self._failure: tuple[int, str] | None = None
         self._elapsed_s: float | None = None  # until the first response
         self._rows_read = 0
         self.start_s = seconds()
@@ -293,23 +300,42 @@ class Call:
 
     def record(self, rows_read: int, index: str, rows_returned: int) -> None:
         """Records a response. `rows_read` counts from the start of the query."""
-        entry = self._add_time()
-        totals = entry.totals
+        totals = self._add_time().totals
         totals.rows_read += rows_read - self._rows_read
         totals.rows_returned += rows_returned
         totals.index = index
         self._rows_read = rows_read
-        if self._body is not None and rows_read and not index and not entry.is_analyzed:
-            entry.is_analyzed = True
-            totals.advice = _advice(self._body, totals.query)
-        self._body = None  # an open cursor must not keep it
+
+    def advise(self, suggest: Callable[[], IndexSuggestion | None]) -> None:
+        """Looks for advice for a table scan, each time that the number of calls has doubled.
+
+        The advice names a field only if the query's text does, since a key may be data.
+        """
+        if not self._analyses_left:
+            return
+        totals = self._stats.entry(self._user, self._texts, self._parameters).totals
+        if not totals.query or totals.calls.bit_count() > 1:
+            self._analyses_left = 0
+            return
+        self._analyses_left -= 1
+        found = suggest()
+        if found is not None and all(name in totals.query for name in found.path):
+            totals.advice, self._analyses_left = found, 0
 
     def record_response(self, response: Response) -> None:
         rows_returned = response.atom_rows if response.kind is ATOM else len(response.items)
         self.record(response.rows_read, response.index_used, rows_returned)
 
+    def note_failure(self, rows_read: int, index: str) -> None:
+        """Keeps what a failed execution has read, for `record_error`. The query may also be repeated or forwarded."""
+        self._failure = rows_read, index
+
     def record_error(self) -> None:
-        self._add_time().totals.errors += 1
+        totals = self._add_time().totals
+        totals.errors += 1
+        if self._failure is not None:
+            rows_read, totals.index = self._failure
+            totals.rows_read += rows_read - self._rows_read
 
     def record_when_done(self, begin: Callable[[DoneCallback], object], response: Response, done: DoneCallback) -> None:
         """Replaces the `begin` of a response that waits for the log."""
@@ -318,6 +344,7 @@ class Call:
             if error is None:
                 self.record_response(response)
             else:
+                self.note_failure(response.rows_read, response.index_used)
                 self.record_error()
             done(error)
 
@@ -342,12 +369,3 @@ class Call:
 def rows_in(value: Any) -> int:
     """The number of rows that a value counts as."""
     return len(value) if value.__class__ is list else value is not None
-
-
-def _advice(body: bytes, query: str) -> IndexSuggestion | None:
-    """Names a field only if the query's text does, since a key may be data."""
-    with suppress(ReqlError, LookupError, TypeError):  # a part that did not run may be malformed
-        found = suggest_index(body)
-        if found is not None and all(name in query for name in found.path):
-            return found.without_values()
-    return None

@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from typing import Any, Final
+from zlib import crc32
 
 from rewinddb.model.errors import ReqlCompileError
 from rewinddb.reql.ids import Term
@@ -30,6 +31,7 @@ MAX_CHARACTERS: Final = 300  # per text
 END_CHARACTERS: Final = 80
 
 _NAMES: Final = {int(id): id.name.lower() for id in Term}
+_SORTING: Final = frozenset({Term.ORDER_BY, Term.ASC, Term.DESC, Term.MIN, Term.MAX})
 _LABEL: Final = re.compile(r"[\w /#-]{1,60}")
 _FIELD: Final = re.compile(r"[_$]?[^\W\d_]{1,24}(?:[ ._-]?[^\W\d_]{1,24}){0,4}_?\d{0,4}")
 
@@ -61,7 +63,8 @@ class ShapeTexts:
         label: The run option `query_label`, used as a prefix.
         is_atomic: Adds the prefix `atomic`.
         default_db: The run option `db`, which is not printed.
-        shows_indexes: Also prints the option `index` of each term.
+        shows_indexes: Also prints what decides a query's cost: the option `index` of each term, the fields of sorts,
+            and reads of tables inside objects and arrays.
     """
 
     __slots__ = ("_known", "_label", "_picked", "_raw", "_shows_indexes", "default_db")
@@ -85,7 +88,7 @@ class ShapeTexts:
         """The text of the query with these parameters, shortened; "" for a malformed one, which is about to fail."""
         picked = self._picked
         if picked is None:
-            printer = _Printer(redact, parameters)
+            printer = _Printer(redact, parameters, self._shows_indexes)
             with suppress(LookupError, TypeError):
                 printer.term(self._raw, 0, False)
             self._picked = picked = printer.picked
@@ -104,7 +107,8 @@ class ShapeTexts:
     def _add(self, fields: Any, parameters: Sequence[Any]) -> str:
         text = ""
         with suppress(LookupError, TypeError):
-            text = _shortened(self._label + _Printer(redact, parameters, self._shows_indexes).term(self._raw, 0, False))
+            whole = self._label + _Printer(redact, parameters, self._shows_indexes).term(self._raw, 0, False)
+            text = _shortened(whole, self._shows_indexes)
         if len(self._known) >= MAX_CACHED_TEXTS:
             self._known.clear()
         self._known[fields] = text
@@ -118,13 +122,12 @@ def _first_names(value: Any) -> tuple[str, ...] | None:
     return tuple(value) if len(value) <= MAX_FIELDS else tuple(islice(value, MAX_FIELDS + 1))
 
 
-def _shortened(text: str) -> str:
-    """Elides the middle of a long text. The end is kept, since it shows the write."""
-    return (
-        text
-        if len(text) <= MAX_CHARACTERS
-        else f"{text[: MAX_CHARACTERS - END_CHARACTERS]} ... {text[-END_CHARACTERS:]}"
-    )
+def _shortened(text: str, stays_distinct: bool) -> str:
+    """Elides the middle of a long text, optionally for a checksum. The end is kept, since it shows the write."""
+    if len(text) <= MAX_CHARACTERS:
+        return text
+    checksum = f" #{crc32(ascii(text).encode()):08x}" if stays_distinct else ""
+    return f"{text[: MAX_CHARACTERS - END_CHARACTERS - len(checksum)]}{checksum} ... {text[-END_CHARACTERS:]}"
 
 
 class _Printer:
@@ -135,7 +138,7 @@ class _Printer:
         self._shows_indexes = shows_indexes
         self._parameters = parameters
         self.picked: list[int] = []
-        self._write_count = 0
+        self._shown_count = 0  # of terms that are shown even inside redacted data
 
     def term(self, raw: Any, depth: int, picks: bool) -> str:
         """Formats a term. With `picks`, an object's top-level keys are field names and are shown."""
@@ -146,6 +149,8 @@ class _Printer:
             return self._fields(raw, depth, is_data=True) if picks and _is_plain(raw) else self._show(raw)
         if raw.__class__ is dict and picks and _is_plain(raw):
             return self._fields(raw, depth, is_data=False)
+        if raw.__class__ is dict and self._shows_indexes and depth <= MAX_DEPTH:
+            return self._object(raw, depth)
         if raw.__class__ is not list or not raw or raw[0] == Term.DATUM:
             return self._show(raw[1] if raw.__class__ is list and raw else raw)
         if depth > MAX_DEPTH:
@@ -153,6 +158,8 @@ class _Printer:
         arguments = raw[1] if len(raw) > 1 and raw[1].__class__ is list else []
         if raw[0] == Term.MAKE_ARRAY:
             return self._array(arguments, depth)
+        if raw[0] == Term.MAKE_OBJ and self._shows_indexes and raw[-1].__class__ is dict:
+            return self.term(raw[-1], depth, picks)
         if raw[0] == Term.FUNC:
             return f"x => {self.term(arguments[1], depth + 1, picks)}"
         if raw[0] in (Term.VAR, Term.IMPLICIT_VAR):
@@ -168,12 +175,15 @@ class _Printer:
 
     def _call(self, id: int, arguments: list[Any], depth: int, index: Any) -> str:
         picks = has_trait(id, PICKS_FIELDS)
-        self._write_count += has_trait(id, WRITES_ROWS)
+        self._shown_count += has_trait(id, WRITES_ROWS) or (self._shows_indexes and id == Term.TABLE)
         texts = [
             self.term(argument, depth + 1, picks and at > 0) for at, argument in enumerate(arguments[:MAX_ARGUMENTS])
         ]
         if has_trait(id, ADMINISTERS):
             texts = [_admin_argument(argument) or text for argument, text in zip(arguments, texts, strict=False)]
+        elif self._shows_indexes and id in _SORTING:
+            pairs = zip(arguments, texts, strict=False)
+            texts = [_field_name(argument) if argument.__class__ is str else text for argument, text in pairs]
         elif has_trait(id, ENDS_WITH_NAME) and arguments and arguments[-1].__class__ is str:
             texts[-1] = (
                 _field(arguments[-1], arguments[0])
@@ -192,20 +202,35 @@ class _Printer:
         return f"r.{_NAMES[id]}({', '.join(texts)})"
 
     def _array(self, items: list[Any], depth: int) -> str:
-        """A redacted array shows its items only if they contain writes."""
-        write_count = self._write_count
+        """A redacted array shows its items only if they contain writes, or tables for the statistics."""
+        shown_count = self._shown_count
         texts = [self.term(item, depth + 1, False) for item in items[:MAX_ARGUMENTS]]
-        return "[...]" if self._show is redact and self._write_count == write_count else f"[{', '.join(texts)}]"
+        return "[...]" if self._show is redact and self._shown_count == shown_count else f"[{', '.join(texts)}]"
+
+    def _object(self, fields: Mapping[str, Any], depth: int) -> str:
+        """Formats an object whose keys may be data."""
+        return f"{{{', '.join(self._subqueries(fields.values(), depth)) or '...'}}}"
+
+    def _subqueries(self, values: Iterable[Any], depth: int) -> list[str]:
+        """Formats those values of an object that use tables."""
+        texts = []
+        for value in islice((one for one in values if one.__class__ in (list, dict)), MAX_ARGUMENTS):
+            shown_count = self._shown_count
+            text = self.term(value, depth + 1, False)
+            if self._shown_count > shown_count:
+                texts.append(f"...: {text}")
+        return texts
 
     def _fields(self, fields: Mapping[str, Any], depth: int, is_data: bool) -> str:
         """Formats an object by its top-level keys. `is_data` means that it contains no terms."""
         texts = []
         for name, value in islice(fields.items(), MAX_FIELDS):
-            is_term = not is_data and value.__class__ is list
+            is_term = not is_data and value.__class__ in (list, dict)
             text = self.term(value, depth + 1, False) if is_term else self._show(value)
             texts.append(f"{name if _FIELD.fullmatch(name) else '...'}: {text}")
         if len(fields) > MAX_FIELDS:
-            texts.append("...")
+            rest = islice(fields.values(), MAX_FIELDS, None) if self._shows_indexes and not is_data else ()
+            texts += self._subqueries(rest, depth) or ["..."]
         return f"{{{', '.join(texts)}}}"
 
 
@@ -216,7 +241,11 @@ def _is_plain(value: Any) -> bool:
 def _field(name: str, of: Any) -> str:
     """Formats a top-level field name. Nested names are redacted, since they may be data."""
     is_deep = of.__class__ is not list or not of or has_trait(of[0], RETURNS_PARTS)
-    return "..." if is_deep or not _FIELD.fullmatch(name) else json.dumps(name, ensure_ascii=False)
+    return "..." if is_deep else _field_name(name)
+
+
+def _field_name(name: str) -> str:
+    return json.dumps(name, ensure_ascii=False) if _FIELD.fullmatch(name) else "..."
 
 
 def _admin_argument(argument: Any) -> str:

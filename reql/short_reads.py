@@ -125,6 +125,7 @@ def _run(
         if isinstance(stats, Call) and isinstance(
             error, ReqlOpFailedError
         ):  # but could find another table under the name
+            stats.note_failure(env.rows_read, env.index_used)
             stats.record_error()
             raise QueryAborted(error) from None
     finally:

@@ -19,14 +19,17 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node
 from rewinddb.reql.permissions import SYSTEM_DB
-from rewinddb.reql.planner.reads import ALL_KEYS, PlannedRead
-from rewinddb.reql.planner.rules import RowFilter, TableIndexes, plan_scan
+from rewinddb.reql.planner.plan import Order, RowFilter
+from rewinddb.reql.planner.reads import ALL_KEYS, FirstRowsRead, PlannedRead, RowList
+from rewinddb.reql.planner.scans import PlannedScan, ScanRequest
+from rewinddb.reql.planner.table_indexes import TableIndexes
 from rewinddb.reql.prefetch import prefetch_rows, prefetch_scan
 from rewinddb.reql.row_sources import FIRST_CHUNK, MAX_CHUNK, IteratorStream, Rows, Stream, chunked
 from rewinddb.reql.traffic import TableCounters
 from rewinddb.reql.values import Table, TableSlice
 
 FIRST_ENTRIES: Final = 64  # first chunk of an index scan or a bounded range, so that a short one needs no second
+MIN_WANTED: Final = 4  # first chunk of a planned read that may stop early
 EMPTY_RANGE: Final[Range] = (b"", b"")  # a range without keys
 RANGES_PER_YIELD: Final = 32  # index ranges read between two yields
 PREFETCHED_RANGES: Final = 8  # index ranges that one lookup loads from the disk in parallel
@@ -178,10 +181,23 @@ def _geospatial_error(name: str) -> ReqlError:
 class RangeScan(Stream):
     """A scan in primary key or secondary index order. Implements `RangeSource`.
 
-    `part` is the requested slice, for `changes` and the planner.
+    `part` is the requested slice, for `changes`. With filters, it may skip rows that cannot pass (`planner`).
     """
 
-    __slots__ = ("_done", "_high", "_limit", "_low", "ends", "is_reverse", "may_wait", "part", "source")
+    __slots__ = (
+        "_done",
+        "_has_scanned",
+        "_high",
+        "_limit",
+        "_low",
+        "_planned",
+        "_request",
+        "ends",
+        "is_reverse",
+        "may_wait",
+        "part",
+        "source",
+    )
     has_texts = True
     is_stored = True
     growth = 4  # factor by which each chunk is larger than the last
@@ -210,9 +226,83 @@ class RangeScan(Stream):
         return None if self._done else (self._low, self._high)
 
     def restrict(self, low: bytes, high: bytes) -> None:
+        """Also discards the plan: a scan is divided into parts only if it has none."""
         self._low, self._high = low, high
         self._done = low >= high
         self._expanding.clear()
+        self._request: ScanRequest | None = None  # until it is known that the scan reads all the rest
+
+    def is_plannable(self, env: Env) -> bool:
+        """Whether the planner is on, and the scan has no operations but filters."""
+        return env.world.plans_filters and self._has_only_filters()
+
+    def _has_only_filters(self) -> bool:
+        return len(self.operations) == (0 if self._request is None else len(self._request.filters))
+
+    def _open_request(self) -> ScanRequest:
+        if self._request is None:
+            self._request = ScanRequest()
+            self._planned: PlannedRead | None = None
+            self._has_scanned = False
+        return self._request
+
+    def narrow(self, row_filter: RowFilter) -> None:
+        if self._has_only_filters():
+            self._open_request().filters.append(row_filter)
+
+    def expect_output(self, rows: int) -> None:
+        super().expect_output(rows)
+        if self._request is not None and rows <= FIRST_ENTRIES:
+            self._request.wanted = rows
+
+    def source_texts(self, env: Env) -> list[bytes] | None:
+        if self._request is not None:
+            return self._planned_texts(env, self._request)
+        return self._scan_chunk(env) if self._may_read(env) else None
+
+    def _planned_texts(self, env: Env, request: ScanRequest) -> list[bytes] | None:
+        """Ignores `ends`, since parallel scans would read all the rows that the plan skips."""
+        if self._done:
+            return None
+        self.source.prepare_read(env)
+        if self._planned is None and env.world.plans_filters:
+            if not self._has_scanned and self._scans_first(env, request):
+                self._has_scanned, self._limit = True, min(self._limit, self.chunk_size.rows)
+                return self._scan_chunk(env)
+            self._adopt(request, *self._plan(env, request))
+        if self._planned is None or self._done:
+            self._request = None
+            return self.source_texts(env)
+        self._limit = limit = min(self._limit, self.chunk_size.rows, self.source.traffic.chunk_rows)
+        chunk = self._planned.chunk(env, (self._low, self._high), limit, self.is_reverse)
+        if chunk is None:
+            if self._planned.is_abandoned:
+                self._request = self._planned = None
+                request.advise(env, self.source)
+            return self._scan_chunk(env)
+        rows, last = chunk
+        self._advance(limit if last else 0, last)
+        return rows
+
+    def _adopt(self, request: ScanRequest, bounds: Range | None, planned: PlannedRead | None) -> None:
+        self._planned = planned
+        if bounds is not None:
+            self._low, self._high = max(self._low, bounds[0]), min(self._high, bounds[1])
+            self._done = self._low >= self._high
+        if isinstance(planned, FirstRowsRead):
+            self.is_reverse = planned.order.is_descending  # a sort follows, which has no ties
+            self.expect(planned.order.limit)
+        elif planned is not None or bounds is not None:
+            self._limit = max(request.wanted, MIN_WANTED) if request.wanted else FIRST_ENTRIES
+
+    def _scans_first(self, env: Env, request: ScanRequest) -> bool:
+        return False
+
+    def _plan(self, env: Env, request: ScanRequest) -> PlannedScan:
+        raise NotImplementedError
+
+    def _scan_chunk(self, env: Env) -> list[bytes]:
+        raise NotImplementedError
 
     def cut(self, env: Env, keys: Range, count: int) -> list[Range]:
         first, last = (self._next_key(env, *keys, reverse) for reverse in (False, True))
@@ -261,49 +351,40 @@ class RangeScan(Stream):
 
 
 class TableScan(RangeScan):
-    """Rows in the order of their primary keys. With filters, it may skip rows that cannot pass (`planner`)."""
+    """Rows in the order of their primary keys."""
 
-    __slots__ = ("_filters", "_planned")
+    __slots__ = ()
 
     def __init__(self, source: StoredTable, bounds: Range, part: TableSlice) -> None:
         super().__init__(source, bounds, part, FIRST_CHUNK if bounds is ALL_KEYS else FIRST_ENTRIES)
 
-    def restrict(self, low: bytes, high: bytes) -> None:
-        """Also discards the plan: a scan is divided into parts only if it has none."""
-        super().restrict(low, high)
-        self._filters: tuple[RowFilter, ...] = ()  # until the first read
-        self._planned: PlannedRead | None = None
+    def narrow_sort(self, filters: Sequence[RowFilter], order: Order | None) -> None:
+        """Hints that its rows are sorted and then filtered, and that only the first matter. It must be plannable."""
+        request = self._open_request()
+        request.filters += filters
+        if not self.is_reverse and not self.part.bounded and all(one.is_repeatable for one in request.filters):
+            request.order = order
 
-    def narrow(self, row_filter: RowFilter) -> None:
-        if len(self._filters) == len(self.operations):  # only filters precede it
-            self._filters += (row_filter,)
-
-    def _plan(self, env: Env) -> None:
-        filters, self._filters = self._filters, ()
-        if env.world.plans_filters and not self._done:
-            self.source.prepare_read(env)
-            bounds, planned = plan_scan(env, self.source, self.source.indexes(), filters)
-            if bounds is not None:
-                self.restrict(max(self._low, bounds[0]), min(self._high, bounds[1]))
-            self._planned = planned
-            if planned is not None and self._limit == FIRST_CHUNK:
-                self._limit = FIRST_ENTRIES
-
-    def _planned_texts(self, env: Env, planned: PlannedRead) -> list[bytes] | None:
-        """Ignores `ends`, since parallel scans would read all the rows that the plan skips."""
-        if self._done:
+    def sorted_texts(self, env: Env) -> list[bytes] | None:
+        """Ends the scan and returns the first rows of `narrow_sort` in order, if a plan can. It must be unread."""
+        request = self._request
+        if request is None or request.order is None or self._planned is not None:
             return None
         self.source.prepare_read(env)
-        self._limit = limit = min(self._limit, self.chunk_size.rows, self.source.traffic.chunk_rows)
-        chunk = planned.chunk(env, (self._low, self._high), limit, self.is_reverse)
-        if chunk is None:
-            if planned.is_abandoned:
-                self._planned = None
-            return self._scan_chunk(env)
-        rows, last = chunk
-        self.source.count_chunk(env, rows)
-        self._advance(limit if last else 0, last)
-        return rows
+        bounds, planned = self._plan(env, request)
+        if isinstance(planned, RowList) and planned.sorted_rows is not None:
+            self._done = True
+            return planned.sorted_rows
+        self._adopt(request, bounds, planned)
+        if planned is None:
+            self._request = None
+        return None
+
+    def _scans_first(self, env: Env, request: ScanRequest) -> bool:
+        return request.scans_first(env)
+
+    def _plan(self, env: Env, request: ScanRequest) -> PlannedScan:
+        return request.plan_table_scan(env, self.source)
 
     @property
     def scan_id(self) -> tuple[int, int]:
@@ -312,13 +393,6 @@ class TableScan(RangeScan):
     def _next_key(self, env: Env, low: bytes, high: bytes, reverse: bool) -> bytes:
         key: bytes = env.data.scan_rows(self.source.table.table_id, low, high, 1, reverse)[1]
         return key
-
-    def source_texts(self, env: Env) -> list[bytes] | None:
-        if self._filters:
-            self._plan(env)
-        if self._planned is not None:
-            return self._planned_texts(env, self._planned)
-        return self._scan_chunk(env) if self._may_read(env) else None
 
     def _scan_chunk(self, env: Env) -> list[bytes]:
         table_id, traffic = self.source.table.table_id, self.source.traffic
@@ -365,9 +439,10 @@ class IndexScan(RangeScan):
         found = self.entries(env)
         return None if found is None else len(found[1])
 
-    def source_texts(self, env: Env) -> list[bytes] | None:
-        if not self._may_read(env):
-            return None
+    def _plan(self, env: Env, request: ScanRequest) -> PlannedScan:
+        return request.plan_index_scan(env, self.source, self.index)
+
+    def _scan_chunk(self, env: Env) -> list[bytes]:
         traffic = self.source.traffic
         self._limit = min(self._limit, traffic.chunk_rows)
         if env.world.disk.is_cold(self.source.table.table_id):

@@ -122,8 +122,13 @@ class Stream(Value):
     def expect(self, rows: int) -> None:
         """Hints that at most this many rows will be read, so that the source need not read ahead."""
 
+    def expect_output(self, rows: int) -> None:
+        """Like `expect`, for the rows that the operations return."""
+        if not self.operations:
+            self.expect(rows)
+
     def narrow(self, row_filter: Any) -> None:
-        """Hints that only the rows which pass a `planner.RowFilter` matter, so that the source may skip others."""
+        """Hints that only the rows which pass a `plan.RowFilter` matter, so that the source may skip others."""
 
     def set_chunk_size(self, chunk_size: ChunkSize) -> None:
         """Limits the chunk size of this stream and of its input streams."""

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, NotRequired, TypedDict
+from typing import Any, Final, NotRequired, TypedDict
 
 from rewinddb.model.clocks import WallClock
+
+MAX_NOTES: Final = 100  # in one task, since a function may decide differently for each row
 
 ProfileTask = TypedDict(
     "ProfileTask",
@@ -40,6 +42,11 @@ class Trace:
         finally:
             outer.append(_task(description, self._now_s() - began_s, self.tasks))
             self.tasks = outer
+
+    def note(self, description: str) -> None:
+        """Records a decision as a task without a duration, unless the current task has it already."""
+        if len(self.tasks) < MAX_NOTES and all(task["description"] != description for task in self.tasks):
+            self.tasks.append(_task(description, 0.0, []))
 
     def access(
         self, description: str, table: str, index: str | None, work: Callable[[], Any]

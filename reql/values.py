@@ -199,6 +199,14 @@ class NativeFunc(Func):
             raise
 
 
+class ConstantFunc(NativeFunc):
+    """A datum that is given in place of a function."""
+
+    __slots__ = ("value",)
+
+    value: Any
+
+
 MAX_YIELDS_PER_ROW: Final = 20_000
 """The step limit of index functions and write hooks. A yield point occurs at least every 256 elements of a sequence.
 
@@ -340,7 +348,8 @@ def as_func_or_constant(env: Env, value: Any) -> Func:
     if isinstance(value, Value) and value.__class__ is not SingleSelection:
         raise wrong_kind("FUNCTION", value)
     constant = as_datum(env, value)
-    func = NativeFunc(env, lambda *_: constant, None)
+    func = ConstantFunc(env, lambda *_: constant, None)
+    func.value = constant
     func.matches_object = constant.__class__ is dict and not d.is_ptype(constant, d.BINARY)
     return func
 

@@ -195,6 +195,7 @@ class RocksReader:
     """The read operations of a database. Used directly, it opens a checkpoint read-only (in about 6 ms)."""
 
     readahead_bytes = 0  # raise for long scans of uncached files
+    _get: Callable[[bytes], bytes | None]
 
     def __init__(self, directory: Path, settings: RocksSettings = DEFAULT_SETTINGS) -> None:
         self._adopt(_open(directory, settings, AccessType.read_only()), directory)
@@ -210,7 +211,7 @@ class RocksReader:
 
     def _adopt(self, db: Rdict, directory: Path) -> None:
         self._db: Any = db  # the type stub does not cover raw mode (bytes keys and values)
-        self._get: Callable[[bytes], bytes | None] = db.get
+        self._get = db.get
         self.directory = directory
         self.applied_index = int.from_bytes(self.get(APPLIED_KEY) or b"", "big")
         version = self.get(FORMAT_KEY)

@@ -1,1 +1,7 @@
-"""The query planner: finds the rows of filters and sorts through indexes, with the result of the table scan."""
+"""The query planner: finds the rows of filters, sorts and joins through indexes, with the result of the scan.
+
+    predicate ──conditions──► comparisons ──key_sets──► keys ──rules──► plans ──scans, estimates──► reads
+
+Invariant: a plan only skips rows. It returns all that can be in the result, in the order of the scan, and the query's
+filters and sorts still run on them, unless a sorted read has done their work. `plan.Rule` lists the rewrites.
+"""

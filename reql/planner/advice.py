@@ -1,35 +1,46 @@
-"""Suggests an index for a query that filters a whole table by an equality or a range on one field.
-
-The analysis reads only the query's text, so it is safe for any user and for queries that have already ended.
-"""
+"""Index advice: plans a scan as if each field that it filters or sorts by had an index."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Sequence
 from itertools import count
+from math import ceil
 from typing import Any, Final
 
 import msgspec
 
-from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.catalog import Catalog, Index, Table
+from rewinddb.model.index_function import OMITTED_OTHER
+from rewinddb.model.key_splits import split_points
+from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
-from rewinddb.reql.permissions import SYSTEM_DB
 from rewinddb.reql.planner.conditions import (
-    AllOf,
-    Comparison,
-    Condition,
     FieldPath,
     field_path,
     field_subject,
-    function_condition,
     index_subject,
-    pattern_condition,
 )
-from rewinddb.reql.query_parser import parse_query
+from rewinddb.reql.planner.estimates import (
+    MAX_CANDIDATES,
+    is_one_key,
+    max_lookups,
+    max_sorted_lookups,
+    row_count,
+    seeks,
+)
+from rewinddb.reql.planner.index_state import estimation_data
+from rewinddb.reql.planner.key_sets import KeySets, restrict
+from rewinddb.reql.planner.plan import Order, Plan, RowFilter, ScannedTable
+from rewinddb.reql.planner.reads import ALL_KEYS, BUDGET_GROWTH
+from rewinddb.reql.planner.rules import filter_plans, order_plans
+from rewinddb.reql.planner.sorted_reads import passing_rows
+from rewinddb.reql.planner.table_indexes import TableIndexes
 
-MAX_ANALYZED_BYTES: Final = 8 << 10  # the analysis runs on the main thread, and is quadratic in the nesting depth
-DEFAULT_DB: Final = "test"
+MAX_FIELDS: Final = 8  # that are considered for one scan
+SAMPLE_POINTS: Final = 61  # a prime, so that they do not coincide with a period in the data
+ROWS_PER_POINT: Final = 2
+MAX_SAMPLE_BYTES: Final = 1 << 20
 
 
 class Bound(msgspec.Struct, frozen=True):
@@ -55,10 +66,6 @@ class IndexSuggestion(msgspec.Struct, frozen=True):
     equals: Any = None
     low: Bound | None = None
     high: Bound | None = None
-
-    def without_values(self) -> IndexSuggestion:
-        """The index alone, without the query's data."""
-        return IndexSuggestion(self.db, self.table, self.field, self.path)
 
     @property
     def table_text(self) -> str:
@@ -94,102 +101,95 @@ def python_string(text: str) -> str:
     return json.dumps(text) if text.isascii() else ascii(text)
 
 
-def default_db_name(option: Any) -> str | None:
-    """The name in the raw run option `db`, which may be absent. None if it is computed."""
-    return DEFAULT_DB if option is None else _db_name(option)
+def hypothetical_indexes(path: FieldPath) -> TableIndexes:
+    """The indexes of a table that has only one, on this field."""
+    body: Any = [int(Term.VAR), [1]]
+    for name in path:
+        body = [int(Term.BRACKET), [body, name]]
+    index = Index(0, "", {"function": [int(Term.FUNC), [[int(Term.MAKE_ARRAY), [1]], body]]})
+    return TableIndexes(Table(0, "", "", "", f"not {path[0]}", {}, {"": index}))
 
 
-def suggest_index(body: bytes) -> IndexSuggestion | None:
-    """Returns a suggestion for the first suitable scan in a query. `body` is the JSON text of [1, term, optargs].
+def hypothetical_plans(restricted: KeySets) -> list[tuple[FieldPath, Plan]]:
+    """Returns the plan that an index on each field would allow: top-level fields first, and among them equalities."""
+    paths = [path for subject in restricted if (path := field_path(subject))][:MAX_FIELDS]
+    found = [(path, plan) for path in paths for plan in filter_plans(hypothetical_indexes(path), restricted)]
+    return sorted(found, key=lambda one: (len(one[0]) > 1, bool(restricted[field_subject(*one[0])].ranges)))
 
-    Raises ReqlError, LookupError or TypeError if the query is malformed.
+
+def suggest_for_scan(
+    env: Env, source: ScannedTable, filters: Sequence[RowFilter], order: Order | None, wanted: int
+) -> IndexSuggestion | None:
+    """Returns the new index whose plan would read the fewest rows, if the planner would prefer it to the scan.
+
+    The arguments are those of a `ScanRequest`.
     """
-    if len(body) > MAX_ANALYZED_BYTES:
-        return None
-    query = parse_query(body)
-    options = query[2] if len(query) > 2 and isinstance(query[2], dict) else {}
-    default_db = default_db_name(options.get("db"))
-    terms = list(_subterms(query[1]))
-    if any(term[0] == Term.CHANGES for term in terms):
-        return None
-    for term in terms:
-        scanned = _scanned_table(term, default_db) if term[0] == Term.FILTER and not _options(term) else None
-        if scanned and (suggestion := _for_conditions(*scanned, term[1][1])):
-            return suggestion
-    return None
+    restricted: KeySets = {}
+    for one in filters:
+        restrict(restricted, one.key_sets())
+    plans = hypothetical_plans(restricted)
+    if order is not None and (path := field_path(order.subject)):
+        plans += [(path, plan) for plan in order_plans(hypothetical_indexes(path), restricted, filters, order)]
+    best, fewest, sample = None, float("inf"), None
+    for path, plan in plans:
+        if plan.order is not None and best is not None:
+            break  # the estimate for a filter is the more reliable
+        suggestion = IndexSuggestion(source.db_name, source.table.name, ".".join(path), path)
+        if suggestion.existing_index(source.table) is None:
+            sample = _sample(env, source) if sample is None else sample
+            rows = _lookups(env, source, path, plan, restricted, sample)
+            if rows is None or rows >= fewest:
+                continue
+            scanned = wanted * row_count(env, source) / max(1, rows)  # until the query stops
+            if not wanted or is_one_key(plan) or scanned >= BUDGET_GROWTH * rows:
+                best, fewest = suggestion, rows
+    return best
 
 
-def _for_conditions(db: str, table: str, predicate: Any) -> IndexSuggestion | None:
-    """Prefers top-level fields, and among them an equality, which is usually more selective than a range."""
-    condition = pattern_condition(predicate) if isinstance(predicate, dict) else function_condition(predicate)
-    found = [(path, one) for one in _required(condition) if (path := field_path(one.subject))]
-    found = [(path, one) for path, one in found if len(path) == 1] or found
-    for path, one in found:
-        if one.operator in (Term.EQ, Term.CONTAINS):
-            return IndexSuggestion(db, table, ".".join(path), path, equals=_keys(one))
-    if not found:
-        return None
-    first, low, high = found[0][0], None, None
-    for path, one in found:
-        if path == first and one.operator in (Term.GT, Term.GE):
-            low = Bound(one.operand, one.operator == Term.GE)
-        elif path == first:
-            high = Bound(one.operand, one.operator == Term.LE)
-    return IndexSuggestion(db, table, ".".join(first), first, low=low, high=high)
+def _lookups(
+    env: Env, source: ScannedTable, path: FieldPath, plan: Plan, restricted: KeySets, sample: list[bytes]
+) -> float | None:
+    """Estimates the rows that a plan reads. None if it would be given up."""
+    [read], order = plan.paths, plan.order
+    assert read.index is not None
+    keys = hypothetical_indexes(path).keys_of(read.index, sample)
+    weight = row_count(env, source) / max(1, len(sample))
+    if order is None:
+        allowed = restricted[field_subject(*path)]
+        rows = max(seeks(plan), weight * sum(key in read.omitted or allowed.has(key) for key in keys))
+        return rows if rows < max_lookups(env, source) and (is_one_key(plan) or rows < MAX_CANDIDATES) else None
+    rows = _sorted_lookups(plan, order, dict(zip(sample, keys, strict=True)), weight) if sample else order.limit
+    return rows if rows <= max_sorted_lookups(env, source) else None
 
 
-def _keys(comparison: Comparison) -> Any:
-    """The argument of `get_all` for an equality or a list of values."""
-    return comparison.operand if comparison.operator == Term.EQ else [int(Term.ARGS), [comparison.operand]]
+def _sorted_lookups(plan: Plan, order: Order, keys: dict[bytes, bytes], weight: float) -> float:
+    """Reads a sample in the order of its `keys`, since the filters may depend on them. A row stands for `weight`."""
+    [read] = plan.paths
+    [(low, high)] = read.ranges
+    passed = set(passing_rows(plan.filters, list(keys)))
+    rows = sorted((row for row in keys if low <= keys[row] < high), key=keys.__getitem__, reverse=order.is_descending)
+    positions = [at for at, row in enumerate(rows) if row in passed]
+    needed = ceil(order.limit / weight) + 1  # one row could pass by chance
+    count = positions[needed - 1] + 1 if needed <= len(positions) else len(rows)
+    if order.has_more_keys:
+        count += sum(keys[row] == keys[rows[count - 1]] for row in rows[count:])
+    for key in read.omitted:
+        omitted = [row for row in keys if keys[row] == key]
+        if key == OMITTED_OTHER or not order.is_descending:
+            is_read_whole = key == OMITTED_OTHER or order.has_more_keys or len(passed.intersection(omitted)) < needed
+            count += len(omitted) if is_read_whole else needed
+    return count * weight
 
 
-def _required(condition: Condition) -> list[Comparison]:
-    """The comparisons with keys that every matching row satisfies. Alternative values of a field count as one."""
-    if isinstance(condition, Comparison):
-        return [condition] if _is_key(condition.operand) else []
-    parts = list(map(_required, condition.parts))
-    if isinstance(condition, AllOf):
-        return [one for part in parts for one in part]
-    keys = [{one.subject: _keys(one) for one in part if one.operator in (Term.EQ, Term.CONTAINS)} for part in parts]
-    shared = [subject for subject in keys[0] if all(subject in other for other in keys)]
-    return [Comparison(one, Term.CONTAINS, [int(Term.MAKE_ARRAY), [other[one] for other in keys]]) for one in shared]
-
-
-def _scanned_table(raw: Any, default_db: str | None) -> tuple[str, str] | None:
-    """The database and name of the user table that a sequence reads completely."""
-    while _is(raw, Term.FILTER, Term.ORDER_BY) and "index" not in _options(raw):
-        raw = raw[1][0]
-    if not _is(raw, Term.TABLE):
-        return None
-    db, name = _db_name(raw[1][0]) if len(raw[1]) == 2 else default_db, raw[1][-1]
-    return (db, name) if db is not None and db != SYSTEM_DB and isinstance(name, str) else None
-
-
-def _db_name(raw: Any) -> str | None:
-    return raw[1][0] if _is(raw, Term.DB) and isinstance(raw[1][0], str) else None
-
-
-def _is_key(operand: Any) -> bool:
-    """Whether a raw term may be looked up: null and objects are not indexed."""
-    return operand is not None and (not isinstance(operand, dict) or operand.get("$reql_type$") in ("TIME", "BINARY"))
-
-
-def _is(raw: Any, *kinds: int) -> bool:
-    return isinstance(raw, list) and bool(raw) and raw[0] in kinds
-
-
-def _options(term: list[Any]) -> dict[str, Any]:
-    return term[2] if len(term) > 2 and isinstance(term[2], dict) else {}
-
-
-def _subterms(raw: Any) -> Iterator[list[Any]]:
-    """Yields a term and all terms within it, outermost first."""
-    pending = [raw]
-    while pending:
-        raw = pending.pop()
-        if isinstance(raw, dict):
-            pending += raw.values()
-        elif isinstance(raw, list) and raw:
-            yield raw
-            pending += _options(raw).values()
-            pending += reversed(raw[1]) if len(raw) > 1 and isinstance(raw[1], list) else ()
+def _sample(env: Env, source: ScannedTable) -> list[bytes]:
+    """Returns rows from all parts of a table, or none if they would have to come from a slow disk."""
+    data, table_id = estimation_data(env), source.table.table_id
+    if env.world.disk.is_cold(table_id):
+        return []
+    first, last = (data.scan_rows(table_id, *ALL_KEYS, 1, reverse)[1] for reverse in (False, True))
+    rows: dict[bytes, None] = {}
+    for point in split_points(first, last, SAMPLE_POINTS):
+        rows |= dict.fromkeys(data.scan_rows(table_id, point, ALL_KEYS[1], ROWS_PER_POINT)[0])
+        if sum(map(len, rows)) > MAX_SAMPLE_BYTES:
+            break
+    return list(rows)

@@ -52,16 +52,19 @@ class Literal(NamedTuple):
 class Comparison(NamedTuple):
     """`subject operator operand`, where the operand is a raw term that does not depend on the row.
 
-    The operator CONTAINS means that the operand is an array that contains the subject.
+    The operator CONTAINS means that the operand is an array that contains the subject, and MATCH that it is a
+    regular expression.
 
     Attributes:
         may_be_equal: A run option may close this open bound.
+        default: Holds the raw term that replaces a missing or null subject, if there is one.
     """
 
     subject: Subject
     operator: int
     operand: Any
     may_be_equal: bool = False
+    default: tuple[Any, ...] = ()
 
 
 class AllOf(NamedTuple):
@@ -72,7 +75,14 @@ class AnyOf(NamedTuple):
     parts: tuple[Condition, ...]
 
 
-Condition = Comparison | AllOf | AnyOf
+class Defaulted(NamedTuple):
+    """One part, which must hold if the raw term `default` is false or null."""
+
+    parts: tuple[Condition]
+    default: Any
+
+
+Condition = Comparison | AllOf | AnyOf | Defaulted
 
 UNKNOWN: Final = AllOf(())
 """Holds for every row."""
@@ -124,6 +134,23 @@ def comparisons(condition: Condition) -> Iterator[Comparison]:
             yield from comparisons(part)
 
 
+def operands(condition: Condition) -> Iterator[Any]:
+    """Yields the raw terms whose values a condition needs."""
+    if isinstance(condition, Comparison):
+        yield from (condition.operand, *condition.default)
+        return
+    if isinstance(condition, Defaulted):
+        yield condition.default
+    for part in condition.parts:
+        yield from operands(part)
+
+
+def has_alternatives(condition: Condition) -> bool:
+    if isinstance(condition, Comparison):
+        return False
+    return isinstance(condition, AnyOf) or any(map(has_alternatives, condition.parts))
+
+
 def pattern_condition(pattern: Any, subject: Subject = ROW) -> Condition:
     """The condition of an object that rows must match. Its operands are the object's own values."""
     if pattern.__class__ is not dict or d.PTYPE_KEY in pattern:
@@ -141,9 +168,9 @@ def _may_be_of_pseudo_type(name: str, value: Any) -> bool:
     return name in _PSEUDO_FIELDS or (name == "type" and value in _GEOMETRY_TYPES)
 
 
-def function_condition(raw: Any) -> Condition:
-    """The condition of a raw function of one row."""
-    function = _Function.of(raw)
+def function_condition(raw: Any, arity: int = 1) -> Condition:
+    """The condition of a raw function whose last argument is the row."""
+    function = _Function.of(raw, arity)
     return UNKNOWN if function is None else function.condition(function.body)
 
 
@@ -166,19 +193,20 @@ def _subject_of(function: bytes) -> Subject | None:
 class _Function:
     """A raw function of one row."""
 
-    def __init__(self, variable: int, body: Any) -> None:
+    def __init__(self, variable: int, body: Any, arity: int) -> None:
+        self._binds_implicit_row = arity == 1 and variable >= 0  # the server's own functions have negative variables
         self.body = body
         self._variable = variable
         self._dependent: set[int] = set()  # the `id` of each part of the body that mentions the row
         self._terms_left = MAX_TERMS
 
     @classmethod
-    def of(cls, raw: Any) -> _Function | None:
+    def of(cls, raw: Any, arity: int = 1) -> _Function | None:
         arguments = _arguments(raw, Term.FUNC)
         variables = _arguments(arguments[0], Term.MAKE_ARRAY) if len(arguments) == 2 else []
-        if len(variables) != 1 or variables[0].__class__ not in (int, float):
+        if len(variables) != arity or variables[-1].__class__ not in (int, float):
             return None
-        function = cls(int(variables[0]), arguments[1])
+        function = cls(int(variables[-1]), arguments[1], arity)
         function._mark_dependent(function.body, 0)
         return function if function._terms_left >= 0 else None
 
@@ -193,6 +221,8 @@ class _Function:
             is_dependent = True
         elif raw[0] in (Term.VAR, Term.IMPLICIT_VAR):
             is_dependent = _variable_of(raw) in (None, self._variable)
+        elif raw[0] in (Term.AND, Term.OR) and (parts := _chained(raw, raw[0])):
+            is_dependent = False
         else:
             is_dependent = False
             for part in raw[1:] if raw[0] != Term.DATUM else ():  # the arguments and the optargs
@@ -204,11 +234,15 @@ class _Function:
         return is_dependent
 
     def condition(self, raw: Any) -> Condition:
-        if parts := _arguments(raw, Term.AND):
+        if parts := _chained(raw, Term.AND):
             return AllOf(tuple(map(self.condition, parts)))
-        if parts := _arguments(raw, Term.OR):
+        if parts := _chained(raw, Term.OR):
             return AnyOf(tuple(map(self.condition, parts)))
+        if len(parts := _arguments(raw, Term.DEFAULT)) == 2 and id(parts[1]) not in self._dependent:
+            return Defaulted((self.condition(parts[0]),), parts[1])
         found: list[Condition] = []
+        if len(parts := _arguments(raw, Term.MATCH)) == 2:
+            found += self._compare(parts[0], Term.MATCH, parts[1])
         for operator, converse in _CONVERSES:
             for left, right in pairwise(_arguments(raw, operator)):
                 found += self._compare(left, operator, right) + self._compare(right, converse, left)
@@ -234,14 +268,19 @@ class _Function:
         return self._compare(time, after, start) + ends
 
     def _compare(self, raw_subject: Any, operator: int, operand: Any) -> list[Comparison]:
-        subject = None if id(operand) in self._dependent else self.subject(raw_subject)
-        return [Comparison(subject, operator, operand)] if subject else []
+        """An index may be on the whole expression, or on what is inside its `default`."""
+        if id(operand) in self._dependent:
+            return []
+        found = [Comparison(subject, operator, operand)] if (subject := self.subject(raw_subject)) else []
+        parts = _arguments(raw_subject, Term.DEFAULT)
+        if len(parts) == 2 and id(parts[1]) not in self._dependent and (subject := self.subject(parts[0])):
+            found.append(Comparison(subject, operator, operand, default=(parts[1],)))
+        return found
 
     def subject(self, raw: Any) -> Subject | None:
         if id(raw) not in self._dependent or raw.__class__ is not list or not raw:
             return None
-        binds_implicit_row = self._variable >= 0  # the server's own functions have negative variables
-        if _variable_of(raw) == self._variable or (raw[0] == Term.IMPLICIT_VAR and binds_implicit_row):
+        if _variable_of(raw) == self._variable or (raw[0] == Term.IMPLICIT_VAR and self._binds_implicit_row):
             return ROW
         term = raw[0]
         if term.__class__ is not int or not has_trait(term, KEY_EXPRESSION):
@@ -258,6 +297,18 @@ class _Function:
             return raw
         raw = _unwrapped(raw)
         return Literal(raw.__class__, raw) if raw.__class__ in _SCALARS else self.subject(raw)
+
+
+def _chained(raw: Any, term: int) -> list[Any]:
+    """Like `_arguments`, but flattens `a.or(b).or(c)`, whatever its depth."""
+    found: list[Any] = []
+    pending = _arguments(raw, term)[::-1]
+    while pending:
+        if len(found) <= MAX_TERMS and (inner := _arguments(pending[-1], term)):
+            pending[-1:] = inner[::-1]
+        else:
+            found.append(pending.pop())
+    return found
 
 
 def _unwrapped(raw: Any) -> Any:

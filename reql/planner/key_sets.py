@@ -1,20 +1,37 @@
 """Evaluates a predicate's condition to the encoded keys that each of its subjects may have.
 
 Invariant: if a row satisfies the condition, the value of each subject is one of its keys, or lies in one of its ranges.
-A range may also span values that have no key, and so are in no index: null, objects, geometry, and arrays of those.
+A range may also span values that have no key, which indexes omit: objects, geometry, and arrays with those or null.
+Null and a missing value have stand-in keys here, so that unions and intersections cover them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from rewinddb.model.errors import ReqlError
+from rewinddb.model.index_function import OMITTED_MISSING, OMITTED_NULL, OMITTED_OTHER
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import TIME_KEY, after_prefix, index_key_bytes, prefix_range
 from rewinddb.reql.ids import Term
-from rewinddb.reql.planner.conditions import AllOf, Comparison, Condition, FieldPath, Subject, field_path, field_subject
+from rewinddb.reql.planner.conditions import (
+    AllOf,
+    AnyOf,
+    Comparison,
+    Condition,
+    Defaulted,
+    FieldPath,
+    Subject,
+    field_path,
+    field_subject,
+)
+from rewinddb.reql.planner.plan import Rule
+from rewinddb.reql.planner.prefixes import literal_prefix
 
+NULL_KEY: Final = b"C"  # between booleans and numbers, where null sorts
+MISSING_KEY: Final = OMITTED_MISSING  # in no range, since a missing value fails every comparison
+ALL_OMITTED: Final = (OMITTED_MISSING, OMITTED_NULL, OMITTED_OTHER)
 LOWEST: Final = b""
 HIGHEST: Final = b"\xff"
 MAX_KEYS: Final = 10_000  # of one list of values, which is encoded without yielding
@@ -24,6 +41,7 @@ NO_VALUE: Final = object()
 """The value of an operand that cannot be computed in advance."""
 
 _EQ: Final = int(Term.EQ)
+_ABSENT_KEYS: Final = frozenset((NULL_KEY, MISSING_KEY))
 _ARRAY_KEY: Final = b"A"
 _SCALAR_KEYS: Final = (b"B", b"N", b"S")
 _GAPLESS: Final = (prefix_range(b"B"), prefix_range(b"N"), prefix_range(b"PB"), (TIME_KEY, HIGHEST))
@@ -31,15 +49,33 @@ _GAPLESS: Final = (prefix_range(b"B"), prefix_range(b"N"), prefix_range(b"PB"), 
 
 
 class KeySet(NamedTuple):
-    """A union of single keys and of nonempty ranges, which may overlap."""
+    """A union of single keys and of nonempty ranges, which may overlap, and the `rules` that derived it."""
 
     keys: frozenset[bytes]
     ranges: tuple[Range, ...] = ()
+    rules: tuple[Rule, ...] = ()
+
+    def omitted(self) -> Sequence[bytes]:
+        """The OMITTED keys under which an index may have rows with these values."""
+        if not self.ranges and self.keys.isdisjoint(_ABSENT_KEYS):
+            return ()
+        if self is ANY_VALUE:
+            return ALL_OMITTED
+        found = [OMITTED_MISSING] if MISSING_KEY in self.keys else []
+        if self.has(NULL_KEY):
+            found.append(OMITTED_NULL)
+        if not all(any(first <= low and high <= last for first, last in _GAPLESS) for low, high in self.ranges):
+            found.append(OMITTED_OTHER)
+        return found
+
+    def key_ranges(self) -> list[Range]:
+        """The ranges of an index that have the other rows: those of the single keys in order, then the rest."""
+        return [*map(prefix_range, sorted(self.keys - _ABSENT_KEYS)), *self.ranges]
 
     @property
-    def is_indexable(self) -> bool:
-        """Whether all values in the set have keys, so that a secondary index has all their rows."""
-        return all(any(first <= low and high <= last for first, last in _GAPLESS) for low, high in self.ranges)
+    def only_key(self) -> bytes:
+        """The key of the one value in the set, or empty."""
+        return min(self.keys) if len(self.keys) == 1 and not self.ranges and self.keys.isdisjoint(_ABSENT_KEYS) else b""
 
     @property
     def has_arrays(self) -> bool:
@@ -54,7 +90,10 @@ class KeySet(NamedTuple):
             return self
         overlaps = [(max(one[0], two[0]), min(one[1], two[1])) for one in self.ranges for two in other.ranges]
         keys = frozenset([*filter(other.has, self.keys), *filter(self.has, other.keys)])
-        return KeySet(keys, tuple([(low, high) for low, high in overlaps if low < high]))
+        return KeySet(keys, tuple([(low, high) for low, high in overlaps if low < high]), self.rules + other.rules)
+
+
+ANY_VALUE: Final = KeySet(_ABSENT_KEYS, ((LOWEST, HIGHEST),))
 
 
 KeySets = dict[Subject, KeySet]
@@ -62,24 +101,79 @@ KeySets = dict[Subject, KeySet]
 Equalities = dict[FieldPath, bytes]
 """The encoded value that each field must have."""
 
-Evaluate = Callable[[Comparison], tuple[Subject, Any]]
-"""Returns a comparison's subject and the value of its operand in one query."""
+
+class Operands:
+    """Evaluates the parts of a condition for one query. Those of a pattern are values already."""
+
+    __slots__ = ()
+
+    def subject(self, comparison: Comparison) -> Subject:
+        return comparison.subject
+
+    def compared_value(self, comparison: Comparison) -> Any:
+        return self.value(comparison.operand)
+
+    def value(self, operand: Any) -> Any:
+        """Returns a datum, or NO_VALUE."""
+        return operand
 
 
-def key_sets(condition: Condition, evaluate: Evaluate) -> KeySets:
+def key_sets(condition: Condition, operands: Operands) -> KeySets:
     """Returns the keys of the subjects that a condition restricts."""
     if isinstance(condition, Comparison):
-        subject, value = evaluate(condition)
+        value = operands.compared_value(condition)
         keys = None if value is NO_VALUE else _compared_keys(condition, value)
-        return {} if keys is None else {subject: keys}
+        if keys is not None and condition.default:
+            keys = _with_default(condition.subject, keys, operands.value(*condition.default))
+        return {} if keys is None else {operands.subject(condition): keys}
+    found: KeySets = {}
     if isinstance(condition, AllOf):
-        found: KeySets = {}
         for part in condition.parts:
-            restrict(found, key_sets(part, evaluate))
+            restrict(found, key_sets(part, operands))
         return found
-    alternatives = [key_sets(part, evaluate) for part in condition.parts]
-    shared = [subject for subject in alternatives[0] if all(subject in other for other in alternatives)]
-    return {subject: _union([one[subject] for one in alternatives]) for subject in shared}
+    if isinstance(condition, Defaulted):
+        found = key_sets(*condition.parts, operands) if _is_required(condition, operands) else {}
+        return {at: KeySet(one.keys, one.ranges, (*one.rules, Rule.CONDITION_DEFAULT)) for at, one in found.items()}
+    each = [key_sets(part, operands) for part in condition.parts]
+    shared = [subject for subject in each[0] if all(subject in other for other in each)]
+    return {subject: _union([one[subject] for one in each]) for subject in shared}
+
+
+def alternatives(condition: Condition, operands: Operands) -> list[list[KeySets]]:
+    """Returns, for each `or` that must hold, the keys of each of its alternatives."""
+    if isinstance(condition, AnyOf):
+        return [[key_sets(part, operands) for part in condition.parts]]
+    if isinstance(condition, Comparison) or (
+        isinstance(condition, Defaulted) and not _is_required(condition, operands)
+    ):
+        return []
+    return [found for part in condition.parts for found in alternatives(part, operands)]
+
+
+def _is_required(condition: Defaulted, operands: Operands) -> bool:
+    default = operands.value(condition.default)
+    return default is None or default is False
+
+
+def _with_default(subject: Subject, keys: KeySet, default: Any) -> KeySet | None:
+    """Returns the keys of a subject, given those that it may have after `default` has replaced it."""
+    rules = (*keys.rules, Rule.FIELD_DEFAULT)
+    if subject[0] == Term.CONTAINS:
+        return KeySet(keys.keys, keys.ranges, rules) if default is None or default == [] else None
+    try:
+        may_pass = default is NO_VALUE or keys.has(_key_of(default))
+    except ReqlError:  # it has no key, but a range may span it
+        may_pass = bool(keys.ranges)
+    return KeySet(keys.keys | _ABSENT_KEYS if may_pass else keys.keys, keys.ranges, rules)
+
+
+def _key_of(value: Any) -> bytes:
+    return NULL_KEY if value is None else index_key_bytes(value)
+
+
+def hull(ranges: Sequence[Range]) -> Range:
+    """The smallest range that contains all of them."""
+    return (min(ranges)[0], max([high for _, high in ranges])) if ranges else (LOWEST, LOWEST)
 
 
 def flat_key_sets(fields: list[tuple[str, Any]]) -> KeySets:
@@ -89,16 +183,17 @@ def flat_key_sets(fields: list[tuple[str, Any]]) -> KeySets:
 
 def _union(sets: list[KeySet]) -> KeySet:
     keys: frozenset[bytes] = frozenset()
-    return KeySet(keys.union(*[one.keys for one in sets]), tuple([keys for one in sets for keys in one.ranges]))
+    rules = (*dict.fromkeys([rule for one in sets for rule in one.rules]), Rule.VALUE_LIST)
+    return KeySet(keys.union(*[one.keys for one in sets]), tuple([keys for one in sets for keys in one.ranges]), rules)
 
 
 def scalar_fields(restricted: KeySets) -> Equalities:
     """Returns the fields that must have one particular string, number or boolean."""
     found: Equalities = {}
-    for subject, (keys, ranges) in restricted.items():
+    for subject, keys in restricted.items():
         path = field_path(subject)
-        if path is not None and len(keys) == 1 and not ranges and min(keys).startswith(_SCALAR_KEYS):
-            found[path] = min(keys)
+        if path is not None and keys.only_key.startswith(_SCALAR_KEYS):
+            found[path] = keys.only_key
     return found
 
 
@@ -116,10 +211,15 @@ def _compared_keys(comparison: Comparison, value: Any) -> KeySet | None:
     operator = comparison.operator
     try:
         if operator == _EQ:
-            return KeySet(frozenset((index_key_bytes(value),)))
+            return KeySet(frozenset((_key_of(value),)))
         if operator == Term.CONTAINS:
             is_usable = value.__class__ is list and len(value) <= MAX_KEYS
-            return KeySet(frozenset(map(index_key_bytes, value))) if is_usable else None
+            return KeySet(frozenset(map(_key_of, value)), (), (Rule.VALUE_LIST,)) if is_usable else None
+        if operator == Term.MATCH:
+            prefix = literal_prefix(value) if value.__class__ is str else ""
+            return (
+                KeySet(frozenset(), (prefix_range(index_key_bytes(prefix)[:-1]),), (Rule.PREFIX,)) if prefix else None
+            )
         key = index_key_bytes(value)
     except ReqlError:  # the value has no key
         return None

@@ -2,50 +2,86 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any
 
 from rewinddb.model.errors import ReqlError
 from rewinddb.reql.env import Env
+from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node, Parameter
-from rewinddb.reql.planner.conditions import Comparison, Subject, bind, comparisons, function_condition, has_parameters
-from rewinddb.reql.planner.key_sets import NO_VALUE, KeySets, key_sets
+from rewinddb.reql.planner.conditions import (
+    Comparison,
+    Subject,
+    bind,
+    comparisons,
+    function_condition,
+    has_alternatives,
+    has_parameters,
+    operands,
+)
+from rewinddb.reql.planner.key_sets import NO_VALUE, KeySets, Operands, alternatives, key_sets
 from rewinddb.reql.registry import CONSTANT_NOW
-from rewinddb.reql.values import DATUM_TYPES
+from rewinddb.reql.values import DATUM_TYPES, Func
 
 
 class FunctionCondition:
-    """The condition of a compiled function of one row. All queries of a shape share it."""
+    """The condition of a compiled function whose last argument is the row. See `plan.RowFilter`."""
 
-    __slots__ = ("_condition", "_operands", "_subjects")
+    __slots__ = ("_condition", "_has_union", "_nodes", "_subjects", "is_lookup")
 
-    def __init__(self, raw: Any, body: Node) -> None:
-        self._condition = function_condition(raw)
-        found = list(comparisons(self._condition))
-        is_fixed = not any(has_parameters(one.subject) for one in found)
-        self._subjects = frozenset(one.subject for one in found) if is_fixed else None
-        self._operands = _nodes_by_raw(body, {id(one.operand) for one in found}) if found else {}
+    def __init__(self, raw: Any, body: Node, arity: int) -> None:
+        self._condition = condition = function_condition(raw, arity)
+        found = list(comparisons(condition))
+        subjects = [one.subject for one in found if not has_parameters(one.subject)]
+        self._subjects = frozenset(subjects) if len(subjects) == len(found) else None
+        self._nodes = _nodes_by_raw(body, set(map(id, operands(condition)))) if found else {}
+        self._has_union = has_alternatives(condition) and (self._subjects is None or len(self._subjects) > 1)
+        self.is_lookup = not has_alternatives(condition) and all(one.operator == Term.EQ for one in found)
+
+    @classmethod
+    def of(cls, func: Func, arity: int = 1) -> FunctionCondition | None:
+        """Returns the condition of a function that a query has defined. All queries of a shape share it."""
+        body = func.compiled_body
+        if body is None or func.arity != arity:
+            return None
+        condition: FunctionCondition = body.condition or cls(func.raw, body, arity)
+        body.condition = condition
+        return condition
 
     def mentions(self, subjects: frozenset[Subject]) -> bool:
         """Whether it may restrict one of the subjects."""
         return self._subjects is None or not self._subjects.isdisjoint(subjects)
 
     def key_sets(self, env: Env) -> KeySets:
-        return key_sets(self._condition, partial(self._evaluate, env))
+        return key_sets(self._condition, _QueryOperands(env, self._nodes, self._subjects is None))
 
-    def _evaluate(self, env: Env, comparison: Comparison) -> tuple[Subject, Any]:
-        subject = bind(comparison.subject, env.params) if self._subjects is None else comparison.subject
-        operand = comparison.operand
+    def alternatives(self, env: Env) -> list[list[KeySets]]:
+        if not self._has_union:
+            return []
+        return alternatives(self._condition, _QueryOperands(env, self._nodes, self._subjects is None))
+
+
+class _QueryOperands(Operands):
+    __slots__ = ("_env", "_has_parameters", "_nodes")
+
+    def __init__(self, env: Env, nodes: dict[int, Node], has_parameters: bool) -> None:
+        self._env = env
+        self._nodes = nodes
+        self._has_parameters = has_parameters
+
+    def subject(self, comparison: Comparison) -> Subject:
+        return bind(comparison.subject, self._env.params) if self._has_parameters else comparison.subject
+
+    def value(self, operand: Any) -> Any:
         if operand.__class__ is Parameter:
-            return subject, env.params[operand[1]]
-        node = self._operands.get(id(operand))
+            return self._env.params[operand[1]]
+        node = self._nodes.get(id(operand))
         if node is None or node.determinism & ~CONSTANT_NOW:  # it may differ from row to row
-            return subject, NO_VALUE
+            return NO_VALUE
         try:
-            value = node.run(env)
+            value = node.run(self._env)
         except ReqlError:  # the predicate raises it for the rows that get that far
-            return subject, NO_VALUE
-        return subject, value if value.__class__ in DATUM_TYPES else NO_VALUE
+            return NO_VALUE
+        return value if value.__class__ in DATUM_TYPES else NO_VALUE
 
 
 def _nodes_by_raw(body: Node, wanted: set[int]) -> dict[int, Node]:

@@ -1,4 +1,4 @@
-"""The reads that replace a filtered table scan: they return the rows that an index names, in primary key order.
+"""The reads that replace the chunks of a scan: they return the rows that a plan names, in the scan's order.
 
 Invariant: a row that passes the filters throughout the read is returned exactly once. A read only ever continues after
 the scan's last key, so it can leave any chunk, or all the rest, to the scan.
@@ -9,55 +9,34 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable
 from contextlib import closing
-from dataclasses import dataclass
-from typing import Any, Final, Protocol
+from typing import Final
 
 from rewinddb.model.catalog import Index
-from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.datum_types import MAXVAL, MINVAL
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import key_range
 from rewinddb.reql.env import Env
+from rewinddb.reql.planner.estimates import MAX_CANDIDATES, Estimates, is_one_key, max_lookups, seeks
+from rewinddb.reql.planner.index_state import ENTRIES_PER_SEEK, IndexState
+from rewinddb.reql.planner.plan import Order, Plan, Rule, ScannedTable
 from rewinddb.reql.prefetch import prefetch_rows
-from rewinddb.reql.profile import TimedData
 
-SCANNED_PER_LOOKUP: Final = 16  # an index is given up once it names more than one row in this many
-MAX_CANDIDATES: Final = 50_000  # primary keys that one read sorts and keeps; each has at most about 130 bytes
-CHUNK_ENTRIES: Final = 256  # index entries that are read without yielding
-CHUNK_RANGES: Final = 32
+FIRST_PROBE: Final = 32  # the first budget in entries, if there are several plans or the query may stop early
+FIRST_BUDGET: Final = 256  # otherwise
 BUDGET_GROWTH: Final = 8
 ENTRIES_PER_SCANNED_ROW: Final = 4  # after a failed attempt to collect candidates
+MAX_REORDERED: Final = 8192  # rows
+MAX_HELD_BYTES: Final = 16 << 20  # of the rows that one read keeps
 
 ALL_KEYS: Final = key_range(MINVAL, MAXVAL)  # the bounds of a scan of a whole table
 
-_ScanIndex = Callable[[int, bytes, bytes, int], tuple[list[bytes], list[bytes]]]
-
 Chunk = tuple[list[bytes], bytes]
-"""Rows, and the primary key up to which they are complete. The key is empty if no more follow."""
-
-
-class ScannedTable(Protocol):
-    """What a plan needs of a `stored_tables.StoredTable`."""
-
-    table: CatalogTable
-
-    def prefetch(
-        self, env: Env, index_id: int, keys: Range, limit: int, reverse: bool = False, with_rows: bool = False
-    ) -> None: ...
-
-
-@dataclass(slots=True)
-class IndexPath:
-    """Ranges of a secondary index. `only_key` is set if they are one key, whose entries are in primary key order."""
-
-    index: Index
-    ranges: list[Range]
-    only_key: bytes | None
+"""Rows, and the scan's key up to which they are complete. The key is empty if no more follow."""
 
 
 class PlannedRead:
-    """A substitute for the chunks of a table scan. Once `is_abandoned`, the scan reads the rest."""
+    """A substitute for the chunks of a scan. Once `is_abandoned`, the scan reads the rest."""
 
     __slots__ = ("_source", "is_abandoned")
 
@@ -66,7 +45,7 @@ class PlannedRead:
         self.is_abandoned = False
 
     def chunk(self, env: Env, keys: Range, limit: int, reverse: bool) -> Chunk | None:
-        """Returns up to `limit` candidates within the primary keys, or None if the scan is to read this chunk."""
+        """Reads and counts up to `limit` candidates within the keys. Returns None to leave this chunk to the scan."""
         try:
             return self._read(env, keys, limit, reverse)
         except ReqlOpFailedError:  # the index is gone, which the query never named; the scan fails if the table is
@@ -75,10 +54,6 @@ class PlannedRead:
 
     def _read(self, env: Env, keys: Range, limit: int, reverse: bool) -> Chunk | None:
         raise NotImplementedError
-
-    def _max_lookups(self, env: Env) -> int:
-        rows: int = estimation_data(env).count(self._source.table.table_id)
-        return max(CHUNK_ENTRIES, rows // SCANNED_PER_LOOKUP)
 
 
 class KeyList(PlannedRead):
@@ -91,116 +66,189 @@ class KeyList(PlannedRead):
         self._keys = keys
 
     def _read(self, env: Env, keys: Range, limit: int, reverse: bool) -> Chunk:
-        listed, table = self._keys, self._source.table
+        listed = self._keys
         begin, end = bisect_left(listed, keys[0]), bisect_left(listed, keys[1])
         chunk = listed[max(begin, end - limit) : end][::-1] if reverse else listed[begin : min(end, begin + limit)]
+        return self._rows_of(env, chunk), chunk[-1] if end - begin > limit else b""
+
+    def _rows_of(self, env: Env, keys: list[bytes]) -> list[bytes]:
+        table = self._source.table
         if env.world.disk.is_cold(table.table_id):
-            prefetch_rows(env, table, chunk)
-        rows = list(filter(None, env.data.get_many(table.table_id, chunk)))
-        return rows, chunk[-1] if end - begin > limit else b""
+            prefetch_rows(env, table, keys)
+        rows = list(filter(None, env.data.get_many(table.table_id, keys)))
+        self._source.count_chunk(env, rows)
+        return rows
+
+
+class RowList(KeyList):
+    """Returns rows that were read already, by their keys in the scan.
+
+    `sorted_rows` is the result of the filters and the sort that follow the scan, if that is known.
+    """
+
+    __slots__ = ("_rows", "sorted_rows")
+
+    def __init__(self, source: ScannedTable, rows: dict[bytes, bytes], sorted_rows: list[bytes] | None = None) -> None:
+        super().__init__(source, sorted(rows))
+        self._rows = rows
+        self.sorted_rows = sorted_rows
+
+    def _rows_of(self, env: Env, keys: list[bytes]) -> list[bytes]:
+        return [self._rows[key] for key in keys]
 
 
 class OneKeyRead(PlannedRead):
     """Reads the rows under one index key, chunk by chunk."""
 
-    __slots__ = ("_lookups", "_path")
+    __slots__ = ("_lookups", "_plan")
 
-    def __init__(self, source: ScannedTable, path: IndexPath) -> None:
+    def __init__(self, source: ScannedTable, plan: Plan) -> None:
         super().__init__(source)
-        self._path = path
+        self._plan = plan
         self._lookups = 0
 
     def _read(self, env: Env, keys: Range, limit: int, reverse: bool) -> Chunk | None:
-        if self._lookups >= CHUNK_ENTRIES and self._lookups >= self._max_lookups(env):
+        source, [path] = self._source, self._plan.paths
+        if self._lookups and self._lookups >= max_lookups(env, source):
             self.is_abandoned = True
             return None
-        source, index = self._source, self._path.index
-        [(key, end)] = self._path.ranges
+        index, [(key, end)] = path.index, path.ranges
+        assert index is not None
         entries = key if keys[0] == ALL_KEYS[0] else key + keys[0], end if keys[1] == ALL_KEYS[1] else key + keys[1]
         source.prefetch(env, index.index_id, entries, limit, reverse, with_rows=True)
         rows, count, last = env.data.scan_index_rows(index.index_id, source.table.table_id, *entries, limit, reverse)
         self._lookups += count
-        env.index_used = index.name
+        source.count_chunk(env, rows)
+        self._plan.report(env, source)
         return rows, last[len(key) :]
 
 
-class RangeRead(PlannedRead):
-    """Collects the primary keys in several keys or ranges of an index, and reads their rows.
+class CheapestRead(PlannedRead):
+    """Reads the candidates of the plan that has the fewest.
 
-    The number of entries is unknown, and the query may need only its first rows. So attempts with growing budgets
-    alternate with stretches of the scan, until one succeeds or the index proves too unselective.
+    Their number is unknown, and the query may need only its first rows. So attempts with growing budgets alternate
+    with stretches of the scan, or of the sparsest single key, until one succeeds or all plans prove too unselective.
     """
 
-    __slots__ = ("_budget", "_collected", "_path", "_rows_to_scan")
+    __slots__ = ("_budget", "_current", "_estimates", "_is_final", "_rows_to_scan", "_stops_early")
 
-    def __init__(self, source: ScannedTable, path: IndexPath) -> None:
+    def __init__(self, env: Env, source: ScannedTable, plans: list[Plan], stops_early: bool) -> None:
         super().__init__(source)
-        self._path = path
-        self._budget = max(CHUNK_ENTRIES, BUDGET_GROWTH * len(path.ranges))
+        self._estimates = Estimates(source, plans)
+        self._stops_early = stops_early
+        self._budget = FIRST_PROBE
+        self._current: PlannedRead | None = None
+        self._is_final = False
         self._rows_to_scan = 0
-        self._collected: KeyList | None = None
+        if not stops_early and len(plans) == 1:
+            self._budget = max(FIRST_BUDGET, ENTRIES_PER_SEEK * seeks(plans[0]))
+        elif stops_early and not env.records_reads and (plan := next(filter(is_one_key, plans), None)):
+            self._current, self._rows_to_scan = OneKeyRead(source, plan), 1
 
     def _read(self, env: Env, keys: Range, limit: int, reverse: bool) -> Chunk | None:
-        while self._collected is None:
-            if self.is_abandoned or self._rows_to_scan > 0:
-                self._rows_to_scan -= limit
-                return None
+        while not self._is_final and self._rows_to_scan <= 0:
             self._attempt(env)
-        return self._collected.chunk(env, keys, limit, reverse)
+        self._rows_to_scan -= limit
+        chunk = None if self._current is None else self._current.chunk(env, keys, limit, reverse)
+        self.is_abandoned = chunk is None and self._is_final
+        return chunk
 
     def _attempt(self, env: Env) -> None:
-        budget = self._budget
-        most = MAX_CANDIDATES if budget == CHUNK_ENTRIES else min(self._max_lookups(env), MAX_CANDIDATES)
-        found = self._collect(env, min(budget, most)) if len(self._path.ranges) <= most else None
-        if found is not None:
-            self._collected = KeyList(self._source, sorted(found))
-            env.index_used = self._path.index.name
-        elif budget >= most:
-            self.is_abandoned = True
-        else:
-            self._budget = budget * BUDGET_GROWTH
-            self._rows_to_scan = 0 if env.records_reads else budget // ENTRIES_PER_SCANNED_ROW
+        source, estimates = self._source, self._estimates
+        most = min(max_lookups(env, source), MAX_CANDIDATES)
+        budget = min(self._budget, most)
+        needs_probe = len(estimates.plans) > 1 or (self._stops_early and env.records_reads)
+        plan = estimates.cheapest(env, budget) if needs_probe else estimates.plans[0]
+        if plan is not None and (chosen := self._choose(env, plan, budget)) is not None:
+            self._current, self._is_final = chosen, True
+            return
+        self._current = None if estimates.sparsest is None else OneKeyRead(source, estimates.sparsest)
+        is_compared = budget >= FIRST_BUDGET and all(map(is_one_key, estimates.plans))
+        self._is_final = budget >= most or is_compared or not estimates.plans
+        self._budget = budget * BUDGET_GROWTH
+        if self._stops_early:
+            self._rows_to_scan = self._budget // ENTRIES_PER_SCANNED_ROW
+        elif budget >= FIRST_BUDGET and not env.records_reads:
+            self._rows_to_scan = budget // ENTRIES_PER_SCANNED_ROW
 
-    def _collect(self, env: Env, budget: int) -> set[bytes] | None:
-        """Reads one state of the index: otherwise a row could move from an unread key to one that was read."""
-        ranges = self._path.ranges
-        if budget <= CHUNK_ENTRIES and len(ranges) <= CHUNK_RANGES:
-            for keys in ranges:
-                self._source.prefetch(env, self._path.index.index_id, keys, budget)
-            return self._primary_keys(env, env.data.scan_index_chunk, budget, may_yield=False)
-        if _untimed(env) is not env.world.data:  # a snapshot already
-            return self._primary_keys(env, env.data.scan_index_chunk, budget, may_yield=True)
-        with closing(env.data.view()) as view:
-            scan = view.scan_index_chunk
-            if isinstance(env.data, TimedData):
-                scan = env.data.timed_index_scan(scan)
-            return self._primary_keys(env, scan, budget, may_yield=True)
-
-    def _primary_keys(self, env: Env, scan: _ScanIndex, budget: int, may_yield: bool) -> set[bytes] | None:
-        """Returns the primary keys of all entries, or None if there are at least `budget`."""
-        index_id = self._path.index.index_id
-        found: set[bytes] = set()
-        for low, high in self._path.ranges:
-            start: bytes | None = low
-            while start is not None:
-                limit = min(budget, CHUNK_ENTRIES)
-                if may_yield:
-                    env.maybe_yield()
-                    self._source.prefetch(env, index_id, (start, high), limit)
-                entries, keys = scan(index_id, start, high, limit)
-                found.update(keys)
-                budget -= len(keys)
-                if not budget:
-                    return None
-                start = entries[-1] + b"\0" if len(keys) == limit else None
-        return found
+    def _choose(self, env: Env, plan: Plan, budget: int) -> PlannedRead | None:
+        if is_one_key(plan):
+            return OneKeyRead(self._source, plan)
+        if seeks(plan) > budget:
+            return None
+        with closing(IndexState(env, self._source)) as state:
+            keys = state.candidates(plan, budget)
+        if len(keys) >= budget:
+            return None
+        plan.report(env, self._source)
+        return KeyList(self._source, sorted(set(keys)))
 
 
-def estimation_data(env: Env) -> Any:
-    """The data for reads that only guide a choice. They are neither profiled nor a cause of conflicts."""
-    return env.world.data if env.records_reads else _untimed(env)
+class ReorderedRead(PlannedRead):
+    """Lets an index scan run until another plan has fewer candidates than it is about to read (`Rule.REORDER`)."""
+
+    __slots__ = ("_estimates", "_index", "_next_probe", "_rows", "_scanned")
+
+    def __init__(self, source: ScannedTable, index: Index, plans: list[Plan]) -> None:
+        super().__init__(source)
+        self._index = index
+        self._estimates = Estimates(source, plans)
+        self._rows: RowList | None = None
+        self._scanned = self._next_probe = 0
+
+    def _read(self, env: Env, keys: Range, limit: int, reverse: bool) -> Chunk | None:
+        self._scanned += limit
+        if self._rows is None and self._scanned >= self._next_probe:
+            budget = min(max(FIRST_PROBE, self._scanned // 2), MAX_REORDERED)
+            self._next_probe = 4 * budget
+            plan = self._estimates.cheapest(env, budget)
+            self._rows = None if plan is None else self._collect(env, plan, budget)
+            self.is_abandoned = self._rows is None and (plan is not None or budget == MAX_REORDERED)
+        return None if self._rows is None else self._rows.chunk(env, keys, limit, reverse)
+
+    def _collect(self, env: Env, plan: Plan, budget: int) -> RowList | None:
+        source, size = self._source, 0
+        by_entry: dict[bytes, bytes] = {}
+        with closing(IndexState(env, source)) as state:
+            keys = state.candidates(plan, budget)
+            while 0 < len(keys) < budget and size <= MAX_HELD_BYTES:
+                count = source.traffic.chunk_rows
+                rows, keys = state.rows(keys[:count]), keys[count:]
+                index_keys = source.indexes().keys_of(self._index, list(rows.values()))
+                by_entry |= {at + key: row for at, (key, row) in zip(index_keys, rows.items(), strict=True)}
+                size += sum(map(len, rows.values()))
+        if keys:
+            return None
+        Plan((*plan.rules, Rule.REORDER), plan.paths, plan.filters).report(env, source)
+        return RowList(source, by_entry)  # omitted rows lie beyond the scan's keys
 
 
-def _untimed(env: Env) -> Any:
-    data: Any = env.data
-    return data.untimed if isinstance(data, TimedData) else data
+class FirstRowsRead(PlannedRead):
+    """Ends a table scan once enough rows have passed (`Rule.PRIMARY_ORDER`). It is read in the order's direction."""
+
+    __slots__ = ("_inner", "_keep", "_missing", "order")
+
+    def __init__(
+        self, source: ScannedTable, inner: PlannedRead | None, keep: Callable[[list[bytes]], list[bytes]], order: Order
+    ) -> None:
+        super().__init__(source)
+        self._inner = inner
+        self._keep = keep
+        self.order = order
+        self._missing = order.limit
+
+    def _read(self, env: Env, keys: Range, limit: int, reverse: bool) -> Chunk:
+        inner, source = self._inner, self._source
+        chunk = None if inner is None or inner.is_abandoned else inner.chunk(env, keys, limit, reverse)
+        if chunk is None:
+            source.prefetch(env, 0, keys, limit, reverse)
+            chunk = env.data.scan_rows(source.table.table_id, *keys, limit, reverse)
+            source.count_chunk(env, chunk[0])
+        rows = self._keep(chunk[0])[: self._missing]
+        self._missing -= len(rows)
+        return rows, chunk[1] if self._missing else b""
+
+
+def other_plans(plans: list[Plan], read: Plan) -> list[Plan]:
+    """Returns the plans that may have fewer entries than one range of an index, which is being `read`."""
+    return [plan for plan in plans if plan.paths[0].index != read.paths[0].index or seeks(plan) > 1]

@@ -1,168 +1,115 @@
-"""Chooses how a table scan with filters finds its rows: by primary keys, through a secondary index, or by scanning.
-
-Invariant: a plan returns every row that can pass the filters, in the order of the scan. The filters still run on them.
-
-An index is chosen by its function. It qualifies only if it has an entry for every row that can pass.
-"""
+"""Lists the exact plans for the keys that filters allow, and for an order. Reads no data."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import Any, Final, Protocol
+from collections.abc import Sequence
 
 from rewinddb.model.catalog import Index
-from rewinddb.model.catalog import Table as CatalogTable
-from rewinddb.model.errors import NotLeader, ReqlOpFailedError
-from rewinddb.model.key_splits import Range
+from rewinddb.model.index_function import OMITTED_MISSING
 from rewinddb.model.keys import prefix_range
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.planner.conditions import Subject, element_of, field_path, field_subject, index_subject
-from rewinddb.reql.planner.key_sets import HIGHEST, LOWEST, MAX_KEYS, KeySet, KeySets, restrict
-from rewinddb.reql.planner.reads import (
-    IndexPath,
-    KeyList,
-    OneKeyRead,
-    PlannedRead,
-    RangeRead,
-    ScannedTable,
-    estimation_data,
-)
-
-PROBED_ENTRIES: Final = (16, 256)  # read from each index that qualifies, in turn, until one has no more
-
-_MAKE_ARRAY: Final = int(Term.MAKE_ARRAY)
-_ANY_KEY: Final = KeySet(frozenset(), ((LOWEST, HIGHEST),))
+from rewinddb.reql.planner.conditions import Subject, element_of
+from rewinddb.reql.planner.key_sets import ALL_OMITTED, ANY_VALUE, MAX_KEYS, KeySet, KeySets, hull
+from rewinddb.reql.planner.plan import IndexPath, Order, Plan, RowFilter, Rule
+from rewinddb.reql.planner.table_indexes import TableIndexes, components
 
 
-class RowFilter(Protocol):
-    """A predicate that all rows of a scan must pass."""
-
-    def mentions(self, known: TableIndexes) -> bool:
-        """Whether it may restrict something that is indexed. Evaluates nothing."""
-
-    def key_sets(self) -> KeySets: ...
-
-
-Plan = tuple[Range | None, PlannedRead | None]
-"""The primary keys to which a scan can be narrowed, and what it reads in place of all rows between them."""
-
-
-class TableIndexes:
-    """The subjects of a table's primary key and usable indexes, and the top-level `fields` that contain some."""
-
-    __slots__ = ("fields", "indexes", "primary", "subjects")
-
-    def __init__(self, table: CatalogTable) -> None:
-        self.primary = field_subject(table.primary_key)
-        found = ((index, index_subject(index)) for index in table.indexes.values())
-        self.indexes = [(index, subject) for index, subject in found if subject]
-        subjects = {self.primary}
-        for _, subject in self.indexes:
-            subjects |= {subject, element_of(subject), *(one for one in _components(subject) if one.__class__ is tuple)}
-        self.subjects = frozenset(subjects)
-        self.fields = frozenset(path[0] for subject in subjects if (path := field_path(subject)))
-
-
-def _components(subject: Subject) -> Sequence[Subject]:
-    return subject[1:] if subject[0] == _MAKE_ARRAY else ()
-
-
-def plan_scan(env: Env, source: ScannedTable, known: TableIndexes, filters: Sequence[RowFilter]) -> Plan:
-    """Returns the plan for a scan whose read is prepared."""
-    restricted: KeySets = {}
-    for one in filters:
-        if one.mentions(known):
-            restricted = restrict(restricted, one.key_sets()) if restricted else one.key_sets()
-    if not restricted:
-        return None, None
-    bounds = None
+def filter_plans(known: TableIndexes, restricted: KeySets, filters: Sequence[RowFilter] = ()) -> list[Plan]:
+    """Returns the plans that name all rows with these keys."""
     primary = restricted.get(known.primary)
-    if primary is not None:
-        if not primary.ranges:
-            env.index_used = source.table.primary_key
-            return None, KeyList(source, sorted(primary.keys))
-        lows, highs = zip(*primary.ranges, *map(prefix_range, primary.keys), strict=True)
-        bounds = min(lows), max(highs)
-    paths = [path for path in index_paths(known, restricted) if _is_ready(env, path.index)]
-    if not paths:
-        if primary is not None:
-            env.index_used = source.table.primary_key
-        return bounds, None
-    path = paths[0] if len(paths) == 1 else _most_selective(env, source, paths)
-    return bounds, RangeRead(source, path) if path.only_key is None else OneKeyRead(source, path)
-
-
-def index_paths(known: TableIndexes, restricted: KeySets) -> Iterator[IndexPath]:
-    """Yields the ways to find all rows with these keys through a secondary index."""
+    if primary is not None and not primary.ranges:
+        return [Plan((*primary.rules, Rule.PRIMARY_KEYS), (IndexPath(None, primary.key_ranges()),), filters)]
+    plans = []
     for index, subject in known.indexes:
-        keys = restricted.get(subject)
-        is_multi = bool(index.definition.get("multi"))
-        if keys is not None and ((keys.ranges and not keys.is_indexable) or (is_multi and keys.has_arrays)):
-            keys = None  # a multi index has the elements of an array, and any other value as it is
-        if keys is None and is_multi:
-            keys = restricted.get(element_of(subject))
-        elif keys is None and subject[0] == _MAKE_ARRAY:
-            keys = _compound_keys(subject[1:], restricted, known.primary)
-        if keys is not None:
-            is_ordered = len(keys.keys) == 1 and not keys.ranges and not is_multi
-            ranges = [*map(prefix_range, sorted(keys.keys)), *keys.ranges]
-            yield IndexPath(index, ranges, ranges[0][0] if is_ordered else None)
+        if index.definition.get("multi"):
+            plan = _multi_plan(index, subject, restricted)
+        elif (keys := restricted.get(subject)) is not None:
+            plan = _index_plan(Rule.INDEX_KEYS, index, keys, keys.omitted())
+        elif (parts := components(subject)) and parts[0] in restricted:
+            plan = _compound_plan(index, parts, restricted, known.primary)
+        else:
+            continue
+        if plan is not None:
+            plan.filters = filters
+            plans.append(plan)
+    return plans
 
 
-def _compound_keys(components: Sequence[Subject], restricted: KeySets, primary: Subject) -> KeySet | None:
-    """A compound index lacks each row in which one component has no key, so all of them must be restricted."""
-    parts: list[KeySet] = []
-    for component in components:
-        keys = restricted.get(component)
-        if component == primary and parts:  # every row has this key
-            keys = keys or _ANY_KEY
-        elif keys is None or not (keys.is_indexable or component == primary):
-            return None
-        parts.append(keys)
+def _index_plan(rule: Rule, index: Index, keys: KeySet, omitted: Sequence[bytes]) -> Plan:
+    path = IndexPath(index, keys.key_ranges(), omitted, len(keys.keys) == 1 and not keys.ranges and not omitted)
+    return Plan((*keys.rules, rule, Rule.OMITTED_ROWS) if omitted else (*keys.rules, rule), (path,))
+
+
+def _multi_plan(index: Index, subject: Subject, restricted: KeySets) -> Plan | None:
+    """A multi index has the elements of an array, and any other value as it is. It lists no omitted rows."""
+    rule, keys = Rule.INDEX_KEYS, restricted.get(subject)
+    if keys is None or keys.has_arrays or keys.omitted():
+        rule, keys = Rule.ELEMENT, restricted.get(element_of(subject))
+    if keys is None or keys.omitted():
+        return None
+    return Plan((*keys.rules, rule), (IndexPath(index, keys.key_ranges()),))
+
+
+def _compound_plan(index: Index, parts: Sequence[Subject], restricted: KeySets, primary: Subject) -> Plan:
+    sets = [restricted.get(part, ANY_VALUE) for part in parts]
+    keys = _compound_keys(sets)._replace(rules=tuple(rule for one in sets for rule in one.rules))
+    return _index_plan(Rule.COMPOUND, index, keys, _compound_omitted(parts, restricted, primary))
+
+
+def _compound_omitted(parts: Sequence[Subject], restricted: KeySets, primary: Subject) -> Sequence[bytes]:
+    """A compound index omits each row in which one component has no key."""
+    return ALL_OMITTED if any(part != primary and restricted.get(part, ANY_VALUE).omitted() for part in parts) else ()
+
+
+def _compound_keys(sets: Sequence[KeySet]) -> KeySet:
     prefixes = [b"A"]
-    for keys in parts:
-        if len(prefixes) * (len(keys.keys) + len(keys.ranges)) > MAX_KEYS:
+    for keys in sets:
+        ranges = keys.key_ranges()
+        if len(prefixes) * len(ranges) > MAX_KEYS:
             return KeySet(frozenset(), tuple(map(prefix_range, prefixes)))
         if keys.ranges:
-            ranges = [*keys.ranges, *map(prefix_range, keys.keys)]
             return KeySet(frozenset(), tuple((at + low, at + high) for at in prefixes for low, high in ranges))
-        prefixes = [prefix + key for prefix in prefixes for key in keys.keys]
+        prefixes = [prefix + key for prefix in prefixes for key, _ in ranges]
     return KeySet(frozenset(prefix + b"\0" for prefix in prefixes))
 
 
-def _is_ready(env: Env, index: Index) -> bool:
-    try:
-        return env.data.index_ready(index.index_id)
-    except NotLeader:  # it may be ready elsewhere, but a scan here gives the same rows
-        return False
+def union_plan(parts: Sequence[Plan], filters: Sequence[RowFilter]) -> Plan:
+    """Unites one plan for each alternative of an `or`."""
+    rules = [rule for part in parts for rule in part.rules]
+    return Plan((*rules, Rule.UNION), [path for part in parts for path in part.paths], filters)
 
 
-def _most_selective(env: Env, source: ScannedTable, paths: list[IndexPath]) -> IndexPath:
-    """Returns the first path that has few entries. Failing that, the key whose entries are furthest apart."""
-    data = estimation_data(env)
-    reached: list[bytes] = []
-    for limit in PROBED_ENTRIES:
-        reached = []
-        for path in paths:
-            try:
-                keys = _probe(env, data, source, path, limit)
-            except ReqlOpFailedError:  # it was dropped meanwhile, which its read will notice as well
-                return path
-            if keys is None:
-                return path
-            reached.append(keys[-1] if path.only_key is not None else b"")
-    return paths[reached.index(max(reached))]
-
-
-def _probe(env: Env, data: Any, source: ScannedTable, path: IndexPath, limit: int) -> list[bytes] | None:
-    """Returns the primary keys of a path's first `limit` entries, or None if it has fewer."""
-    if len(path.ranges) >= limit:
-        return [b""]
-    found: list[bytes] = []
-    for keys in path.ranges:
-        source.prefetch(env, path.index.index_id, keys, limit)
-        found += data.scan_index_chunk(path.index.index_id, *keys, limit - len(found))[1]
-        if len(found) == limit:
-            return found
+def bounds_plan(index: Index | None, known: TableIndexes, restricted: KeySets, plans: Sequence[Plan]) -> Plan | None:
+    """Returns the one range to which a scan of the table, or of an index that is not multi, can be narrowed."""
+    if index is None:
+        keys = restricted.get(known.primary)
+        if keys is None or not keys.ranges:
+            return None
+        return Plan((*keys.rules, Rule.PRIMARY_RANGE), (IndexPath(None, [hull(keys.key_ranges())]),))
+    for plan in plans:
+        if len(plan.paths) == 1 and plan.paths[0].index == index:
+            return Plan((Rule.INDEX_BOUNDS,), (IndexPath(index, [hull(plan.paths[0].ranges)]),), plan.filters)
     return None
+
+
+def order_plans(known: TableIndexes, restricted: KeySets, filters: Sequence[RowFilter], order: Order) -> list[Plan]:
+    """Returns the plans that read rows in an order, the narrowest first."""
+    keys = restricted.get(order.subject, ANY_VALUE)
+    low, high = hull(keys.key_ranges())
+    plans = []
+    for index, subject in known.indexes:
+        if index.definition.get("multi"):
+            continue
+        if subject == order.subject:
+            omitted = [key for key in keys.omitted() if key != OMITTED_MISSING or not order.skips_missing]
+            plans.append(Plan((Rule.INDEX_ORDER,), (IndexPath(index, [(low, high)], omitted),), filters, order))
+        elif order.subject in (parts := components(subject)):
+            at = parts.index(order.subject)
+            leading = [restricted.get(part, ANY_VALUE).only_key for part in parts[:at]]
+            if all(leading):
+                prefix = b"A" + b"".join(leading)
+                path = IndexPath(index, [(prefix + low, prefix + high)], prefix=prefix)
+                path.omitted = _compound_omitted(parts, restricted, known.primary)
+                path.has_suffix = any(part != known.primary for part in parts[at + 1 :])
+                path.fixed = parts[:at]
+                plans.append(Plan((Rule.COMPOUND_ORDER,), (path,), filters, order))
+    return sorted(plans, key=lambda plan: (-len(plan.paths[0].fixed), plan.paths[0].has_suffix))

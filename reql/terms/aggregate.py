@@ -19,10 +19,12 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import convert_argument
 from rewinddb.reql.partial_decoding import NO_FIELDS
+from rewinddb.reql.planner.plan import Order
 from rewinddb.reql.registry import fail, fail_non_existence, term
 from rewinddb.reql.row_sources import NO_ROWS, CollectRows, Rows, Stream, Terminal, as_rows, as_stream, run_terminal
+from rewinddb.reql.stored_tables import TableScan
 from rewinddb.reql.stream_base import check_batch_options
-from rewinddb.reql.terms.fields import ABSENT, each_or, fields_of, func_or_field
+from rewinddb.reql.terms.fields import ABSENT, each_or, fields_of, func_or_field, subject_of
 from rewinddb.reql.terms.predicates import Predicate
 from rewinddb.reql.traits import AGGREGATES, FINDS_ROWS, FORBIDS_WRITES, INLINABLE, NONE, SIZE_OF_FIRST, SIZE_SCALAR
 from rewinddb.reql.values import (
@@ -148,6 +150,9 @@ def _count_all(env: Env, value: Any) -> Any:
     if value.__class__ is dict:
         return len(binary_bytes(value)) if d.is_ptype(value, d.BINARY) else len(value)
     stream = as_stream(env, value)
+    if isinstance(stream, TableScan) and not stream.operations and not stream.part.bounded:
+        check_batch_options(env)
+        return stream.source.count(env)
     if stream.has_texts and not stream.operations:
         return _count_texts(env, stream)
     return run_terminal(env, stream, Count())
@@ -354,7 +359,10 @@ def _extreme(id: Term, name: str, sign: int) -> None:
         if index is ABSENT:
             if func is None and value.__class__ is Table:
                 return _end_of_index(env, value, None, name, sign, path)
-            return run_terminal(env, as_stream(env, value), Extreme(func, name, sign))
+            stream = as_stream(env, value)
+            if isinstance(stream, TableScan) and stream.is_plannable(env) and func and (subject := subject_of(func)):
+                stream.narrow_sort((), Order(subject, sign > 0, 1, skips_missing=True))
+            return run_terminal(env, stream, Extreme(func, name, sign))
         if func is not None:
             fail(f"Cannot provide both a function and an index to {name}.")
         table = convert_argument(as_table, env, value, 0)

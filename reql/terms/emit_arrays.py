@@ -29,6 +29,7 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import MISSING, Node
 from rewinddb.reql.terms.predicates import Predicate
+from rewinddb.reql.value_sets import has_value, search
 from rewinddb.reql.values import as_func_or_constant
 
 
@@ -156,13 +157,6 @@ def _filter(generator: CodeGenerator, node: Node) -> Expression:
     return Expression(out, "array", True)
 
 
-def _contains_value(target: Any, items: list[Any]) -> bool:
-    """Whether an array has the value."""
-    if target.__class__ is str:
-        return target in items
-    return any(order.equal(target, item) for item in items)
-
-
 def _contains_values(target: list[Any], items: list[Any]) -> bool:
     """Whether the array has all the values, counting duplicates."""
     keys = list(map(order.hashable_key, items))
@@ -170,7 +164,7 @@ def _contains_values(target: list[Any], items: list[Any]) -> bool:
     return all(keys.count(key) >= left.count(key) for key in left)
 
 
-RUNTIME_GLOBALS.update(contains_value=_contains_value, contains_values=_contains_values)
+RUNTIME_GLOBALS.update(has_value=has_value, search_array=search, contains_values=_contains_values)
 
 
 @emitter(Term.CONTAINS)
@@ -183,7 +177,8 @@ def _contains(generator: CodeGenerator, node: Node) -> Expression:
         return Expression(f"contains_values([{values}], {_items(generator, node).code})", "bool")
     if target.term != Term.FUNC:
         value = generator.write(target)
-        return Expression(f"contains_value({value.code}, {_items(generator, node).code})", "bool")
+        call = "has_value(env, " if generator.is_loop_invariant(node.arguments[0]) else "search_array("
+        return Expression(f"{call}{_items(generator, node).code}, {value.code})", "bool")
     function = _function(node)
     items = _items(generator, node)
     found = generator.name()

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any, Final
 
 from rewinddb.model import datum as d
+from rewinddb.model.order import hashable_key
 from rewinddb.reql.code_generator import (
     CONDITION_EMITTERS,
     EMITTERS,
@@ -21,6 +22,7 @@ from rewinddb.reql.code_generator import (
     emitter,
     is_literal,
 )
+from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import MISSING, Node
 from rewinddb.reql.registry import TERMS, unevaluated
@@ -293,12 +295,41 @@ RUNTIME_GLOBALS["merge"] = d.merge
 # ---- logic -----------------------------------------------------------------------------------------------------
 
 
+MIN_SET_VALUES: Final = 8
+
+
+def _value_set(env: Env, values: list[Node]) -> frozenset[Any]:
+    return frozenset([hashable_key(value.run(env)) for value in values])
+
+
+RUNTIME_GLOBALS.update(value_set=_value_set, hashable_key=hashable_key)
+
+
+def _membership(generator: CodeGenerator, node: Node) -> str | None:
+    """Emits a set lookup for a long `or` that compares one expression with literals. None for any other term."""
+    tests, pending = [], [node]
+    while pending:
+        part = pending.pop()
+        if part.term == Term.OR:
+            pending += part.arguments
+        elif part.term == Term.EQ and len(part.arguments) == 2 and part.arguments[1].term == Term.DATUM:
+            tests.append(part.arguments)
+        elif part.constant is not False:
+            return None
+    if len(tests) < MIN_SET_VALUES or node.determinism or len({repr(subject.raw) for subject, _ in tests}) > 1:
+        return None
+    values = generator.hoist(f"value_set(env, {generator.bind([value for _, value in tests])})")
+    return f"(hashable_key({generator.write(tests[0][0]).code}) in {values})"
+
+
 def _logic(term: Term, operator: str) -> None:
     @emitter(term)
     def emit(generator: CodeGenerator, node: Node) -> Expression:
         """Emits a short-circuit evaluation that returns the deciding value."""
         if not node.arguments:
             raise CannotGenerate
+        if test := _membership(generator, node):
+            return Expression(test, "bool")
         value = generator.write(node.arguments[0])
         for argument in node.arguments[1:]:
             with generator.capture_block() as lines:
@@ -324,6 +355,8 @@ def _logic_condition(term: Term, operator: str) -> None:
     def emit_condition(generator: CodeGenerator, node: Node) -> str:
         if not node.arguments:
             raise CannotGenerate
+        if test := _membership(generator, node):
+            return test
         test = generator.condition(node.arguments[0])
         for argument in node.arguments[1:]:
             with generator.capture_block() as lines:

@@ -14,6 +14,7 @@ from rewinddb.model.index_function import Fields
 from rewinddb.reql.env import Env
 from rewinddb.reql.missing_field import MissingFieldError
 from rewinddb.reql.partial_decoding import fields_read
+from rewinddb.reql.planner.conditions import Subject, bind, field_subject, function_subject
 from rewinddb.reql.registry import fail
 from rewinddb.reql.values import (
     DATUM_TYPES,
@@ -98,6 +99,14 @@ def func_or_field(env: Env, value: Any, path: Path, at: int) -> Func:
         error.at = at
         raise error
     return FieldFunc(env, as_datum(env, value), (*path, at))
+
+
+def subject_of(func: Func) -> Subject | None:
+    """Returns what a function computes from a row, in the form in which the planner compares it with indexes."""
+    if isinstance(func, FieldFunc):
+        return field_subject(func.key) if func.key.__class__ is str else None
+    subject: Subject | None = bind(function_subject(func.raw), func.env.params)
+    return subject
 
 
 def fields_of(funcs: list[Func]) -> Fields | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from typing import Any, Final
 
@@ -16,6 +16,9 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node, combined_determinism, convert_argument, convert_at_path
 from rewinddb.reql.partial_decoding import decode_all, decoder
+from rewinddb.reql.planner.estimates import row_count
+from rewinddb.reql.planner.join_lookup import JoinLookup
+from rewinddb.reql.planner.predicate_keys import FunctionCondition
 from rewinddb.reql.registry import TERMS, fail, special, term
 from rewinddb.reql.row_sources import (
     IteratorStream,
@@ -59,7 +62,7 @@ class RightSide:
     If it only reads tables, its rows are cached as long as they fit within the array limit.
     """
 
-    __slots__ = ("_cached", "_env", "_may_cache", "_node", "_path")
+    __slots__ = ("_cached", "_env", "_is_planned", "_lookup", "_may_cache", "_node", "_path")
 
     def __init__(self, env: Env, node: Node, path: Path) -> None:
         self._env = env
@@ -67,6 +70,34 @@ class RightSide:
         self._path = path
         self._cached: Rows | None = None
         self._may_cache = _only_reads(node)
+        self._is_planned = False
+        self._lookup: tuple[StoredTable, JoinLookup, FunctionCondition] | None = None
+
+    def candidates(self, condition: Condition, left_row: Any) -> Iterable[Rows]:
+        """Returns the chunks of rows that may match a left row: through an index if it can, else all."""
+        env = self._env
+        if not self._is_planned:
+            self._is_planned = True
+            self._plan(condition)
+        if self._lookup is not None:
+            source, lookup, required = self._lookup
+            source.prepare_read(env)
+            env.slots[condition().slots[0]] = left_row
+            if (texts := lookup.rows(required.key_sets(env))) is not None:
+                env.maybe_yield()
+                return map(decode_all, chunked(texts))
+        return self.chunks()
+
+    def _plan(self, condition: Condition) -> None:
+        env = self._env
+        if not env.world.plans_filters or self._node.term != Term.TABLE or not self._may_cache:
+            return
+        source = self._node.run(env).source
+        if isinstance(source, StoredTable):
+            source.prepare_read(env)
+            required = FunctionCondition.of(condition(), arity=2) if row_count(env, source) else None
+            if required is not None and required.mentions(source.indexes().subjects):
+                self._lookup = source, JoinLookup(env, source), required
 
     def chunks(self) -> Iterator[Rows]:
         env = self._env
@@ -156,7 +187,7 @@ class _PairBuilder:
 
 
 def _matching(env: Env, condition: Condition, right: RightSide, left_row: Any) -> Iterator[Rows]:
-    for rows in right.chunks():
+    for rows in right.candidates(condition, left_row):
         yield [{"left": left_row, "right": row} for row in _matching_rows(env, condition(), left_row, rows)]
 
 

@@ -19,7 +19,7 @@ from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node
-from rewinddb.reql.planner.advice import default_db_name
+from rewinddb.reql.planner.text_advice import default_db_name
 from rewinddb.reql.query_stats import rows_in
 from rewinddb.reql.query_text import ShapeTexts
 from rewinddb.reql.row_sources import Stream, as_stream, is_sequence

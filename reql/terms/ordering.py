@@ -1,7 +1,7 @@
 """The `order_by` term (terms/sort.cc; datum_stream/indexed_sort).
 
-Without an index, all rows are sorted in memory, within the array limit. With one, rows come in index order, and further
-fields only break ties.
+Without the option `index`, rows are sorted in memory, within the array limit; the planner may skip those that later
+terms do not need. With it, rows come in index order, and further fields only break ties.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node, combined_determinism, convert_at_path
 from rewinddb.reql.parallel_scan import NotParallelizable, read_all
 from rewinddb.reql.partial_decoding import decoder
+from rewinddb.reql.planner.plan import Order, Plan, Rule
 from rewinddb.reql.registry import TERMS, fail, fail_limit, special
 from rewinddb.reql.row_sources import (
     ArrayStream,
@@ -29,9 +30,10 @@ from rewinddb.reql.row_sources import (
     slice_stream,
     ungrouped_stream,
 )
-from rewinddb.reql.stored_tables import IndexScan
+from rewinddb.reql.stored_tables import IndexScan, TableScan
 from rewinddb.reql.stream_base import check_batch_options
-from rewinddb.reql.terms.fields import fields_of
+from rewinddb.reql.terms.fields import FieldFunc, fields_of, subject_of
+from rewinddb.reql.terms.sort_consumers import NeededRows, needed_rows
 from rewinddb.reql.terms.sorting import Sorter, SortKey, evaluate_sort_keys, reject_args, sort_rows, value_node
 from rewinddb.reql.traits import INLINABLE, PASSES_CHANGES, PROPAGATES_ROWS, SIZE_OF_FIRST
 from rewinddb.reql.values import Selection, Table, TableSlice, as_string, check_array_size
@@ -47,7 +49,7 @@ MAX_PARALLEL_TOP_N: Final = (
 
 
 class OrderBy(Node):
-    """A compiled order_by. A directly following `limit` calls `run_leading`."""
+    """A compiled order_by. The compiler adds the terms that are chained to it to `consumers`."""
 
     __slots__ = ("_index",)
 
@@ -56,12 +58,9 @@ class OrderBy(Node):
         optargs = {} if index is None else {"index": index}
         super().__init__(self._run, Term.ORDER_BY, path, raw, determinism, arguments=nodes, optargs=optargs)
         self._index = index
+        self.consumers = []
 
     def _run(self, env: Env) -> Any:
-        return self.run_leading(env, None)
-
-    def run_leading(self, env: Env, count: int | None) -> Any:
-        """Evaluates the term, given that at most the first `count` rows are needed."""
         first = self.arguments[0]
         if first.term == Term.ARGS:
             convert_at_path(lambda env, node: reject_args(node), env, first, self.path)
@@ -69,14 +68,14 @@ class OrderBy(Node):
         try:
             grouped = grouped_value(env, value)
             if grouped is not None:
-                return over_groups(env, grouped, lambda group_value: self._order(env, group_value, count))
-            return self._order(env, value, count)
+                return over_groups(env, grouped, lambda group_value: self._order(env, group_value))
+            return self._order(env, value)
         except ReqlError as error:
             if error.path is None:
                 error.path = first.path if error.at == 0 else self.path
             raise
 
-    def _order(self, env: Env, value: Any, count: int | None) -> Any:
+    def _order(self, env: Env, value: Any) -> Any:
         sort_keys = evaluate_sort_keys(env, self.arguments[1:])
         part: TableSlice | None = None
         stream: Stream | None = None
@@ -101,7 +100,14 @@ class OrderBy(Node):
                 assert part is not None
                 stream = slice_stream(env, part)
             _require_sort_key(sort_keys)
-            stream = _sorted(env, stream, sort_keys, count)
+            needed = needed_rows(env, self.consumers or ())
+            is_strict = env.array_limit < env.world.array_limit  # the query has asked for the error of a large sort
+            if part is not None and isinstance(stream, TableScan) and stream.is_plannable(env) and not is_strict:
+                if needed.is_counted and all(map(_is_field_name, sort_keys)):
+                    Plan((Rule.UNSORTED_COUNT,)).report(env, stream.source)
+                    return Selection(part.table, stream)
+                _narrow(env, stream, sort_keys, needed)
+            stream = _sorted(env, stream, sort_keys, None if needed.filters else needed.limit)
         if part is not None:
             return Selection(part.table, stream)
         return [*stream.rows(env)] if stream.is_array or not stream.is_exhausted() else stream
@@ -124,6 +130,19 @@ class OrderBy(Node):
 def _require_sort_key(sort_keys: list[SortKey]) -> None:
     if not sort_keys:
         fail("Must specify something to order by.")
+
+
+def _is_field_name(sort_key: SortKey) -> bool:
+    return isinstance(sort_key.func, FieldFunc) and sort_key.func.key.__class__ is str
+
+
+def _narrow(env: Env, scan: TableScan, sort_keys: list[SortKey], needed: NeededRows) -> None:
+    if needed.filters:
+        Plan((Rule.FILTER_BEFORE_SORT,)).report(env, scan.source)
+    order = None
+    if needed.limit is not None and (subject := subject_of(sort_keys[0].func)):
+        order = Order(subject, sort_keys[0].descending, needed.limit, len(sort_keys) > 1)
+    scan.narrow_sort(needed.filters, order)
 
 
 def _sorted(env: Env, stream: Stream, sort_keys: list[SortKey], count: int | None) -> Stream:
@@ -185,8 +204,12 @@ class TextSortState(SortState):
         super().__init__(sort_keys, count)
         self._sorter = Sorter(sort_keys, count, d.loads)
         self._reads = reads
+        self._presorted: list[bytes] | None = None
 
     def read(self, env: Env, stream: Stream) -> None:
+        if isinstance(stream, TableScan) and (texts := stream.sorted_texts(env)) is not None:
+            self._presorted = texts
+            return
         while (kept := self._next(env, stream)) is not None:
             self._pass(env, len(kept[0]))
             self._sorter.add_rows(*kept)
@@ -200,7 +223,7 @@ class TextSortState(SortState):
         return None if texts is None else (decoder(self._reads)(texts), texts)
 
     def rows(self) -> Stream:
-        return TextArrayStream(self._sorter.rows())
+        return TextArrayStream(self._presorted or self._sorter.rows())
 
     def part(self, env: Env) -> SortState | None:
         if self._count is None or self._count > MAX_PARALLEL_TOP_N:

@@ -5,26 +5,26 @@ A row that raises a non-existence error does not match, unless the filter's `def
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import repeat
-from operator import attrgetter, contains
+from operator import contains
 from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlEmptyUserError, ReqlError, ReqlNonExistenceError
 from rewinddb.model.index_function import Fields
+from rewinddb.reql.ids import Term
 from rewinddb.reql.partial_decoding import fields_read
-from rewinddb.reql.planner.conditions import pattern_condition
-from rewinddb.reql.planner.key_sets import KeySets, flat_key_sets, key_sets
+from rewinddb.reql.planner.conditions import Subject, field_subject, pattern_condition
+from rewinddb.reql.planner.key_sets import KeySets, Operands, flat_key_sets, key_sets
 from rewinddb.reql.planner.predicate_keys import FunctionCondition
-from rewinddb.reql.planner.rules import TableIndexes
+from rewinddb.reql.planner.table_indexes import TableIndexes
+from rewinddb.reql.registry import CONSTANT_NOW
 from rewinddb.reql.row_code import USE_FALLBACK
-from rewinddb.reql.values import DATUM_TYPES, Func, NativeFunc, yielding_rows
+from rewinddb.reql.values import DATUM_TYPES, ConstantFunc, Func, NativeFunc, yielding_rows
 
 Default = Callable[[], bool]
-
-_subject_and_operand: Final = attrgetter("subject", "operand")
 
 
 class Predicate:
@@ -44,6 +44,10 @@ class Predicate:
         self._pattern: Any = None
         if func.matches_object and isinstance(func, NativeFunc):
             self._pattern = func.datum(None)  # a constant
+        elif (
+            func.matches_object and (constant := _constant_body(func)).__class__ is dict and d.PTYPE_KEY not in constant
+        ):
+            self._pattern = constant
         self._flat = _flat_fields(self._pattern) if default is None else None
 
     def keep(self, rows: list[Any]) -> list[Any]:
@@ -96,12 +100,31 @@ class Predicate:
             return read | body.keys() if body.__class__ is dict else None
         return read
 
+    @property
+    def keeps_all_objects(self) -> bool:
+        """Whether it is constantly true or the empty pattern."""
+        if self._pattern is not None:
+            return not self._pattern
+        return (self.func.value if isinstance(self.func, ConstantFunc) else _constant_body(self.func)) is True
+
+    @property
+    def is_repeatable(self) -> bool:
+        return not self.func.determinism & ~CONSTANT_NOW and (self._default is None or self.keeps_missing)
+
+    @property
+    def is_lookup(self) -> bool:
+        condition = FunctionCondition.of(self.func)
+        return condition is None or condition.is_lookup
+
     def mentions(self, known: TableIndexes) -> bool:
-        """See `planner.RowFilter`."""
+        """See `plan.RowFilter`."""
         if self._pattern is not None:
             return not known.fields.isdisjoint(self._pattern)
-        condition = self._function_condition()
+        condition = FunctionCondition.of(self.func)
         return condition is not None and condition.mentions(known.subjects)
+
+    def is_implied_by(self, subjects: Sequence[Subject]) -> bool:
+        return self._flat is not None and all(field_subject(name) in subjects for name, _ in self._flat)
 
     def key_sets(self) -> KeySets:
         """Returns the keys that the fields of every matching row have."""
@@ -110,17 +133,13 @@ class Predicate:
         if self._flat is not None:
             return flat_key_sets(self._flat)
         if self._pattern is not None:
-            return key_sets(pattern_condition(self._pattern), _subject_and_operand)
-        condition = self._function_condition()
+            return key_sets(pattern_condition(self._pattern), Operands())
+        condition = FunctionCondition.of(self.func)
         return {} if condition is None else condition.key_sets(self.func.env)
 
-    def _function_condition(self) -> FunctionCondition | None:
-        body = self.func.compiled_body
-        if body is None:
-            return None
-        condition: FunctionCondition = body.condition or FunctionCondition(self.func.raw, body)
-        body.condition = condition
-        return condition
+    def alternatives(self) -> list[list[KeySets]]:
+        condition = FunctionCondition.of(self.func) if self._pattern is None and self._default is None else None
+        return [] if condition is None else condition.alternatives(self.func.env)
 
     def holds(self, row: Any) -> bool:
         """Whether it holds for one row."""
@@ -152,6 +171,13 @@ class Predicate:
             return self._default()
         except ReqlEmptyUserError:
             raise error from None
+
+
+def _constant_body(func: Func) -> Any:
+    """The value of a function of one row whose body is a literal or an empty `and`, else None."""
+    body = func.compiled_body
+    is_constant = body is not None and body.term in (Term.DATUM, Term.AND) and not body.arguments and func.arity == 1
+    return func.run(func.env) if is_constant else None
 
 
 def _flat_fields(pattern: Any) -> list[tuple[str, Any]] | None:

@@ -18,6 +18,7 @@ from rewinddb.reql.row_sources import Rows, Stream, as_rows, materialize_if_arra
 from rewinddb.reql.stream_base import check_batch_options
 from rewinddb.reql.terms.predicates import Predicate
 from rewinddb.reql.traits import ALL, INLINABLE, PROPAGATES_ROWS, SIZE_SCALAR
+from rewinddb.reql.value_sets import has_value, search
 from rewinddb.reql.values import Func, as_bool, as_datum, yielding_rows
 
 
@@ -25,8 +26,7 @@ from rewinddb.reql.values import Func, as_bool, as_datum, yielding_rows
 def is_empty(env: Env, value: Any) -> bool:
     check_batch_options(env)
     stream = ungrouped_stream(env, value)
-    if not stream.operations:
-        stream.expect(1)
+    stream.expect_output(1)
     read = stream.texts if stream.keeps_texts() else stream.chunk
     try:
         while (rows := read(env)) is not None:
@@ -55,7 +55,10 @@ def contains(env: Env, value: Any, *targets: Any) -> bool:
     ]
     try:
         if len(data) == 1 and not funcs:
-            return _contains_one(env, stream, data[0])
+            if value.__class__ is list and value:
+                env.fibers.maybe_yield()
+                return has_value(env, value, data[0])
+            return any(search(rows, data[0]) for rows in stream.chunks(env))
         if len(funcs) == 1 and not data:
             return _contains_match(env, stream, funcs[0])
         for rows in stream.chunks(env):
@@ -67,13 +70,6 @@ def contains(env: Env, value: Any, *targets: Any) -> bool:
         return False
     finally:
         stream.close()
-
-
-def _contains_one(env: Env, stream: Stream, target: Any) -> bool:
-    equal = order.equal
-    if target.__class__ is str:
-        return any(target in rows for rows in stream.chunks(env))
-    return any(equal(target, row) for rows in stream.chunks(env) for row in rows)
 
 
 def _contains_match(env: Env, stream: Stream, func: Func) -> bool:

@@ -17,6 +17,7 @@ from rewinddb.reql.literals import is_func
 from rewinddb.reql.nodes import Node, combined_determinism, convert_at_path, convert_value, producer_path
 from rewinddb.reql.partial_decoding import fields_read
 from rewinddb.reql.planner.key_sets import Equalities, scalar_fields
+from rewinddb.reql.planner.plan import Plan, Rule
 from rewinddb.reql.registry import CONSTANT_NOW, TERMS, fail, special, term
 from rewinddb.reql.row_code import ROWS_PER_YIELD
 from rewinddb.reql.row_sources import (
@@ -32,6 +33,7 @@ from rewinddb.reql.row_sources import (
     preserve_selection,
     ungrouped_stream,
 )
+from rewinddb.reql.stored_tables import RangeScan
 from rewinddb.reql.terms.predicates import Predicate
 from rewinddb.reql.traits import (
     ALL,
@@ -44,6 +46,7 @@ from rewinddb.reql.traits import (
     SIZE_OF_FIRST,
 )
 from rewinddb.reql.values import (
+    ConstantFunc,
     Func,
     Grouped,
     NativeFunc,
@@ -299,7 +302,7 @@ def _filter(env: Env, value: Any, condition: Any, nodes: Sequence[Node], path: P
         func = convert_value(as_func_or_constant, env, condition, nodes[1], path)
     else:
         func = convert_at_path(as_func_or_constant, env, condition, path)
-    if func.__class__ is NativeFunc and not func.path:
+    if func.__class__ in (NativeFunc, ConstantFunc) and not func.path:
         func.path = nodes[1].path if nodes else path
     default_func = None
     decide = None
@@ -312,6 +315,10 @@ def _filter(env: Env, value: Any, condition: Any, nodes: Sequence[Node], path: P
     predicate = Predicate(func, decide, default is not None and default.constant is True)
     try:
         stream = as_stream(env, value)
+        if predicate.keeps_all_objects and isinstance(stream, RangeScan) and stream.is_plannable(env):
+            Plan((Rule.EMPTY_FILTER,)).report(env, stream.source)
+            stream.path = path
+            return preserve_selection(value, stream, env)
         stream.narrow(predicate)
         return preserve_selection(value, stream.add(Filter(predicate, path, default_func)), env)
     except ReqlError as error:

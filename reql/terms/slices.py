@@ -5,29 +5,24 @@ Skipped rows of a stored table are never decoded.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
-from rewinddb.model.errors import Path
 from rewinddb.reql.chunk_size import ChunkSize
-from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node, convert_at_path
 from rewinddb.reql.positional_access import as_small_integer, nth, slice_datum
-from rewinddb.reql.registry import TermSpec, fail, special, term
+from rewinddb.reql.registry import fail, term
 from rewinddb.reql.row_sources import (
     Rows,
     Stream,
     as_rows,
     is_sequence,
-    over_groups,
     preserve_selection,
     ungrouped_stream,
 )
-from rewinddb.reql.terms.ordering import OrderBy
 from rewinddb.reql.terms.select import BOUNDS, open_bound
 from rewinddb.reql.traits import ALL, INLINABLE, KEY_EXPRESSION, PASSES_CHANGES, PROPAGATES_ROWS, SIZE_OF_FIRST
-from rewinddb.reql.values import Grouped, SingleSelection, Value, as_integer
+from rewinddb.reql.values import SingleSelection, Value, as_integer
 
 
 class SliceStream(Stream):
@@ -45,13 +40,13 @@ class SliceStream(Stream):
         self._texts_of = inner  # the stream that determines `has_texts`
         if isinstance(inner, SliceStream) and not inner.operations:
             self._texts_of = inner._texts_of
-        if right is not None and not inner.operations:
-            inner.expect(right)
+        if right is not None:
+            inner.expect_output(right)
 
     def expect(self, rows: int) -> None:
         last = self.left + rows
-        if not self.inner.operations and (self.right is None or last < self.right):  # otherwise already hinted
-            self.inner.expect(last)
+        if self.right is None or last < self.right:  # otherwise already hinted
+            self.inner.expect_output(last)
 
     def set_chunk_size(self, chunk_size: ChunkSize) -> None:
         super().set_chunk_size(chunk_size)
@@ -159,34 +154,17 @@ def skip(env: Env, value: Any, count: int, **optargs: Any) -> Any:
     return _slice(env, value, count, open_bound(optargs, "left_bound", False), -1, False)
 
 
+@term(
+    Term.LIMIT,
+    "limit",
+    "2",
+    takes=(as_rows, as_small_integer),
+    traits=PROPAGATES_ROWS | PASSES_CHANGES | INLINABLE | SIZE_OF_FIRST,
+    lifts=range(2),
+)
 def limit(env: Env, value: Any, count: int) -> Any:
     """The first `count`."""
     stream = ungrouped_stream(env, value)
     if count < 0:
         fail(f"LIMIT takes a non-negative argument (got {count})")
     return preserve_selection(value, SliceStream(stream, 0, count), env)
-
-
-_LIMIT: Final = TermSpec(Term.LIMIT, "limit", 2, 2, takes=(as_rows, as_small_integer), body=limit)
-
-
-@special(Term.LIMIT, "limit", "2", traits=PROPAGATES_ROWS | PASSES_CHANGES | INLINABLE | SIZE_OF_FIRST, lifts=range(2))
-def compile_limit(compiler: Compiler, raw: list[Any], path: Path) -> Node:
-    """Compiles `limit`. Directly after an order_by, it makes that a top-N sort."""
-    node = compiler.compile_call(_LIMIT, raw, path)
-    if isinstance(node.arguments[0], OrderBy) and node.arguments[1].term == Term.DATUM:
-        node.run = _top_n_runner(node.arguments[0], node.arguments[1], path, node.run)
-    return node
-
-
-def _top_n_runner(order_by: OrderBy, number: Node, path: Path, run_plainly: Any) -> Any:
-    def run(env: Env) -> Any:
-        count = number.run(env)
-        if count.__class__ is not int or not 0 <= count < 2**31:
-            return run_plainly(env)  # raises the error
-        value = order_by.run_leading(env, count)
-        if value.__class__ is Grouped:
-            return over_groups(env, value, lambda group_value: limit(env, group_value, count))
-        return convert_at_path(lambda env, value: limit(env, value, count), env, value, path)
-
-    return run

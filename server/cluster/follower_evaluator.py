@@ -97,7 +97,7 @@ class FollowerEvaluator(ReqlEvaluator):
         if shape is _FOR_THE_LEADER:
             raise _leader_required()
         fibers.wait_for(self._reads.confirm)
-        return self._run(body, shape, parameters, context, None)
+        return self._run(shape, parameters, context, None)
 
     def _check_atomic(self, body: bytes, context: QueryContext) -> None:
         """Refuses an atomic query with the reason, which a leader of an older version could not give."""

@@ -156,3 +156,33 @@ def test_limit_of_zero_keeps_nothing(world):
     for n in range(3):
         send(world, TABLE.get(n))
     assert world.query_stats.snapshot() == []
+
+
+@pytest.mark.parametrize(
+    "wrap",
+    [
+        lambda read: r.expr({"secret": {"n": read}}),
+        lambda read: r.expr([read, "secret"]),
+        lambda read: r.expr([{}]).merge(lambda row: {"n": read}),
+        lambda read: r.expr({}).merge(dict.fromkeys("abcdefgh", 1) | {"z": {"n": read}}),
+        lambda read: r.expr([*[r.table("a").count()] * 12, read, *[r.table("a").count()] * 6]),
+    ],
+    ids=["object", "array", "merge", "wide object", "long text"],
+)
+def test_reads_inside_data_keep_queries_apart(wrap):
+    world = SmallWorld()
+    for name in "ab":
+        world.make_table(name, [])
+        world.run(wrap(r.table(name).count()))
+    texts = [totals.query for totals in world.query_stats.take()]
+    assert len(texts) == 2 and "secret" not in str(texts)
+
+
+@pytest.mark.parametrize("options", [{}, {"atomic": True}, {"max_batch_rows": 8}], ids=str)
+def test_failed_query_counts_the_rows_that_it_has_read(options):
+    world = SmallWorld()
+    world.make_table("t", [{"id": n} for n in range(100)])
+    with pytest.raises(ReqlError):
+        world.run(r.table("t").map(lambda row: 1 / (99 - row["id"])), **options)
+    [totals] = world.query_stats.take()
+    assert (totals.errors, totals.rows_read) == (1, 100)

@@ -92,6 +92,7 @@ def test_key_layout_is_stable_and_drop_removes_documents() -> None:
         b"c9",
         b"i\0\0\0\2N00000007\0k",
         b"n\0\0\0\1",
+        b"o\0\0\0\2",
         b"r\0\0\0\1k",
         b"y\0\0\0\2",
     ]

@@ -79,10 +79,11 @@ class LiveRun:
         query, env = self.query, self.query.new_env(self)
         self.log_index, self._resumed_s = log_index, self._cpu_s()
         env.data = cast(Data, self.data)  # the compiler refuses the terms that need more than reads
-        call = Call(env.world.query_stats, env.world.seconds, query.user, query.read.texts, query.parameters)
+        call = env.call = Call(env.world.query_stats, env.world.seconds, query.user, query.read.texts, query.parameters)
         try:
             text, rows = query.read.evaluate(env, self._limits.result_bytes)
         except (Exception, QueryAborted):
+            call.note_failure(env.rows_read, env.index_used)
             call.record_error()
             raise
         finally:

@@ -9,7 +9,8 @@ from rethinkdb import r
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.proxy.query_log import QueryLog
-from rewinddb.reql.planner.advice import Bound, IndexSuggestion, suggest_index
+from rewinddb.reql.planner.advice import Bound, IndexSuggestion
+from rewinddb.reql.planner.text_advice import suggest_index
 from tests.proxy.test_query_log import body_of
 from tests.reql.conftest import SmallWorld
 
@@ -43,7 +44,6 @@ def test_json_keeps_the_fields_that_the_web_route_has_always_returned():
     found = suggest_index(body_of(T.filter(r.row["a"] > 1)))
     released = {"db": "test", "table": "t", "field": "a", "equals": None, "high": None}
     assert msgspec.to_builtins(found) == released | {"low": {"value": 1, "is_closed": False}, "path": ("a",)}
-    assert found.without_values().low is None
 
 
 NO_SUGGESTION = [

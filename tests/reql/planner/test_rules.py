@@ -1,13 +1,13 @@
 """`filter` through an index returns the same rows, in the same order, as the scan."""
 
 import random
+from functools import reduce
 from itertools import count
 
 import pytest
 from rethinkdb import r
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.reql.planner import reads
 from tests.reql.conftest import SmallWorld
 
 T = r.table("t")
@@ -70,6 +70,7 @@ def random_condition(rng, depth=0):
     x, y, z = (r.expr(rng.choice(pool)) for _ in range(3))
     low, high = rng.choice([r.gt, r.ge]), rng.choice([r.lt, r.le])
     bounds = {name: rng.choice(["open", "closed"]) for name in ("left_bound", "right_bound") if rng.random() < 0.5}
+    listed = rng.sample(VALUES, 9)
     choices = [
         lambda row: subject(row) == x,
         lambda row: x == subject(row),
@@ -83,6 +84,13 @@ def random_condition(rng, depth=0):
         lambda row: r.expr([x, y, z]).contains(subject(row)),
         lambda row: subject(row).contains(x),
         lambda row: subject(row).during(x, y, **bounds),
+        lambda row: subject(row).default(z).contains(x),
+        lambda row: subject(row).default(z) == x,
+        lambda row: low(subject(row).default(z), x) & high(subject(row), y),
+        lambda row: high(subject(row).default(None), x),
+        lambda row: (subject(row) == x).default(z),
+        lambda row: r.or_(*(subject(row) == value for value in [x, y, z] * 3)),
+        lambda row: r.expr(listed).contains(subject(row)),
         lambda row: subject(row) == row["b"],
         lambda row: (row["a"] == x) & low(row["b"], 0) & high(row["b"], 2),
     ]
@@ -116,20 +124,15 @@ def passing_rows(world, source, predicate, options):
     return [row for row, kept in zip(rows, found, strict=True) if isinstance(kept, list) and kept]
 
 
-@pytest.fixture(params=[4, 256], ids=["small budgets", "default budgets"])
-def budgets(request, monkeypatch):
-    """With small budgets, plans take snapshots, alternate with the scan and are abandoned."""
-    if request.param == 4:
-        for name, value in {"CHUNK_ENTRIES": 4, "BUDGET_GROWTH": 2, "SCANNED_PER_LOOKUP": 4}.items():
-            monkeypatch.setattr(reads, name, value)
-
-
 @pytest.mark.parametrize("seed", range(20))
 def test_planned_rows_are_those_of_the_scan(seed, budgets):
     rng = random.Random(seed)
     world = random_world(rng)
+    indexes = world.run(T.index_list())
     for _ in range(60):
-        source = rng.choice([T, T, T, T.order_by(index=r.desc("id")), T.between(3, "b")])
+        source = rng.choice(
+            [T, T, T, T.order_by(index=r.desc("id")), T.between(3, "b"), T.order_by(index=rng.choice(indexes))]
+        )
         predicate, options = random_filter(rng)
         query, optargs = source.filter(predicate, **options), {"atomic": rng.random() < 0.2}
         planned, scanned = (outcome(world, query, plans, **optargs) for plans in (True, False))
@@ -220,8 +223,27 @@ def large():
         (T.filter(r.row["id"] < 7), "id", 7),
         (r.range(3).map(lambda n: T.filter(lambda row: row["a"] == n).count()), "by a", 15),
         (T.filter({"a": 3}).update({"b": B}), "by a", 5),
-        (T.filter({"s": "S0007"}), "", 6000),  # the compound index lacks rows without `b`
-        (T.filter(A > 1198), "", 6000),  # objects are greater than numbers, and in no index
+        (T.filter({"s": "S0007"}), "pair", 1),
+        (T.filter(A > 1198), "by a", 5),
+        (T.filter(A.default(None) == 3), "by a", 5),
+        (T.filter((A == 3).default(False)), "by a", 5),
+        (T.filter(r.row["tags"].default([]).contains(-7)), "tags", 1),
+        (T.filter(lambda row: reduce(r.or_, [row["o"]["p"] == n for n in range(110)])).count(), "p", 110),
+        (T.filter((A == 3) | (r.row["id"] == 99)), "by a", 6),
+        (T.filter(r.row["s"].match("^S001")), "pair", 10),
+        (T.filter((B == 1) & (A >= 100) & (A < 160)).count(), "by a", 364),  # 64 of them between two attempts
+        (T.filter(lambda row: {}).order_by("s").count(), "", 0),
+        (T.order_by("at").skip(5).limit(5), "at", 10),
+        (T.order_by(r.desc("at"))[2], "at", 4),
+        (T.order_by(r.desc("b")).limit(3), "by b", 7),  # both ends of a tie of 3,000 rows
+        (T.order_by(r.desc("id")).limit(3), "id", 3),
+        (T.filter({"a": 3}).order_by(r.desc("at")).limit(2), "by a", 5),
+        (T.order_by("at").filter({"a": 3}), "by a", 5),
+        (T.order_by(index="at").filter({"a": 900}).limit(2), "by a", 5),
+        (T.order_by(index="by a").filter(A > 1198), "by a", 5),
+        (T.min("a"), "by a", 1),
+        (T.filter(A >= 0).is_empty(), "", 16),
+        (r.expr([1, 2]).inner_join(T, lambda n, row: n == row["a"]), "by a", 10),
         (T.filter({"a": 3}, default=True), "", 6000),
         (T.filter(r.random(3, 4) == A), "", 6000),
         (T.filter((B >= 0) & (B < 1)).count(), "", 6000),

@@ -1,0 +1,44 @@
+"""What the indexes of a table compute. The planner chooses an index by its function, never by its name."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from rewinddb.model.catalog import Index, Table
+from rewinddb.model.index_function import IndexFunction
+from rewinddb.reql.ids import Term
+from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.planner.conditions import Subject, element_of, field_path, field_subject, index_subject
+
+_MAKE_ARRAY: Final = int(Term.MAKE_ARRAY)
+
+
+class TableIndexes:
+    """The subjects of a table's primary key and usable indexes, and the top-level `fields` that contain some."""
+
+    __slots__ = ("_functions", "_table", "fields", "indexes", "primary", "subjects")
+
+    def __init__(self, table: Table) -> None:
+        self._table = table
+        self._functions: dict[int, IndexFunction] = {}
+        self.primary = field_subject(table.primary_key)
+        found = ((index, index_subject(index)) for index in table.indexes.values())
+        self.indexes = [(index, subject) for index, subject in found if subject]
+        subjects = {self.primary}
+        for _, subject in self.indexes:
+            subjects |= {subject, element_of(subject), *(one for one in components(subject) if one.__class__ is tuple)}
+        self.subjects = frozenset(subjects)
+        self.fields = frozenset(path[0] for subject in subjects if (path := field_path(subject)))
+
+    def keys_of(self, index: Index, rows: list[bytes]) -> list[bytes]:
+        """The key of each row in an index that `lists_omitted_rows`."""
+        function = self._functions.get(index.index_id)
+        if function is None:
+            function = self._functions[index.index_id] = index_function(self._table, index)
+        return [key for [key] in function.stored_keys_of(function.decoder(function.fields)(rows))]
+
+
+def components(subject: Subject) -> Sequence[Subject]:
+    """The elements of a compound index's subject; empty for any other."""
+    return subject[1:] if subject[0] == _MAKE_ARRAY else ()
