@@ -19,7 +19,7 @@ from rewinddb.reql.nodes import Node, combined_determinism, convert_at_path
 from rewinddb.reql.parallel_scan import NotParallelizable, read_all
 from rewinddb.reql.partial_decoding import decoder
 from rewinddb.reql.planner.plan import Order, Plan, Rule
-from rewinddb.reql.registry import TERMS, fail, fail_limit, special
+from rewinddb.reql.registry import NEVER, TERMS, fail, fail_limit, special
 from rewinddb.reql.row_sources import (
     ArrayStream,
     Rows,
@@ -100,7 +100,7 @@ class OrderBy(Node):
                 assert part is not None
                 stream = slice_stream(env, part)
             _require_sort_key(sort_keys)
-            needed = needed_rows(env, self.consumers or ())
+            needed = needed_rows(env, self.consumers or (), may_be_hoisted=self.determinism != NEVER)
             is_strict = env.array_limit < env.world.array_limit  # the query has asked for the error of a large sort
             if part is not None and isinstance(stream, TableScan) and stream.is_plannable(env) and not is_strict:
                 if needed.is_counted and all(map(_is_field_name, sort_keys)):

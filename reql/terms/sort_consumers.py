@@ -27,11 +27,14 @@ class NeededRows(NamedTuple):
     is_counted: bool = False
 
 
-def needed_rows(env: Env, consumers: Sequence[Consumer]) -> NeededRows:
+def needed_rows(env: Env, consumers: Sequence[Consumer], may_be_hoisted: bool) -> NeededRows:
+    """A sort that `may_be_hoisted` out of a loop serves all its iterations, so only literal arguments count."""
     filters: list[Predicate] = []
     skipped = None
     for consumer in consumers:
         term = consumer.term
+        if may_be_hoisted and any(node.term != Term.DATUM for node in consumer.arguments):
+            break
         if term == Term.COUNT and not consumer.arguments and skipped is None:
             return NeededRows(filters, is_counted=True)
         is_filter = term == Term.FILTER and skipped is None

@@ -208,3 +208,13 @@ def test_literal_prefix_ends_before_anything_optional():
     prefixes = {"^ab": "ab", r"^a\.b.*": "a.b", "^ab?": "a", "^ab{0}": "a", "^ab(?i)*": "a", r"^ab\Q\E*": "a"}
     prefixes |= dict.fromkeys(["ab", "^ab|c", "(?i)^ab", "(?m)^ab", "^*ab", r"^\d", "^abc("], "")
     assert {pattern: literal_prefix(pattern) for pattern in prefixes} == prefixes
+
+
+def test_sort_inside_a_function_follows_the_limit_of_each_row():
+    world = indexed_world([{"id": n, "a": n} for n in range(5)])
+
+    def sizes(rows):
+        limits = r.expr([[1], [5] * 100])  # a short array leaves its value in the variable's slot
+        return limits.map(lambda some: some.map(lambda n: rows.order_by("a").limit(n).count()))
+
+    assert world.run(sizes(T)) == world.run(sizes(r.expr(world.run(T)))) == [[1], [5] * 100]
