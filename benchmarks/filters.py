@@ -36,14 +36,15 @@ class Case(NamedTuple):
     filters: list[Any]
     references: list[Any]
     target: float
+    skips_rethinkdb: bool = False  # which compares each row with each of many values
 
 
 def _half(field: str) -> Any:
     return TABLE.filter((r.row[field] >= 0) & (r.row[field] < 50)).count()
 
 
-def _shape(name: str, planned: Any, explicit: Any) -> Case:
-    return Case(f"{name}, against an explicit index", [planned], [explicit], 2)
+def _shape(name: str, planned: Any, explicit: Any, skips_rethinkdb: bool = False) -> Case:
+    return Case(f"{name}, against an explicit index", [planned], [explicit], 2, skips_rethinkdb)
 
 
 def _unsuited(name: str, query: Callable[[str], Any], field: str) -> Case:
@@ -58,12 +59,17 @@ def _customer(*numbers: int) -> Any:
 def _listed(count: int) -> Case:
     values = list(range(count))
     planned = TABLE.filter(lambda row: r.expr(values).contains(row["serial"]))
-    return _shape(f"list of {count:,}", planned.sum("total"), TABLE.get_all(*values, index="serial").sum("total"))
+    return _shape(
+        f"list of {count:,}",
+        planned.sum("total"),
+        TABLE.get_all(*values, index="serial").sum("total"),
+        skips_rethinkdb=True,
+    )
 
 
 def _chain(count: int) -> Case:
     planned = TABLE.filter(lambda row: reduce(r.or_, [row["customer"] == one for one in range(count)]))
-    return _shape(f"`or` of {count}", planned, _customer(*range(count)))
+    return _shape(f"`or` of {count}", planned, _customer(*range(count)), skips_rethinkdb=True)
 
 
 CASES: Final = (
@@ -169,8 +175,8 @@ def median_ms(server: Endpoint, queries: list[Any], seconds: float) -> tuple[flo
 @click.option("--rounds", default=3, show_default=True)
 def main(sizes: tuple[int, ...], seconds: float, rounds: int) -> None:
     names = products()
-    columns = [f"{name}: {side}, ms" for name in names for side in ("filter", "reference")]
-    click.echo("| rows | query | " + " | ".join(columns) + f" | {REWINDDB}: ratio | target |")
+    columns = [f"{REWINDDB}, ms", "reference, ms", *(f"{name}, ms" for name in names[1:])]
+    click.echo("| rows | query | " + " | ".join(columns) + " | ratio to the reference | target |")
     click.echo("| --- " * (len(columns) + 4) + "|")
     for rows in sizes:
         with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
@@ -178,10 +184,16 @@ def main(sizes: tuple[int, ...], seconds: float, rounds: int) -> None:
             for server in servers:
                 fill(server, rows)
             for case in CASES:
-                sides = [(server, queries) for server in servers for queries in (case.filters, case.references)]
-                measures = {name: partial(median_ms, *side, seconds) for name, side in zip(columns, sides, strict=True)}
+                sides = [(servers[0], case.filters), (servers[0], case.references)]
+                sides += [(server, case.filters) for server in servers[1:] if not case.skips_rethinkdb]
+                measures = {
+                    name: partial(median_ms, *side, seconds) for name, side in zip(columns, sides, strict=False)
+                }
                 times = [figures[0] for figures in in_turns(measures, rounds).values()]
-                cells = [f"{rows:,}", case.name, *(f"{one:.3g}" for one in times), f"{times[0] / times[1]:.2f}"]
+                shown = [f"{one:.3g}" if one < 100 else f"{one:,.0f}" for one in times] + [""] * (
+                    len(columns) - len(times)
+                )
+                cells = [f"{rows:,}", case.name, *shown, f"{times[0] / times[1]:.2f}"]
                 click.echo("| " + " | ".join(cells) + f" | {case.target} |")
 
 
