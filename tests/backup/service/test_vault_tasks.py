@@ -176,3 +176,13 @@ def test_copy_into_a_new_vault_waits_for_both_archivers(server):
         server.statuses["main"].shipped_index, server.statuses["far"].state = shipped_index, state
         server.advance(1)
         assert len(server.workers) == workers
+
+
+def test_task_can_be_cancelled_while_it_lists_the_vault_afterwards(server):
+    job, done = server.start("release", "main", images=["i"])
+    server.workers[0].done.callback(HoldReport(images=["i"], held=False))
+    assert isinstance(server.workers[1].request, ListVault) and not done.called
+    job.cancel("It was cancelled.")
+    assert str(outcome_of(done)) == "It was cancelled."
+    server.workers[1].done.callback(listing(i=1))
+    assert server.inventory.listing(server.vault()) is not None

@@ -3,10 +3,14 @@
 from pathlib import Path
 
 import pytest
+from rethinkdb import r
 
 from rewinddb.backup.recovery.undo_targets import TargetsFound, UndoneQuery
 from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.cli.undo import format_undo
 from rewinddb.model.documents import to_datum
+from rewinddb.model.effect import PUT_ROW
+from rewinddb.model.keys import primary_key_bytes
 from rewinddb.server.jobs.launcher import WorkerFailed
 from tests.backup.service.fake_server import SYSTEM
 
@@ -49,3 +53,17 @@ def test_history_is_needed_from_earliest_query(world, monkeypatch):
     )
     world.do("undos", queries=["3", "1", "2"])
     assert needed == ["index:1"]
+
+
+def test_undo_by_user_reports_the_writes_of_unknown_origin_in_readable_tables(world):
+    world.ask(SYSTEM.table("users").insert({"id": "bob", "password": False}))
+    for name in ("open", "secret"):
+        world.ask(r.table_create(name))
+    world.ask(r.table("open").grant("bob", {"read": True, "write": True}))
+    world.apply(*((PUT_ROW, one, primary_key_bytes(1), b'{"id":1}') for one in world.machine.catalog.tables))
+    for user, count in (("admin", 2), ("bob", 1)):
+        world.ask(UNDOS.insert({"id": user, "user": "bob", "since": "-1h", "wait": True}), user)
+        row = world.ask(UNDOS.get(user))
+        [warning] = row["warnings"]
+        assert row["unknown_origin"] == count and f"{count} write" in warning
+        assert "nothing to undo" not in "".join(format_undo(row))
