@@ -36,7 +36,7 @@ def _measure_offline(loaded: LoadedServer) -> None:
     shutil.rmtree(directory)
     index_s = result["index_seconds"]
     loaded.report("into a new data directory: rows", f"{timing.wall_s - index_s:.1f} s")
-    loaded.report("then four secondary indexes", f"{index_s:.1f} s")
+    loaded.report("then building four indexes that the backup lacks", f"{index_s:.1f} s")
     loaded.report("then the server's startup", f"{startup_s:.1f} s")
 
 
