@@ -36,6 +36,7 @@ FieldPath = tuple[str, ...]
 """The names that lead to a field, through nested objects."""
 
 _BRACKET: Final = int(Term.BRACKET)
+_SPREAD: Final = [int(Term.ARGS)]
 _CONVERSES: Final = ((Term.EQ, Term.EQ), (Term.LT, Term.GT), (Term.LE, Term.GE), (Term.GT, Term.LT), (Term.GE, Term.LE))
 _PSEUDO_FIELDS: Final = ("epoch_time", "timezone", "coordinates", "crs")
 _GEOMETRY_TYPES: Final = ("Point", "LineString", "Polygon", "MultiPoint", "MultiLineString", "MultiPolygon")
@@ -327,4 +328,4 @@ def _arguments(raw: Any, term: int) -> list[Any]:
     if raw.__class__ is not list or len(raw) < 2 or raw[0] != term or any(raw[2:]) or raw[1].__class__ is not list:
         return []
     arguments: list[Any] = raw[1]
-    return [] if any(one.__class__ is list and one[:1] == [Term.ARGS] for one in arguments) else arguments
+    return [] if _SPREAD in [one[:1] for one in arguments if one.__class__ is list] else arguments

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import compress
 from typing import Any, Final
 
 from rewinddb.model.catalog import Index
@@ -64,7 +65,7 @@ class IndexState:
         if self._is_cold:
             prefetch_rows(self._env, self._source.table, keys)
         rows = self._get_many(self._source.table.table_id, keys)
-        found = {key: row for key, row in zip(keys, rows, strict=True) if row is not None}
+        found: dict[bytes, bytes] = dict(compress(zip(keys, rows, strict=True), rows))
         self._source.count_chunk(self._env, list(found.values()))
         self._work += len(keys) * CHUNK_ENTRIES // self._source.traffic.chunk_rows
         return found

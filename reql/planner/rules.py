@@ -18,8 +18,11 @@ def filter_plans(known: TableIndexes, restricted: KeySets, filters: Sequence[Row
     primary = restricted.get(known.primary)
     if primary is not None and not primary.ranges:
         return [Plan((*primary.rules, Rule.PRIMARY_KEYS), (IndexPath(None, primary.key_ranges()),), filters)]
+    narrowed: dict[int, tuple[Index, Subject]] = {}
+    for subject in restricted:
+        narrowed.update(known.by_subject.get(subject, ()))
     plans = []
-    for index, subject in known.indexes:
+    for index, subject in narrowed.values():
         if index.definition.get("multi"):
             plan = _multi_plan(index, subject, restricted)
         elif (keys := restricted.get(subject)) is not None:
@@ -97,7 +100,7 @@ def order_plans(known: TableIndexes, restricted: KeySets, filters: Sequence[RowF
     low, high = hull(keys.key_ranges())
     plans = []
     for index, subject in known.indexes:
-        if index.definition.get("multi"):
+        if (subject != order.subject and order.subject not in subject) or index.definition.get("multi"):
             continue
         if subject == order.subject:
             omitted = [key for key in keys.omitted() if key != OMITTED_MISSING or not order.skips_missing]

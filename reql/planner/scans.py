@@ -26,6 +26,7 @@ from rewinddb.reql.planner.reads import (
 )
 from rewinddb.reql.planner.rules import bounds_plan, filter_plans, order_plans, union_plan
 from rewinddb.reql.planner.sorted_reads import first_rows, passing_rows
+from rewinddb.reql.planner.table_indexes import TableIndexes
 
 MAX_ALTERNATIVES: Final = 256  # of a union, which is planned without yielding
 
@@ -53,11 +54,13 @@ class ScanRequest:
 
     def plan_table_scan(self, env: Env, source: ScannedTable) -> PlannedScan:
         known, order = source.indexes(), self.order
-        restricted, plans = self._filter_plans(env, source)
+        restricted, unions = self._restrictions(env, source)
         if order is not None and order.subject != known.primary and known.primary not in restricted:
             ordered = ready_plans(env, order_plans(known, restricted, self.filters, order))
-            if (rows := first_rows(env, source, ordered, plans)) is not None:
+            rivals = partial(self._filter_plans, env, known, restricted, unions) if restricted or unions else None
+            if (rows := first_rows(env, source, ordered, rivals)) is not None:
                 return None, rows
+        plans = self._filter_plans(env, known, restricted, unions)
         bounds = (
             _bounds(env, source, bounds_plan(None, known, restricted, plans)) if known.primary in restricted else None
         )
@@ -75,7 +78,8 @@ class ScanRequest:
     def plan_index_scan(self, env: Env, source: ScannedTable, index: Index) -> PlannedScan:
         if index.definition.get("multi"):
             return None, None
-        restricted, plans = self._filter_plans(env, source)
+        restricted, unions = self._restrictions(env, source)
+        plans = self._filter_plans(env, source.indexes(), restricted, unions)
         bounded = bounds_plan(index, source.indexes(), restricted, plans)
         rivals = plans if bounded is None else other_plans(plans, bounded)
         return _bounds(env, source, bounded), ReorderedRead(source, index, rivals) if rivals else None
@@ -85,7 +89,8 @@ class ScanRequest:
         if env.call is not None:
             env.call.advise(partial(suggest_for_scan, env, source, self.filters, self.order, self.wanted))
 
-    def _filter_plans(self, env: Env, source: ScannedTable) -> tuple[KeySets, list[Plan]]:
+    def _restrictions(self, env: Env, source: ScannedTable) -> tuple[KeySets, list[Plan]]:
+        """Returns the keys that the filters allow, and a plan for each `or` that several indexes cover."""
         known = source.indexes()
         restricted: KeySets = {}
         unions: list[Plan] = []
@@ -94,9 +99,10 @@ class ScanRequest:
                 restricted = restrict(restricted, one.key_sets()) if restricted else one.key_sets()
                 for alternatives in one.alternatives():
                     unions += self._union(env, source, alternatives)
-        if not restricted:
-            return restricted, unions
-        return restricted, ready_plans(env, filter_plans(known, restricted, self.filters)) + unions
+        return restricted, unions
+
+    def _filter_plans(self, env: Env, known: TableIndexes, restricted: KeySets, unions: list[Plan]) -> list[Plan]:
+        return ready_plans(env, filter_plans(known, restricted, self.filters)) + unions if restricted else unions
 
     def _union(self, env: Env, source: ScannedTable, alternatives: Sequence[KeySets]) -> list[Plan]:
         if len(alternatives) > MAX_ALTERNATIVES:

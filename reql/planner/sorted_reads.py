@@ -6,7 +6,7 @@ stable, so ties are in primary key order in both directions, whereas a descendin
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from typing import Any, Final
 
@@ -27,17 +27,20 @@ from rewinddb.reql.stream_base import MIN_ROWS_FOR_PARTIAL_DECODING
 FIRST_PROBE: Final = 64  # entries of a filter's index, below which its rows are sorted instead
 PROBED_PER_ROW: Final = 4  # and for each row that was read in order
 
+Rivals = Callable[[], list[Plan]]
+"""Returns the plans that find the same rows by the filters alone."""
+
 
 class _TooCostly(Exception):
     """Another plan, or the scan, is cheaper."""
 
 
-def first_rows(env: Env, source: ScannedTable, plans: list[Plan], rivals: list[Plan]) -> RowList | None:
+def first_rows(env: Env, source: ScannedTable, plans: list[Plan], rivals: Rivals | None) -> RowList | None:
     """Returns the rows of the first plan that can be read, or None if the scan or a rival is cheaper."""
     for plan in plans:
         with closing(IndexState(env, source)) as state:
             try:
-                rows = _SortedRead(env, source, state, plan).read(Estimates(source, other_plans(rivals, plan)))
+                rows = _SortedRead(env, source, state, plan).read(rivals)
             except ReqlOpFailedError:  # its index was dropped, or its omitted rows are unknown
                 continue
             except _TooCostly:
@@ -49,6 +52,7 @@ def first_rows(env: Env, source: ScannedTable, plans: list[Plan], rivals: list[P
 
 class _SortedRead:
     def __init__(self, env: Env, source: ScannedTable, state: IndexState, plan: Plan) -> None:
+        self._plan = plan
         [self._path] = plan.paths
         assert plan.order is not None and self._path.index is not None
         self._env, self._source, self._state = env, source, state
@@ -61,7 +65,7 @@ class _SortedRead:
         self._entries: dict[bytes, bytes] = {}  # of all rows that were read, by primary key
         self._needs_sort = not self._are_ties_ordered
 
-    def read(self, rivals: Estimates) -> RowList:
+    def read(self, rivals: Rivals | None) -> RowList:
         path, order = self._path, self._order
         if order.limit > self._budget:
             raise _TooCostly
@@ -80,8 +84,8 @@ class _SortedRead:
         """The first rows, by their entries alone."""
         keys, at = list(self._found), len(self._path.prefix)
         if self._order.is_descending:
-            keys.sort()
-            keys.sort(key=lambda key: (entry := self._entries[key])[: key_end(entry, at)], reverse=True)
+            ties = {key: entry[: key_end(entry, at)] for key, entry in self._entries.items()}
+            keys = sorted(sorted(keys), key=ties.__getitem__, reverse=True)
         return [self._found[key] for key in keys[: self._order.limit]]
 
     def _omitted_before(self, last_key: bytes) -> Sequence[bytes]:
@@ -97,13 +101,13 @@ class _SortedRead:
         """Reads entries in ascending order: only the first, if that is their order in the result."""
         self._read_range(keys, self._order.limit if is_ordered else self._budget + 1, False, None)
 
-    def _read_range(self, keys: Range, count: int, reverse: bool, rivals: Estimates | None) -> tuple[bytes, Range]:
+    def _read_range(self, keys: Range, count: int, reverse: bool, rivals: Rivals | None) -> tuple[bytes, Range]:
         """Reads until `count` rows pass. Returns the entry of the last, if there are so many, and the unread range."""
         low, high = keys
         size = self._order.limit + reverse  # one more shows whether the tie goes on
         next_probe = size if self._path.fixed else 0  # a narrowed range probably needs only one chunk
         while low < high:
-            if rivals is not None and rivals.plans and self._lookups >= next_probe:
+            if rivals is not None and self._lookups >= next_probe:
                 self._compare(rivals, max(FIRST_PROBE, PROBED_PER_ROW * (self._lookups + size)))
                 next_probe = PROBED_PER_ROW * self._lookups + FIRST_PROBE // 2
             size = min(size, self._source.traffic.chunk_rows, self._budget - self._lookups + 1)
@@ -122,10 +126,11 @@ class _SortedRead:
             size = 2 * size if self._filters else min(2 * size, count + reverse)
         return b"", (low, high)
 
-    def _compare(self, rivals: Estimates, entries: int) -> None:
+    def _compare(self, rivals: Rivals, entries: int) -> None:
         if self._lookups:
             self._state.pin()
-        if rivals.cheapest(self._env, min(entries, self._budget)) is not None:
+        estimates = Estimates(self._source, other_plans(rivals(), self._plan))
+        if estimates.cheapest(self._env, min(entries, self._budget)) is not None:
             raise _TooCostly
 
     def _keep(self, keys: list[bytes]) -> list[bytes]:

@@ -15,9 +15,12 @@ _MAKE_ARRAY: Final = int(Term.MAKE_ARRAY)
 
 
 class TableIndexes:
-    """The subjects of a table's primary key and usable indexes, and the top-level `fields` that contain some."""
+    """The subjects of a table's primary key and usable indexes, and the top-level `fields` that contain some.
 
-    __slots__ = ("_functions", "_table", "fields", "indexes", "primary", "subjects")
+    `by_subject` has the indexes that a restriction of each subject may narrow, with their own subjects, by ID.
+    """
+
+    __slots__ = ("_functions", "_table", "by_subject", "fields", "indexes", "primary", "subjects")
 
     def __init__(self, table: Table) -> None:
         self._table = table
@@ -26,7 +29,10 @@ class TableIndexes:
         found = ((index, index_subject(index)) for index in table.indexes.values())
         self.indexes = [(index, subject) for index, subject in found if subject]
         subjects = {self.primary}
-        for _, subject in self.indexes:
+        self.by_subject: dict[Subject, dict[int, tuple[Index, Subject]]] = {}
+        for index, subject in self.indexes:
+            for leading in (subject, element_of(subject), *components(subject)[:1]):
+                self.by_subject.setdefault(leading, {})[index.index_id] = index, subject
             subjects |= {subject, element_of(subject), *(one for one in components(subject) if one.__class__ is tuple)}
         self.subjects = frozenset(subjects)
         self.fields = frozenset(path[0] for subject in subjects if (path := field_path(subject)))
