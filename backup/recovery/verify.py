@@ -47,6 +47,7 @@ from rewinddb.backup.vaults.vault_contents import (
     dependency_problem,
     list_contents,
     missing_blocks,
+    read_manifest,
     read_segment,
     unfinished_images,
     wrong_entries_name,
@@ -144,7 +145,8 @@ def verify(
     is_conclusive = {DAMAGED_FILES: depth != MANIFEST and part is None, DAMAGED_ROWS: depth == ROWS}
     try:
         for mark, damaged in outcomes.items():
-            record_damage(vault, damaged, mark)
+            current = [one.image for one in contents.images if one.image in damaged and _is_current(vault, one)]
+            record_damage(vault, current, mark)
             for image in contents.images if is_conclusive[mark] else ():
                 if image.image not in report.damaged and (name := f"{IMAGES}/{image.image}/{mark}") in contents.sizes:
                     vault.delete(name)
@@ -159,6 +161,14 @@ def verify(
     for name, ancestor in list(dependants(contents.images, report.damaged)):
         report.add(dependency_problem(name, ancestor), name)
     return report
+
+
+def _is_current(vault: Vault, image: ImageManifest) -> bool:
+    """False if the base backup was deleted or made full during the check, which removes its blocks."""
+    try:
+        return read_manifest(vault, image.image) == image
+    except (NotInVault, UnfitArchive):
+        return False
 
 
 def _report_earlier_findings(contents: VaultContents, report: VerifyReport, is_conclusive: dict[str, bool]) -> None:

@@ -20,6 +20,7 @@ from rewinddb.backup.vaults.restorable import (
 )
 from rewinddb.backup.vaults.sealing import MIN_OBJECT_BYTES, digest, key_for, seal, unseal
 from rewinddb.backup.vaults.segment_ranges import covered_segments
+from rewinddb.backup.vaults.tombstones import TOMBSTONES
 from rewinddb.backup.vaults.vault import LABEL, NotInVault, Vault
 from rewinddb.backup.vaults.vault_contents import (
     HOLDS,
@@ -113,8 +114,8 @@ class _Copier:
         markers = [name for name in markers if name not in existing]
         self._total = len(chosen) + len(markers) + sum(block.name not in existing for block in blocks)
         self._total += sum(segment.name not in existing for segment in contents.segments)
+        self._copy_log(contents.segments)  # first: a backup without the log after it would look like a loss
         copied = sum([self._copy_image(image, finished_name(image.image) in contents.sizes) for image in chosen])
-        self._copy_log(contents.segments)
         for name in markers:
             self._copy_marker(name)
         if contents.expired_index and not had_log:  # a target that already had log follows its own retention
@@ -145,6 +146,7 @@ class _Copier:
                         self._store(block.name, self._read(block.name, block.sha256))
                     except _Unreadable as error:
                         log.warning("%s is not copied, so a restore rebuilds that index: %s", block.name, error)
+            self._target.delete(f"{TOMBSTONES}/{image.image}")  # the target may have had it before
             self._store(name, stored)
             if is_marked_finished:
                 self._target.put(finished_name(image.image), b"")
