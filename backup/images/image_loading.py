@@ -9,14 +9,15 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Future
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Final
 
 from rewinddb.backup.images.blocks import check_count
-from rewinddb.backup.images.table_reader import TablePart, read_rows, split_table, whole_table
+from rewinddb.backup.images.table_reader import TablePart, read_rows, reading_order, split_table, whole_table
 from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
+from rewinddb.backup.vaults.prefetch import prefetching
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.control_groups import core_count
 from rewinddb.server.jobs.process_pool import ProcessPool
@@ -25,6 +26,7 @@ from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings
 
 RUN_BYTES: Final = 48 << 20  # bytes of rows per file that a worker process writes
 MIN_PARALLEL_ROWS: Final = 300_000  # with fewer rows, worker processes cost more than they save
+SMALL_TABLE_BYTES: Final = 1 << 20  # of rows; loading them takes less time than a remote request
 MAX_WORKERS: Final = 8
 
 Progress = Callable[[str, int, int], None]
@@ -53,31 +55,43 @@ class ImageLoader:
             self._load_in_workers(ordered, load, progress, total)
             return
         loaded = 0
-        for table in ordered:
-            before = loaded
-            for keys, rows in read_rows(self._vault, whole_table(table)):
-                load.add(table.table_id, keys, rows)
-                loaded += len(rows)
-                progress(table.name, loaded, total)
-            check_count(table, loaded - before)
+        with prefetching(self._vault, reading_order(map(whole_table, ordered))) as vault:
+            for table in ordered:
+                before = loaded
+                for keys, rows in read_rows(vault, whole_table(table)):
+                    load.add(table.table_id, keys, rows)
+                    loaded += len(rows)
+                    progress(table.name, loaded, total)
+                check_count(table, loaded - before)
 
     def _load_in_workers(self, tables: Sequence[TableImage], load: BulkLoad, progress: Progress, total: int) -> None:
-        """Has worker processes write one sorted file per run of blocks, and ingests the files in key order."""
-        with ProcessPool(self._workers, "loaded rows", _init_worker, self._vault) as pool:
+        """Has worker processes write one sorted file per run of blocks, and ingests the files in key order.
+
+        Small tables in a remote vault are read here instead, because a worker would wait for each in turn.
+        """
+        is_remote = not self._vault.traits.is_local
+        small = {one.table_id: whole_table(one) for one in tables if is_remote and one.row_bytes <= SMALL_TABLE_BYTES}
+        with (
+            ProcessPool(self._workers, "loaded rows", _init_worker, self._vault) as pool,
+            prefetching(self._vault, reading_order(small.values())) as vault,
+        ):
             runs = ((table, run) for table in tables for run in self._parts(whole_table(table)))
-            waiting: deque[tuple[TableImage, Future[SortedFile | None]]] = deque()
+            waiting: deque[tuple[TableImage, Callable[[], SortedFile | None]]] = deque()
 
             def submit(count: int) -> None:
                 for table, run in islice(runs, count):
                     job = (run, table.table_id, load.new_file(), self._settings, self._is_packed)
-                    waiting.append((table, pool.submit(_load_run, *job)))
+                    is_small = table.table_id in small
+                    waiting.append(
+                        (table, partial(_write_run, vault, *job) if is_small else pool.submit(_load_run, *job).result)
+                    )
 
             submit(2 * self._workers)
             loaded = 0
             counts: Counter[int] = Counter()
             while waiting:
-                table, future = waiting.popleft()
-                file = future.result()
+                table, finish = waiting.popleft()
+                file = finish()
                 submit(1)
                 if file is not None:
                     load.adopt(file)
@@ -116,4 +130,11 @@ def _init_worker(vault: Vault) -> None:
 def _load_run(run: TablePart, table_id: int, path: Path, settings: RocksSettings, is_packed: bool) -> SortedFile | None:
     """Writes a run of blocks to a sorted file, in a worker process. Returns None if there are no rows."""
     assert _VAULT is not None
-    return write_sorted(path, table_id, read_rows(_VAULT, run), settings, is_packed)
+    with prefetching(_VAULT, reading_order([run])) as vault:
+        return _write_run(vault, run, table_id, path, settings, is_packed)
+
+
+def _write_run(
+    vault: Vault, run: TablePart, table_id: int, path: Path, settings: RocksSettings, is_packed: bool
+) -> SortedFile | None:
+    return write_sorted(path, table_id, read_rows(vault, run), settings, is_packed)

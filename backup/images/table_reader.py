@@ -6,6 +6,7 @@ newest layer that has a key decides. Memory use is a few blocks per layer, whate
 
 from __future__ import annotations
 
+import heapq
 from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing
@@ -36,6 +37,14 @@ class TablePart(NamedTuple):
 def whole_table(table: TableImage) -> TablePart:
     blocks, *changes = table.layers
     return TablePart(blocks, [layer for layer in changes if layer])
+
+
+def reading_order(parts: Iterable[TablePart]) -> Iterator[ImageBlock]:
+    """Yields the blocks in about the order in which `read_rows` needs them: each layer's first, then by key."""
+    for part in parts:
+        layers = (part.blocks, *part.changes)
+        yield from (layer[0] for layer in layers if layer)
+        yield from heapq.merge(*(layer[1:] for layer in layers), key=lambda block: block.first_key)
 
 
 def split_table(vault: Vault, table: TablePart, runs: Sequence[Blocks]) -> Iterator[TablePart]:

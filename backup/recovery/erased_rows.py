@@ -6,7 +6,7 @@ A hidden write stays in its entry as a delete of `HIDDEN_KEY`, because query IDs
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -109,6 +109,11 @@ class ErasedRows:
         if self.is_affected(table.table_id):
             assert self._removed is not None, "only loading a table finds its erased rows"
             yield [key for table_id, key in self._removed if table_id == table.table_id]
+
+    @contextmanager
+    def prefetching(self, tables: Iterable[TableImage]) -> Iterator[ImageRows]:
+        with self._rows.prefetching(tables) as rows:
+            yield ErasedRows(rows, self._erased, self._log_index)
 
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
         return None if self.is_affected(table.table_id) else self._rows.blocks(table)

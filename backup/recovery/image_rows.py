@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from itertools import starmap
 from pathlib import Path
 from typing import Final, Protocol
@@ -17,9 +18,10 @@ from rewinddb.backup.images.block_writer import spare_worker_count
 from rewinddb.backup.images.blocks import BlockContent, read_ahead, read_block
 from rewinddb.backup.images.image_loading import ImageLoader, Progress
 from rewinddb.backup.images.index_entries import read_entries
-from rewinddb.backup.images.table_reader import find_rows, read_contents, read_rows, whole_table
+from rewinddb.backup.images.table_reader import find_rows, read_contents, read_rows, reading_order, whole_table
 from rewinddb.backup.recovery.checkpoints import lock_checkpoint
 from rewinddb.backup.vaults.manifest import ImageManifest, TableImage
+from rewinddb.backup.vaults.prefetch import prefetching
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.packed_rows import encode_rows
@@ -47,6 +49,9 @@ class ImageRows(Protocol):
 
         `workers` is the number of processes to use when loading everything.
         """
+
+    def prefetching(self, tables: Iterable[TableImage]) -> AbstractContextManager[ImageRows]:
+        """Returns these rows for reading the `blocks` of these tables, in this order."""
 
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
         """Returns a table's rows as blocks, or None if the rows are not stored as blocks."""
@@ -94,6 +99,11 @@ class VaultRows:
             load.cancel()
             raise
 
+    @contextmanager
+    def prefetching(self, tables: Iterable[TableImage]) -> Iterator[ImageRows]:
+        with prefetching(self._vault, reading_order(map(whole_table, tables))) as vault:
+            yield VaultRows(vault, self._image)
+
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
         return read_contents(self._vault, table)
 
@@ -109,7 +119,8 @@ class VaultRows:
 
     def changed_keys(self, table: TableImage) -> Iterable[Collection[bytes]]:
         blocks = [block for layer in table.layers[1:] for block in layer]
-        return (keys for keys, _ in read_ahead(read_block, self._vault, blocks))
+        with prefetching(self._vault, blocks) as vault:
+            yield from (keys for keys, _ in read_ahead(read_block, vault, blocks))
 
 
 class CheckpointRows:
@@ -123,6 +134,9 @@ class CheckpointRows:
 
     def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
         link_storage(self._folder, folder)
+
+    def prefetching(self, tables: Iterable[TableImage]) -> AbstractContextManager[ImageRows]:
+        return nullcontext(self)
 
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
         return None
@@ -181,6 +195,9 @@ class EmptyRows:
 
     def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
         BulkLoad(folder, SCRATCH_SETTINGS).finish(image_catalog(self._image), self._image.log_index)
+
+    def prefetching(self, tables: Iterable[TableImage]) -> AbstractContextManager[ImageRows]:
+        return nullcontext(self)
 
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
         return None

@@ -17,6 +17,7 @@ from rewinddb.backup.vaults.key_filters import LogEntry as LogEntry
 from rewinddb.backup.vaults.key_filters import decode_filter, filter_name
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName
 from rewinddb.backup.vaults.plan import ReplayPlan, ReplayStep
+from rewinddb.backup.vaults.prefetch import prefetching
 from rewinddb.backup.vaults.row_filter import EntryRun, skip_runs
 from rewinddb.backup.vaults.segment_reader import SegmentReader
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable, reading
@@ -47,6 +48,11 @@ def read_entries(vault: Vault, plan: ReplayPlan) -> Iterator[LogEntry]:
 
 def iter_entries(vault: Vault, plan: ReplayPlan) -> Generator[LogEntry, None, None]:
     """Yields the entries of a plan's replays. Raft configuration changes have an empty payload."""
+    with prefetching(vault, (step.segment for step in plan.replays if plan.only is None)) as ahead:
+        yield from _decode_entries(ahead, plan)
+
+
+def _decode_entries(vault: Vault, plan: ReplayPlan) -> Generator[LogEntry, None, None]:
     pool, reader = ThreadPoolExecutor(READ_AHEAD, thread_name_prefix="vault"), SegmentReader(vault)
 
     def fetch(run: EntryRun[SliceName] | list[LogEntry]) -> Iterable[LogEntry]:

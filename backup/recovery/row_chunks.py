@@ -61,19 +61,19 @@ def table_chunks(
     untouched = []
     for table in tables:
         image = images.get((table.table_id, table.uuid))
-        if table.table_id not in scan.touched and image is not None:
-            blocks = source.rows.blocks(image)
-            if blocks is not None:
-                untouched.append((table, image, blocks))
-    passed_on = {table.table_id for table, _, _ in untouched}
+        if table.table_id not in scan.touched and image is not None and source.rows.blocks(image) is not None:
+            untouched.append((table, image))
+    passed_on = {table.table_id for table, _ in untouched}
     others = [table for table in tables if table.table_id not in passed_on]
-    total = sum(image.rows for _, image, _ in untouched)
+    total = sum(image.rows for _, image in untouched)
     if others:
         total += rebuild(source, scratch, progress, TableSubset(scan, others), changed=changed).rows
 
     def chunks() -> Iterator[RowChunk]:
-        with rejecting_malformed_effects():
-            for table, image, blocks in untouched:
+        with rejecting_malformed_effects(), source.rows.prefetching(image for _, image in untouched) as rows:
+            for table, image in untouched:
+                blocks = rows.blocks(image)
+                assert blocks is not None
                 yield from _chunks_from_blocks(scan.table_name(table), table, image, blocks, source.is_own)
         if others:
             with CheckpointReader(scratch) as rebuilt:

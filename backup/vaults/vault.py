@@ -132,16 +132,8 @@ class Vault:
 
     def get_stored(self, name: str, expected: str | None = None) -> bytes:
         """Returns an object's stored bytes. Raises NotInVault if it does not exist."""
-        path = self._path(name)
-
-        def get(store: ObjectStore) -> bytes:
-            try:
-                return store.read(path)
-            except FileNotFoundError as error:
-                raise NotInVault(f"The vault {self.url} does not have {name}.") from error
-
         with reading(name):
-            stored = self._with_retries(f"read {name}", get)
+            stored = self._fetch(name)
             if expected is not None and digest(stored) != expected:
                 raise UnfitArchive(
                     f"{name} in {self.url} does not have the hash that its manifest says: it is damaged."
@@ -213,6 +205,17 @@ class Vault:
         return dict(label)
 
     # -- internals
+
+    def _fetch(self, name: str) -> bytes:
+        path = self._path(name)
+
+        def get(store: ObjectStore) -> bytes:
+            try:
+                return store.read(path)
+            except FileNotFoundError as error:
+                raise NotInVault(f"The vault {self.url} does not have {name}.") from error
+
+        return self._with_retries(f"read {name}", get)
 
     def _with_retries(self, what: str, request: Callable[[ObjectStore], T]) -> T:
         """Runs a request, retrying after each delay in `retry_delays_s` while the store is unavailable."""

@@ -19,6 +19,7 @@ from rewinddb.backup.vaults.manifest import (
     parse_segment_name,
 )
 from rewinddb.backup.vaults.plan import IdleMark
+from rewinddb.backup.vaults.prefetch import ListedObject, prefetching
 from rewinddb.backup.vaults.sealing import MAGIC, MIN_OBJECT_BYTES, UnknownKey, digest, key_for, unseal
 from rewinddb.backup.vaults.vault import NotInVault, Vault, reading
 from rewinddb.backup.vaults.writable import WritableVault
@@ -113,7 +114,9 @@ def list_chain(vault: Vault, image: ImageManifest) -> VaultContents:
 
 
 def _read_backups(vault: Vault, sizes: Mapping[str, int]) -> VaultContents:
-    images, orphans, damaged = _read_chains(vault, sizes)
+    manifests = (ListedObject(name, size) for name, size in sizes.items() if name.endswith("/manifest"))
+    with prefetching(vault, manifests) as ahead:
+        images, orphans, damaged = _read_chains(ahead, sizes)
     contents = VaultContents(tuple(images), (), frozenset(), (), tuple(damaged), sizes=sizes, orphans=tuple(orphans))
     return replace(contents, damage=_known_damage(vault, contents))
 
