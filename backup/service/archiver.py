@@ -286,6 +286,7 @@ class Archiver:
                     self._supervisors[vault_id].reset("The vault was changed.")
                     status.state, status.error = STARTING, ""
                 if is_moved:
+                    status.began_s = self._launcher.seconds() - self.gap_s(status)  # the lag continues from here
                     status.shipped_index = status.label = None
 
     def _request(self, vault: VaultDocument) -> ArchiveLog:

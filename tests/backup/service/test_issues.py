@@ -182,3 +182,13 @@ def test_backup_that_a_tool_deleted_is_expired_and_a_vanished_one_is_lost(backed
     images = world.ask(SYSTEM.table("backups").concat_map(lambda row: row["images"]).coerce_to("array"))
     flags = {one["image"]: one.keys() & {"lost", "expired"} for one in images}
     assert (flags[deleted], flags[vanished], flags[kept]) == ({"expired"}, {"lost"}, set())
+
+
+def test_changed_vault_does_not_lag_by_the_uptime_of_its_server(backed):
+    world = backed
+    world.shipped()
+    world.turn(step_s=100)
+    world.launcher.hanging.add("ship")
+    world.ask(SYSTEM.table("vaults").update({"level": 5}))
+    world.until(lambda: world.vault()["shipped_index"] is None)
+    assert world.vault()["gap"] < 5 and alarms(world) == {}
