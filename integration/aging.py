@@ -24,7 +24,7 @@ SYSTEM = r.db("rethinkdb")
 MEMBERS = SYSTEM.table("members")
 VAULT_NAME = "main"
 VAULT = SYSTEM.table("vaults").get(VAULT_NAME)
-PADDING = r.db("aging").table("padding")
+PADDING, PADDING_NAME = r.db("aging").table("padding"), "aging.padding"
 OLD_TABLE, OLD_ROWS = r.db("test").table("old"), [{"id": n, "n": n} for n in range(100)]
 """In the fixture, these rows are older than the log, all checkpoints and all base backups."""
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from rethinkdb import r
 
 from integration import DEADLINE_S
+from integration.aging import PADDING_NAME
 from integration.stateful.machine import Machine, read_tables, reql_table, step
 from integration.stateful.operations import DELETE, FLAG, KEYS, TOGGLE, to_reql
 from integration.stateful.oracle import Snapshot, count_changes, require, require_equal, row_pairs
@@ -128,7 +129,7 @@ class BranchRules(Machine):
         report = self.server.run(SYSTEM.table("branch_diffs").get([self.branch.name, other, {"samples": 100}]))
         is_withheld = other is not None and self.branch.masked is not None
         first, second = dict(first), dict(second)
-        for table in report["tables"]:
+        for table in (one for one in report["tables"] if one["after"] != PADDING_NAME):
             pairs = row_pairs(first.pop(table["before"], {}), second.pop(table["after"], {}))
             counts = count_changes(pairs)
             require_equal({name: table[name] for name in counts}, counts, "branch-diff", f"{table}")

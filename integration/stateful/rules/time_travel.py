@@ -4,6 +4,7 @@ from itertools import groupby
 
 from rethinkdb.errors import ReqlOpFailedError, ReqlPermissionError
 
+from integration.aging import PADDING_NAME
 from integration.stateful.machine import Machine, by_key, reql_table, step
 from integration.stateful.operations import KEYS
 from integration.stateful.oracle import ADMIN, USERS, count_changes, require, require_equal
@@ -67,6 +68,7 @@ class TimeTravelRules(Machine):
             targets[1] = targets[0]
         self.log(f"diff from {targets[0]} to {targets[1]}")
         found = self.server.run(SYSTEM.table("differences").get([*targets, [], {"rows": True}]))["tables"]
+        found = [one for one in found if one["after"] != PADDING_NAME]
         tables = {name: rows for name, rows in first.rows.items() if name not in [one["before"] for one in found]}
         for one in found:
             rows = dict(first.rows.get(one["before"], {}))

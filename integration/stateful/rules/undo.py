@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+from integration.aging import PADDING_NAME
 from integration.stateful.machine import step, time_ms, time_text
 from integration.stateful.operations import COUNTER, FLAG, KEYS, bursts
 from integration.stateful.oracle import (
@@ -158,7 +159,7 @@ class UndoRules(ClientRules):
         """The lines of this history that count rows."""
         span = [time_text(self.model.snapshots[0].time_ms + 1), "latest", {**filters, "limit": 1000}]
         lines = self.server.run(SYSTEM.table("writes").get(span))["writes"]
-        return [line for line in lines if any(line[name] for name in COUNTS) and "aging.padding" not in line["tables"]]
+        return [line for line in lines if any(line[name] for name in COUNTS) and PADDING_NAME not in line["tables"]]
 
     def query_at(self, time):
         found = [query for query in self.model.queries if query.start_ms < time_ms(time) <= query.end_ms]
