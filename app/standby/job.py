@@ -24,6 +24,7 @@ from rewinddb.app.new_cluster.bootstrap import bootstrap_vault_access
 from rewinddb.app.new_cluster.bootstrap_job import QUIET_S, receive_request
 from rewinddb.app.new_cluster.separation import successor_effects
 from rewinddb.app.new_cluster.successor_vault import adopt_vault
+from rewinddb.app.standby.control import MAX_LAG_S
 from rewinddb.app.standby.files import JobStatus, Promotion, Refusal, Request, StandbyFiles, State
 from rewinddb.app.standby.follower import Follower
 from rewinddb.app.standby.replayed_rows import ReplayedRows
@@ -103,10 +104,11 @@ class StandbyJob:
 
     def _follow(self) -> float:
         has_more, watch = self._follower.advance(), self._watch
-        if self._status.state != "following":
+        if self._status.state not in ("following", "lagging"):
             self._say(f"Following the cluster {watch.archive.cluster_id} in {watch.archive.url}")
         quiet = f"The vault has not been written for {format_duration(watch.quiet_s)}."
-        self._report("following", quiet if watch.quiet_s >= QUIET_S else "")
+        state: State = "lagging" if watch.quiet_s > MAX_LAG_S else "following"  # which a delay would hide
+        self._report(state, quiet if watch.quiet_s >= QUIET_S else "")
         self._backoff.reset()
         return 0.0 if has_more else self._poll_s
 

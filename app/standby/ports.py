@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, generate_latest
 from prometheus_client.core import GaugeMetricFamily
@@ -71,7 +71,7 @@ class DriverRefusal(Protocol):
         self._magic = b""
 
     def connectionMade(self) -> None:
-        self._transport: Any = self.transport
+        self._transport = cast(Any, self.transport)
         self._timeout = self._reactor.callLater(CONNECTION_TIMEOUT_S, self._transport.abortConnection)
 
     def dataReceived(self, data: bytes) -> None:

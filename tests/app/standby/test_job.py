@@ -276,6 +276,13 @@ def test_only_a_standby_that_follows_is_healthy(site, monkeypatch):
     assert site.status().state == "failing"
 
 
+def test_delay_does_not_hide_a_silent_vault(site):
+    site.start(delay_s=1000)
+    assert site.follow().healthy
+    site.sleep(100)
+    assert site.follow().state == "lagging"
+
+
 def test_promotion_needs_a_quiet_vault_and_counts_the_time_before_the_request(site):
     site.follow()
     site.on_sleep = lambda: site.slept_s == 10 and site.mark()
