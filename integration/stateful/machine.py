@@ -103,6 +103,9 @@ class Machine(RuleBasedStateMachine):
             table.replace_rows(query, by_key(rows))
             self.commit(query)
 
+    def finish(self):
+        """The last step of a history. Subclasses extend this."""
+
     def clean_up(self):
         """Leaves the server as the next history expects it. Subclasses extend this."""
         for database in self.model.databases:

@@ -20,6 +20,7 @@ from integration.stateful.rules.interruptions import InterruptionRules
 from integration.stateful.rules.lineage import LineageRules
 from integration.stateful.rules.restart import RestartRules
 from integration.stateful.rules.restore import RestoreRules
+from integration.stateful.rules.standby import StandbyRules
 from integration.stateful.rules.subscriber import SubscriberRules
 from integration.stateful.rules.time_travel import TimeTravelRules
 from integration.stateful.rules.undo import UndoOptionRules, UndoRules
@@ -40,6 +41,7 @@ GROUPS = {
     "erasure": ErasureRules,
     "lineage": LineageRules,
     "constraints": ConstraintRules,
+    "standby": StandbyRules,
     "restart": RestartRules,
     "compaction": CompactionRules,
     "interruptions": InterruptionRules,
@@ -47,7 +49,13 @@ GROUPS = {
 CRASHING_GROUPS = ("compaction", "interruptions")  # these need the patch `fast_compaction`
 SOLITARY_GROUPS = ("lineage",)  # these cannot be combined with others
 DEFAULT_GROUPS = tuple(name for name in GROUPS if name not in (*CRASHING_GROUPS, *SOLITARY_GROUPS))
-BESIDE_CONSTRAINTS = ("branches", "vaults", "erasure", "restart")  # the others' writes would not observe them
+BESIDE_CONSTRAINTS = (
+    "branches",
+    "vaults",
+    "erasure",
+    "standby",
+    "restart",
+)  # the others' writes would not observe them
 BATCH = 9  # histories per seed and server. Every job reads the whole log, so more would be slower
 STEPS = 12  # per history; a step may be several commands
 
@@ -122,7 +130,8 @@ def hypothesis_settings(histories, shrink=False):
 
 def new_server(command, rules):
     groups = {one.group_name for one in rules}
-    return Server(command, ["fast_compaction"] if groups & {*CRASHING_GROUPS} else [], is_aged="aging" in groups)
+    patches = ["fast_compaction"] * bool(groups & {*CRASHING_GROUPS}) + ["fast_standby"] * ("standby" in groups)
+    return Server(command, patches, is_aged="aging" in groups)
 
 
 def machine_class(report, rules):
@@ -167,9 +176,14 @@ def machine_class(report, rules):
                 raise
 
         def teardown(self):
-            if self.has_failed:
-                self.server.discard()
-            elif self.transcript:
+            try:
+                if self.transcript and not self.has_failed:
+                    self.run_step(type(self).finish)
+            finally:
+                self.server.companions.close()
+                if self.has_failed:
+                    self.server.discard()
+            if self.transcript and not self.has_failed:
                 self.clean_up()
                 report.passed += self.steps == STEPS
 

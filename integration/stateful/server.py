@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import tempfile
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 from itertools import count
 from pathlib import Path
 
@@ -33,7 +33,8 @@ class Server:
     """The only member of a cluster. command: the program to test, such as `["rewinddb"]`."""
 
     def __init__(self, command, patches, is_aged):
-        self._command = command
+        self.command = command
+        self.companions = ExitStack()  # other processes, which end with the history
         self._patches = patches
         self._is_aged = is_aged
         self._cluster = self.member = self.aging = None
@@ -127,7 +128,7 @@ class Server:
 
     def cli(self, *arguments):
         """Runs a subcommand and returns its JSON output. Raises JobFailed."""
-        command = [*self._command, *arguments, "--json", "-c", f"127.0.0.1:{self.member.driver_port}"]
+        command = [*self.command, *arguments, "--json", "-c", f"127.0.0.1:{self.member.driver_port}"]
         finished = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
         if finished.returncode:
             raise JobFailed(finished.stdout + finished.stderr)
@@ -136,13 +137,13 @@ class Server:
     def _found(self):
         options = {"is_proxied": False, "has_web": True}
         if self._is_aged:
-            self._cluster = AgingCluster(self.directory, self._command, self._patches, **options)
+            self._cluster = AgingCluster(self.directory, self.command, self._patches, **options)
             self._cluster.add()
             self.aging = self._cluster.aging
             self.aging.set_up()
             self.aging.age()
         else:
-            commands = [patched(self._command, *self._patches)]
+            commands = [patched(self.command, *self._patches)]
             self._cluster = Cluster(self.directory, "--readers", "0", commands=commands, **options)
             self._cluster.add()
         [self.member] = self._cluster.members

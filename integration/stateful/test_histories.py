@@ -16,9 +16,11 @@ IS_EXPLORING = os.environ.get("HYPOTHESIS_PROFILE") == "explore"
 BATCHES = 100 if IS_EXPLORING else 7
 FIRST_SEED = random.randrange(1 << 32) if IS_EXPLORING else 1
 CASTS = {
-    "general": ([name for name in DEFAULT_GROUPS if name not in ("constraints", "aging")], ()),
+    "general": ([name for name in DEFAULT_GROUPS if name not in ("constraints", "aging", "standby")], ()),
     "aging": (["aging", "subscriber", "erasure"], ("clients",)),
     "constraints": (["constraints"], BESIDE_CONSTRAINTS),
+    "standby": (["standby"], ("clients", "vaults", "restore", "erasure")),
+    "aged standby": (["standby"], ("clients", "aging", "erasure")),
     "lineage": (["lineage"], ()),
     "compaction": (["compaction"], ("clients", "vaults", "restart")),
     "interruptions": (["interruptions"], ("clients", "vaults")),

@@ -1,10 +1,13 @@
 """Each kind of object in a vault is removed, truncated and altered. All commands then agree on what can be restored."""
 
 from contextlib import closing, suppress
+from unittest.mock import patch
 
 import pytest
 
+from rewinddb.backup.images import index_entries
 from rewinddb.backup.images.expire import expire
+from rewinddb.backup.recovery.index_build import rebuild_with_indexes
 from rewinddb.backup.recovery.restore_plan import plan_from_vault, retry_with_older_image
 from rewinddb.backup.recovery.verify import FILES, verify
 from rewinddb.backup.vaults.copying import copy_vault
@@ -19,11 +22,13 @@ from rewinddb.backup.vaults.retention import RetentionPolicy
 from rewinddb.backup.vaults.vault import LABEL
 from rewinddb.backup.vaults.vault_contents import list_contents, mark_name, read_segment
 from rewinddb.model.documents import put_effect, to_datum
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
 from rewinddb.model.errors import RewindError
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.reql.index_functions import index_function
 from tests.backup.chain_history import BASE, ChainHistory
+from tests.backup.random_history import FIELD_B
 from tests.backup.vault_kit import FOLDERS, OfflineVault, new_vault, no_progress
 
 ERASED = primary_key_bytes(0)
@@ -36,6 +41,7 @@ HARMS = {
 }
 KINDS = [
     *(f"{part} {number}" for number in range(4) for part in ("manifest", "block")),
+    *("entries 0", "entries 2"),
     *(f"segment {number}" for number in range(6)),
     *("finished", "erasures", "filters", "marks", "holds", "checks", "expired", "writers", LABEL),
 ]
@@ -46,8 +52,11 @@ class Original:
 
     def __init__(self, folder):
         vault = new_vault()
-        with closing(ChainHistory(folder)) as history:
-            history.change(range(6))
+        with closing(ChainHistory(folder)) as history, patch.object(index_entries, "MIN_ROWS", 0):
+            history.machine.index_function = index_function
+            history.write((int(Kind.CREATE_INDEX), BASE, BASE + 1, "b", FIELD_B))
+            history.machine.build_step(1)
+            history.change(range(12))
             self.images = []
             for limit in (0, 14, 0, 14):
                 history.change([limit % 5 + 1, 7])
@@ -72,6 +81,7 @@ class Original:
         for number, image in enumerate(self.images):
             self.kinds[f"manifest {number}"] = f"images/{image.image}/manifest"
             self.kinds[f"block {number}"] = image.blocks[0].name
+            self.kinds |= {f"entries {number}": block.name for block in image.index_blocks}
             self.kinds["finished"] = f"images/{image.image}/finished"
         assert self.kinds.keys() - {"images", "log"} == set(KINDS)
         self.indexes = {"latest": index} | {f"index:{at}": at for at in range(self.images[0].log_index, index + 1)}
@@ -155,3 +165,12 @@ def test_commands_agree_on_what_is_left(original, kind, harm):
         assert {text for text in left if original.indexes[text] >= first_index} <= original.restorable(vault)
     if left == original.indexes.keys() and not is_label_damaged:
         assert len(list_contents(vault).images) == 2 + vault.exists(original.kinds["holds"])  # the last chain
+
+
+@pytest.mark.parametrize("harm", HARMS)
+def test_damaged_index_entries_cost_only_a_rebuild(original, harm, tmp_path):
+    vault = original.harmed("entries 2", harm)
+    assert any(original.kinds["entries 2"] in note for note in verify(vault, FILES, no_progress).notes)
+    planned = plan_from_vault(vault, parse_recovery_target("latest", 0))
+    _, built = rebuild_with_indexes(planned.source, tmp_path / "rows", no_progress)
+    assert (planned.plan.image, built.count, built.reused, len(built.warnings)) == (original.images[3], 1, 0, 1)
