@@ -17,7 +17,7 @@ from rewinddb.model.errors import ReqlError
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the term registry)
 from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
-from rewinddb.reql.planner.advice import IndexSuggestion, python_string
+from rewinddb.reql.planner.suggestion import IndexSuggestion, python_string
 from rewinddb.reql.planner.text_advice import suggest_index
 from rewinddb.reql.query_parser import parse_query
 from rewinddb.reql.query_text import query_text, redact

@@ -19,7 +19,7 @@ import msgspec
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.users import USERS
 from rewinddb.reql.permissions import ADMIN
-from rewinddb.reql.planner.advice import IndexSuggestion
+from rewinddb.reql.planner.suggestion import IndexSuggestion
 from rewinddb.reql.query_text import ShapeTexts
 from rewinddb.reql.responses import ATOM, DoneCallback, Response
 

@@ -20,7 +20,7 @@ from rewinddb.model.errors import ReqlCompileError
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Parameter
 from rewinddb.reql.registry import has_trait
-from rewinddb.reql.traits import ADMINISTERS, ENDS_WITH_NAME, PICKS_FIELDS, RETURNS_PARTS, WRITES_ROWS
+from rewinddb.reql.traits import ADMINISTERS, ENDS_WITH_NAME, PICKS_FIELDS, RETURNS_PARTS, SORTS_BY_FIELD, WRITES_ROWS
 
 MAX_DEPTH: Final = 20
 MAX_ARGUMENTS: Final = 20
@@ -31,7 +31,6 @@ MAX_CHARACTERS: Final = 300  # per text
 END_CHARACTERS: Final = 80
 
 _NAMES: Final = {int(id): id.name.lower() for id in Term}
-_SORTING: Final = frozenset({Term.ORDER_BY, Term.ASC, Term.DESC, Term.MIN, Term.MAX})
 _LABEL: Final = re.compile(r"[\w /#-]{1,60}")
 _FIELD: Final = re.compile(r"[_$]?[^\W\d_]{1,24}(?:[ ._-]?[^\W\d_]{1,24}){0,4}_?\d{0,4}")
 
@@ -181,7 +180,7 @@ class _Printer:
         ]
         if has_trait(id, ADMINISTERS):
             texts = [_admin_argument(argument) or text for argument, text in zip(arguments, texts, strict=False)]
-        elif self._shows_indexes and id in _SORTING:
+        elif self._shows_indexes and has_trait(id, SORTS_BY_FIELD):
             pairs = zip(arguments, texts, strict=False)
             texts = [_field_name(argument) if argument.__class__ is str else text for argument, text in pairs]
         elif has_trait(id, ENDS_WITH_NAME) and arguments and arguments[-1].__class__ is str:

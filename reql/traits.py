@@ -37,6 +37,7 @@ RETURNS_PARTS: Final = next(_bits)  # returns unmodified parts of its first argu
 TAKES_OBJECT: Final = next(_bits)  # as its first argument, or a sequence of them
 ENDS_WITH_NAME: Final = next(_bits)  # a string as the last argument is a name, not data
 PICKS_FIELDS: Final = next(_bits)  # the keys of a later object argument are field names
+SORTS_BY_FIELD: Final = next(_bits)  # a string argument names a field that orders rows
 KEEPS_RAW: Final = next(_bits)  # stores a function's raw tree, including its variable numbers
 
 # Cost.

@@ -3,5 +3,5 @@
     predicate ──conditions──► comparisons ──key_sets──► keys ──rules──► plans ──scans, estimates──► reads
 
 Invariant: a plan only skips rows. It returns all that can be in the result, in the order of the scan, and the query's
-filters and sorts still run on them, unless a sorted read has done their work. `plan.Rule` lists the rewrites.
+filters and sorts still run on them, unless a sorted read has done their work. `rewrites.Rule` lists the rewrites.
 """

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
-from itertools import count
 from math import ceil
 from typing import Any, Final
 
-import msgspec
-
-from rewinddb.model.catalog import Catalog, Index, Table
+from rewinddb.model.catalog import Index, Table
 from rewinddb.model.index_function import OMITTED_OTHER
 from rewinddb.model.key_splits import split_points
 from rewinddb.reql.env import Env
@@ -19,7 +15,6 @@ from rewinddb.reql.planner.conditions import (
     FieldPath,
     field_path,
     field_subject,
-    index_subject,
 )
 from rewinddb.reql.planner.estimates import (
     MAX_CANDIDATES,
@@ -35,70 +30,13 @@ from rewinddb.reql.planner.plan import Order, Plan, RowFilter, ScannedTable
 from rewinddb.reql.planner.reads import ALL_KEYS, BUDGET_GROWTH
 from rewinddb.reql.planner.rules import filter_plans, order_plans
 from rewinddb.reql.planner.sorted_reads import passing_rows
+from rewinddb.reql.planner.suggestion import IndexSuggestion
 from rewinddb.reql.planner.table_indexes import TableIndexes
 
 MAX_FIELDS: Final = 8  # that are considered for one scan
 SAMPLE_POINTS: Final = 61  # a prime, so that they do not coincide with a period in the data
 ROWS_PER_POINT: Final = 2
 MAX_SAMPLE_BYTES: Final = 1 << 20
-
-
-class Bound(msgspec.Struct, frozen=True):
-    """One end of a range. `value` is a raw term."""
-
-    value: Any
-    is_closed: bool
-
-
-class IndexSuggestion(msgspec.Struct, frozen=True):
-    """An index on a field, and its use: `get_all(equals)`, or else `between(low, high)`. Values are raw terms.
-
-    A web route returns it as JSON, so its fields are a public interface.
-
-    Attributes:
-        field: The names of `path`, joined by dots.
-    """
-
-    db: str
-    table: str
-    field: str
-    path: FieldPath
-    equals: Any = None
-    low: Bound | None = None
-    high: Bound | None = None
-
-    @property
-    def table_text(self) -> str:
-        """The table, in the Python driver's syntax."""
-        return f"r.db({python_string(self.db)}).table({python_string(self.table)})"
-
-    def creation_text(self, index: str) -> str:
-        """The query that creates the index under this name, in the Python driver's syntax."""
-        function = ", r.row" + "".join(f"[{python_string(name)}]" for name in self.path)
-        return f"{self.table_text}.index_create({python_string(index)}{'' if (index,) == self.path else function})"
-
-    def find_table(self, catalog: Catalog) -> Table | None:
-        database = catalog.databases.get(self.db)
-        return None if database is None else database.tables.get(self.table)
-
-    def existing_index(self, table: Table) -> str | None:
-        """The name of an index whose function selects just this field."""
-        if self.path == (table.primary_key,):
-            return table.primary_key
-        subject = field_subject(*self.path)
-        plain = (index for index in table.indexes.values() if not index.definition.get("multi"))
-        return next((index.name for index in plain if index_subject(index) == subject), None)
-
-    def unused_name(self, table: Table) -> str:
-        """A name under which the index can be created."""
-        name = "_".join(self.path)
-        names = (name if number == 1 else f"{name}_{number}" for number in count(1))
-        return next(one for one in names if one != table.primary_key and one not in table.indexes)
-
-
-def python_string(text: str) -> str:
-    """A Python literal of printable ASCII. JSON would split a character beyond 16 bits into two."""
-    return json.dumps(text) if text.isascii() else ascii(text)
 
 
 def hypothetical_indexes(path: FieldPath) -> TableIndexes:

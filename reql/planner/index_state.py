@@ -64,7 +64,7 @@ class IndexState:
             self._yield()
         if self._is_cold:
             prefetch_rows(self._env, self._source.table, keys)
-        rows = self._get_many(self._source.table.table_id, keys)
+        rows: list[Any] = self._get_many(self._source.table.table_id, keys)
         found: dict[bytes, bytes] = dict(compress(zip(keys, rows, strict=True), rows))
         self._source.count_chunk(self._env, list(found.values()))
         self._work += len(keys) * CHUNK_ENTRIES // self._source.traffic.chunk_rows

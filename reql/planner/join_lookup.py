@@ -11,8 +11,9 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.planner.conditions import Subject, field_path
 from rewinddb.reql.planner.estimates import is_one_key, row_count
 from rewinddb.reql.planner.key_sets import KeySet, KeySets
-from rewinddb.reql.planner.plan import Plan, Rule, ScannedTable
+from rewinddb.reql.planner.plan import Plan, ScannedTable
 from rewinddb.reql.planner.reads import ALL_KEYS, MAX_HELD_BYTES, KeyList, OneKeyRead
+from rewinddb.reql.planner.rewrites import Rule
 from rewinddb.reql.planner.rules import filter_plans
 from rewinddb.reql.planner.scans import ready_plans
 

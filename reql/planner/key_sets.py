@@ -26,8 +26,8 @@ from rewinddb.reql.planner.conditions import (
     field_path,
     field_subject,
 )
-from rewinddb.reql.planner.plan import Rule
 from rewinddb.reql.planner.prefixes import literal_prefix
+from rewinddb.reql.planner.rewrites import Rule
 
 NULL_KEY: Final = b"C"  # between booleans and numbers, where null sorts
 MISSING_KEY: Final = OMITTED_MISSING  # in no range, since a missing value fails every comparison

@@ -19,7 +19,8 @@ from rewinddb.model.keys import key_range
 from rewinddb.reql.env import Env
 from rewinddb.reql.planner.estimates import MAX_CANDIDATES, Estimates, is_one_key, max_lookups, seeks
 from rewinddb.reql.planner.index_state import ENTRIES_PER_SEEK, IndexState
-from rewinddb.reql.planner.plan import Order, Plan, Rule, ScannedTable
+from rewinddb.reql.planner.plan import Order, Plan, ScannedTable
+from rewinddb.reql.planner.rewrites import Rule
 from rewinddb.reql.prefetch import prefetch_rows
 
 FIRST_PROBE: Final = 32  # the first budget in entries, if there are several plans or the query may stop early

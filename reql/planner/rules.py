@@ -9,7 +9,8 @@ from rewinddb.model.index_function import OMITTED_MISSING
 from rewinddb.model.keys import prefix_range
 from rewinddb.reql.planner.conditions import Subject, element_of
 from rewinddb.reql.planner.key_sets import ALL_OMITTED, ANY_VALUE, MAX_KEYS, KeySet, KeySets, hull
-from rewinddb.reql.planner.plan import IndexPath, Order, Plan, RowFilter, Rule
+from rewinddb.reql.planner.plan import IndexPath, Order, Plan, RowFilter
+from rewinddb.reql.planner.rewrites import Rule
 from rewinddb.reql.planner.table_indexes import TableIndexes, components
 
 

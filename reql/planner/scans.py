@@ -13,7 +13,7 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.planner.advice import suggest_for_scan
 from rewinddb.reql.planner.estimates import MIN_LOOKUPS, Estimates, is_one_key, max_sorted_lookups
 from rewinddb.reql.planner.key_sets import KeySets, restrict
-from rewinddb.reql.planner.plan import IndexPath, Order, Plan, RowFilter, Rule, ScannedTable
+from rewinddb.reql.planner.plan import IndexPath, Order, Plan, RowFilter, ScannedTable
 from rewinddb.reql.planner.reads import (
     ALL_KEYS,
     CheapestRead,
@@ -24,6 +24,7 @@ from rewinddb.reql.planner.reads import (
     ReorderedRead,
     other_plans,
 )
+from rewinddb.reql.planner.rewrites import Rule
 from rewinddb.reql.planner.rules import bounds_plan, filter_plans, order_plans, union_plan
 from rewinddb.reql.planner.sorted_reads import first_rows, passing_rows
 from rewinddb.reql.planner.table_indexes import TableIndexes

@@ -15,7 +15,7 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.literals import literal
 from rewinddb.reql.nodes import MISSING
 from rewinddb.reql.permissions import SYSTEM_DB
-from rewinddb.reql.planner.advice import Bound, IndexSuggestion, hypothetical_plans
+from rewinddb.reql.planner.advice import hypothetical_plans
 from rewinddb.reql.planner.conditions import (
     Comparison,
     comparisons,
@@ -24,7 +24,8 @@ from rewinddb.reql.planner.conditions import (
     pattern_condition,
 )
 from rewinddb.reql.planner.key_sets import NO_VALUE, KeySet, Operands, key_sets
-from rewinddb.reql.planner.plan import Rule
+from rewinddb.reql.planner.rewrites import Rule
+from rewinddb.reql.planner.suggestion import Bound, IndexSuggestion
 from rewinddb.reql.query_parser import parse_query
 from rewinddb.reql.registry import CONSTANT_NOW, TERMS
 

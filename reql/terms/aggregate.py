@@ -26,7 +26,16 @@ from rewinddb.reql.stored_tables import TableScan
 from rewinddb.reql.stream_base import check_batch_options
 from rewinddb.reql.terms.fields import ABSENT, each_or, fields_of, func_or_field, subject_of
 from rewinddb.reql.terms.predicates import Predicate
-from rewinddb.reql.traits import AGGREGATES, FINDS_ROWS, FORBIDS_WRITES, INLINABLE, NONE, SIZE_OF_FIRST, SIZE_SCALAR
+from rewinddb.reql.traits import (
+    AGGREGATES,
+    FINDS_ROWS,
+    FORBIDS_WRITES,
+    INLINABLE,
+    NONE,
+    SIZE_OF_FIRST,
+    SIZE_SCALAR,
+    SORTS_BY_FIELD,
+)
 from rewinddb.reql.values import (
     Func,
     SingleSelection,
@@ -350,7 +359,7 @@ def _extreme(id: Term, name: str, sign: int) -> None:
         optargs={"index": None},
         grouped="stream",
         needs_path=True,
-        traits=FORBIDS_WRITES | AGGREGATES | INLINABLE | SIZE_OF_FIRST,
+        traits=FORBIDS_WRITES | AGGREGATES | INLINABLE | SIZE_OF_FIRST | SORTS_BY_FIELD,
         lifts=NONE,
     )
     def extreme(env: Env, value: Any, *funcs: Any, path: Path, index: Any = ABSENT) -> Any:

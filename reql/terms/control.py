@@ -33,6 +33,7 @@ from rewinddb.reql.traits import (
     RETURNS_ROWS,
     RUNS_ONCE,
     SIZE_OF_ALL,
+    SORTS_BY_FIELD,
     TAKES_GROUPED_DATA,
 )
 from rewinddb.reql.values import (
@@ -445,11 +446,11 @@ def literal_term(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     return Node(run, Term.LITERAL, path, raw, combined_determinism(nodes), arguments=nodes)
 
 
-@term(Term.ASC, "asc", "1", grouped="never", traits=RETURNS_NON_DATUM | INLINABLE, lifts=NONE)
+@term(Term.ASC, "asc", "1", grouped="never", traits=SORTS_BY_FIELD | RETURNS_NON_DATUM | INLINABLE, lifts=NONE)
 def asc(env: Env, value: Any) -> Any:
     return value
 
 
-@term(Term.DESC, "desc", "1", grouped="never", traits=RETURNS_NON_DATUM | INLINABLE, lifts=NONE)
+@term(Term.DESC, "desc", "1", grouped="never", traits=SORTS_BY_FIELD | RETURNS_NON_DATUM | INLINABLE, lifts=NONE)
 def desc(env: Env, value: Any) -> Any:
     return value

@@ -18,7 +18,8 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node, combined_determinism, convert_at_path
 from rewinddb.reql.parallel_scan import NotParallelizable, read_all
 from rewinddb.reql.partial_decoding import decoder
-from rewinddb.reql.planner.plan import Order, Plan, Rule
+from rewinddb.reql.planner.plan import Order, Plan
+from rewinddb.reql.planner.rewrites import Rule
 from rewinddb.reql.registry import NEVER, TERMS, fail, fail_limit, special
 from rewinddb.reql.row_sources import (
     ArrayStream,
@@ -35,7 +36,7 @@ from rewinddb.reql.stream_base import check_batch_options
 from rewinddb.reql.terms.fields import FieldFunc, fields_of, subject_of
 from rewinddb.reql.terms.sort_consumers import NeededRows, needed_rows
 from rewinddb.reql.terms.sorting import Sorter, SortKey, evaluate_sort_keys, reject_args, sort_rows, value_node
-from rewinddb.reql.traits import INLINABLE, PASSES_CHANGES, PROPAGATES_ROWS, SIZE_OF_FIRST
+from rewinddb.reql.traits import INLINABLE, PASSES_CHANGES, PROPAGATES_ROWS, SIZE_OF_FIRST, SORTS_BY_FIELD
 from rewinddb.reql.values import Selection, Table, TableSlice, as_string, check_array_size
 
 NOT_A_TABLE = (
@@ -283,7 +284,7 @@ class IndexedSort(Stream):
     "orderby",
     "1..*",
     optargs={"index": None},
-    traits=PROPAGATES_ROWS | PASSES_CHANGES | INLINABLE | SIZE_OF_FIRST,
+    traits=SORTS_BY_FIELD | PROPAGATES_ROWS | PASSES_CHANGES | INLINABLE | SIZE_OF_FIRST,
 )
 def order_by(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     arguments, raw_optargs = compiler.split(raw, path)

@@ -17,7 +17,8 @@ from rewinddb.reql.literals import is_func
 from rewinddb.reql.nodes import Node, combined_determinism, convert_at_path, convert_value, producer_path
 from rewinddb.reql.partial_decoding import fields_read
 from rewinddb.reql.planner.key_sets import Equalities, scalar_fields
-from rewinddb.reql.planner.plan import Plan, Rule
+from rewinddb.reql.planner.plan import Plan
+from rewinddb.reql.planner.rewrites import Rule
 from rewinddb.reql.registry import CONSTANT_NOW, TERMS, fail, special, term
 from rewinddb.reql.row_code import ROWS_PER_YIELD
 from rewinddb.reql.row_sources import (

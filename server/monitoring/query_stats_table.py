@@ -16,7 +16,7 @@ from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.reql.env import Env
 from rewinddb.reql.permissions import ADMIN
-from rewinddb.reql.planner.advice import IndexSuggestion
+from rewinddb.reql.planner.suggestion import IndexSuggestion
 from rewinddb.reql.query_stats import QueryStats, ShapeStats
 from rewinddb.server.monitoring.member_rpc import CallMembers
 from rewinddb.server.system_tables import Row, RowChange, SystemTable, SystemTables

@@ -21,7 +21,7 @@ from rewinddb.branches.table import BranchRow
 from rewinddb.migration.cutover.steps import CutoverJob
 from rewinddb.migration.replication.status import SourceStatus
 from rewinddb.proxy.http_session import SessionState
-from rewinddb.reql.planner.advice import IndexSuggestion
+from rewinddb.reql.planner.suggestion import IndexSuggestion
 from rewinddb.reql.terms.indexes import IndexStatusRow
 from rewinddb.reql.terms.types import TableInfoRow
 from rewinddb.reql.trace import ProfileTask

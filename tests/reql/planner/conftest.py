@@ -1,3 +1,5 @@
+"""The budgets under which the planner is tested."""
+
 import pytest
 
 from rewinddb.reql.planner import estimates, index_state, join_lookup, reads, sorted_reads

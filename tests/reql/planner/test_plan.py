@@ -7,8 +7,9 @@ from rethinkdb import r
 
 from rewinddb.model import order
 from rewinddb.model.errors import ReqlNonExistenceError
-from rewinddb.reql.planner.plan import Plan, Rule
+from rewinddb.reql.planner.plan import Plan
 from rewinddb.reql.planner.prefixes import literal_prefix
+from rewinddb.reql.planner.rewrites import Rule
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.layout import OMITTED_HIGH, OMITTED_LOW
 from tests.reql.conftest import SmallWorld
