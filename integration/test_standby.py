@@ -2,6 +2,7 @@
 
 import json
 import secrets
+import shlex
 import subprocess
 from contextlib import closing
 
@@ -87,6 +88,9 @@ def test_standby_survives_key_rotation_failover_and_crashes_and_replaces_the_clu
             expected = by_index(conn)
         first.kill()
         second.kill()
+        passed = f"index:{standby.status().log_index - 1}"
+        hint = command(standby, "promote", "--to", passed, expect=1)["hint"]
+        run_cli(*shlex.split(hint.partition(": rewinddb ")[2]), cwd=tmp_path)
         with subprocess.Popen([*COMMAND, "standby", "promote", "--data-dir", standby.directory]):
             wait_until(standby.files.promotion.read, "the start of the promotion")
             standby.crash()

@@ -29,7 +29,6 @@ from rewinddb.app.standby.files import JobStatus, Promotion, Refusal, Request, S
 from rewinddb.app.standby.follower import Follower
 from rewinddb.app.standby.replayed_rows import ReplayedRows
 from rewinddb.app.standby.vault_watch import VaultWatch
-from rewinddb.backup.vaults.access import FILE_FIELDS
 from rewinddb.backup.vaults.lineage import ID_DIGITS
 from rewinddb.backup.vaults.locations import local_directory
 from rewinddb.backup.vaults.plan import LATEST
@@ -51,6 +50,11 @@ REMOTE_POLL_S: Final = 2.0  # object stores charge for listings
 REQUEST_POLL_S: Final = 0.05
 MAX_RETRY_S: Final = 30.0
 PROGRESS_INTERVAL_S: Final = 1.0
+FILE_FLAGS: Final = {
+    "key_file": "--vault-key",
+    "passphrase_file": "--vault-passphrase-file",
+    "options_file": "--vault-options",
+}
 
 
 class StandbyJob:
@@ -171,8 +175,8 @@ class StandbyJob:
         assert position is not None
         url = access.url if len(self._watch.archives) == 1 else f"{access.url}/cluster={position.cluster_id}"
         words = ["rewinddb", "restore", "--to", target.absolute_text, "--vault", url]
-        for name in FILE_FIELDS:
-            words += [f"--{name.replace('_', '-')}", file] if (file := getattr(access, name)) else []
+        for name, flag in FILE_FLAGS.items():
+            words += [flag, file] if (file := getattr(access, name)) else []
         return RewindError(
             f"The standby has passed {target.text}: it is at log index {position.log_index} "
             f"({format_time(position.time_ms)}).",

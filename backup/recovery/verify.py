@@ -381,13 +381,21 @@ def rebuild_and_compare(
                 report.add(f"the base backup {image.image} from {plan.image.image}: {problem}", blamed)
             report.rows += sum(found.counts.values())
         if with_entries and not problems and any(table.indexes for table in image.tables):
-            from rewinddb.backup.recovery.verify_entries import wrong_indexes  # loads all ReQL terms, in 0.3 s
-
-            for index in wrong_indexes(vault, image, scratch, progress):
-                report.wrong_entries.add(image.image)
-                report.add(f"{index} in {image.image} does not match the rows: recreate it, and take a full backup")
+            _check_entries(vault, image, scratch, progress, report)
     finally:
         shutil.rmtree(scratch, ignore_errors=True)
+
+
+def _check_entries(vault: Vault, image: ImageManifest, rows: Path, progress: Progress, report: VerifyReport) -> None:
+    """No outcome counts against the backup's rows."""
+    from rewinddb.backup.recovery.verify_entries import wrong_indexes  # loads all ReQL terms, in 0.3 s
+
+    try:
+        for index in wrong_indexes(vault, image, rows, progress):
+            report.wrong_entries.add(image.image)
+            report.add(f"{index} in {image.image} does not match the rows: recreate it, and take a full backup")
+    except RewindError as error:
+        report.add(f"the index entries of {image.image} could not be checked: {error}")
 
 
 def _blamed_image(plan: ReplayPlan, image: ImageManifest) -> str:
