@@ -54,7 +54,12 @@ class Part(NamedTuple):
 
 PARTS: Final = {
     "throughput": Part(QUERIES, "throughput --seconds 0.5", f"--rows 2000 {BRIEFLY}", headlines.throughput),
-    "recovery": Part(BACKUPS, "recovery --sizes 50,500 --only backups,past,restore", "--sizes 10", headlines.recovery),
+    "recovery": Part(
+        BACKUPS,
+        "recovery --sizes 50,500 --only backups,past,restore,online,requests,standby",
+        "--sizes 10",
+        headlines.recovery,
+    ),
     "beyond_cache": Part(
         QUERIES,
         "scale disk --data-mb 640 --cache-mb 64 --compressible --latency-ms 0 "

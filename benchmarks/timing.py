@@ -27,13 +27,13 @@ class Timing(NamedTuple):
         return f"{self.wall_s:.1f} s (CPU: {self.cpu_s:.1f} s)"
 
 
-def cpu_seconds(server: ServerProcess) -> float:
+def cpu_seconds(server: ServerProcess | None) -> float:
     """Returns the CPU time of the server, its running and ended descendants, and all commands run so far."""
     commands = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return commands.ru_utime + commands.ru_stime + closed_loop.cpu_seconds(server.pid)
+    return commands.ru_utime + commands.ru_stime + (closed_loop.cpu_seconds(server.pid) if server else 0)
 
 
-def run_timed(server: ServerProcess, *command: str) -> tuple[Timing, str]:
+def run_timed(server: ServerProcess | None, *command: str) -> tuple[Timing, str]:
     """Runs a command and returns its timing and standard output."""
     start, start_cpu = time.monotonic(), cpu_seconds(server)
     done = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -13,7 +13,7 @@ from typing import Final
 
 import click
 
-from benchmarks.recovery import backups, new_member, past, restore, tools
+from benchmarks.recovery import backups, new_member, past, restore, round_trips, standby, tools
 from benchmarks.recovery.loaded_server import LoadedServer, loaded_server
 from benchmarks.tables import print_columns, print_row
 
@@ -23,6 +23,8 @@ PARTS: Final[dict[str, tuple[str, Callable[[LoadedServer], None]]]] = {
     "restore": ("Restore", restore.measure),
     "member": ("New member", new_member.measure),
     "online": ("Restore", restore.measure_online),
+    "requests": ("Restore", round_trips.measure),
+    "standby": ("Standby", standby.measure),
     "tools": ("Operation", tools.measure),
 }
 DEFAULT_PARTS: Final = [name for name in PARTS if name != "tools"]  # RethinkDB's tools take 100 s per GB
@@ -31,8 +33,11 @@ DEFAULT_PARTS: Final = [name for name in PARTS if name != "tools"]  # RethinkDB'
 @click.command(help=__doc__)
 @click.option("--sizes", default="500,5000", show_default=True, help="Comma-separated sizes of the table, in MB.")
 @click.option("--only", default=",".join(DEFAULT_PARTS), show_default=True, help=f"Parts of: {', '.join(PARTS)}.")
-@click.option("--folder", type=click.Path(path_type=Path), help="Working directory; 6 times the size. [temporary]")
-def main(sizes: str, only: str, folder: Path | None) -> None:
+@click.option("--folder", type=click.Path(path_type=Path), help="Working directory; 8 times the size. [temporary]")
+@click.option(
+    "--baseline", type=click.Path(exists=True), help="Another build's `rewinddb`, which `restore` also times."
+)
+def main(sizes: str, only: str, folder: Path | None, baseline: str | None) -> None:
     selected = only.split(",")
     if unknown := set(selected) - set(PARTS):
         raise click.BadParameter(f"there is no part {min(unknown)!r}.", param_hint="--only")
@@ -41,6 +46,7 @@ def main(sizes: str, only: str, folder: Path | None) -> None:
     columns = {}
     for size_mb in map(int, sizes.split(",")):
         with tempfile.TemporaryDirectory(dir=folder) as name, loaded_server(Path(name), size_mb) as loaded:
+            loaded.baseline = baseline
             for part, (title, measure) in PARTS.items():
                 if part in selected:
                     loaded.title = title

@@ -6,7 +6,7 @@ import random
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -42,6 +42,9 @@ class LoadedServer:
     size_mb: int
     title: str = "Load"
     figures: dict[str, dict[str, str]] = field(default_factory=dict)  # by title and label
+    baseline: str | None = None  # another build's executable
+    indexed: LoadedServer | None = None  # see `restore.with_indexes`
+    cleanup: ExitStack = field(default_factory=ExitStack)
 
     @property
     def rows(self) -> int:
@@ -106,7 +109,8 @@ def loaded_server(work_dir: Path, size_mb: int) -> Iterator[LoadedServer]:
         loaded.report("archive lag, median", f"{sorted(lags_s)[len(lags_s) // 2]:.1f} s")
         loaded.report("archive lag, longest", f"{max(lags_s):.1f} s")
         loaded.wait_until_archived()
-        yield loaded
+        with loaded.cleanup:
+            yield loaded
 
 
 def _insert_rows(port: int, rows: int) -> None:

@@ -1,0 +1,81 @@
+"""A standby of the server with indexes: its replay rate and memory, and its promotion. Kills that server."""
+
+from __future__ import annotations
+
+import random
+import time
+from typing import Final
+
+import click
+import psutil
+
+from benchmarks import app_user
+from benchmarks.closed_loop import cpu_seconds, encode
+from benchmarks.load.generator import STAMP, expecting, frames, generate
+from benchmarks.recovery.loaded_server import ROWS, SYSTEM, LoadedServer
+from benchmarks.recovery.restore import with_indexes
+from benchmarks.scale.serving import Endpoint
+from benchmarks.timing import MB, rewinddb
+from rewinddb.app.new_cluster.bootstrap_job import QUIET_S
+from rewinddb.app.server_process import ServerProcess
+from rewinddb.app.standby.control import read_status
+from rewinddb.app.standby.files import StandbyFiles
+
+ROUNDS: Final = 4
+MAX_WRITES: Final = 100_000  # per round; each to another row, since a replay merges those to the same one
+CONNECTIONS: Final = 64
+
+
+def measure(loaded: LoadedServer) -> None:
+    leader, directory = with_indexes(loaded), loaded.work_dir / "standby"
+    with ServerProcess(directory, "--bootstrap-vault", leader.vault_uri, "--standby") as standby:
+        _measure_replay(loaded, leader, standby)
+        leader.server.kill()
+        time.sleep(QUIET_S + 1)  # no operator is faster
+        start_s = time.monotonic()
+        timing, _ = rewinddb(standby, "standby", "promote", "--data-dir", str(directory), remote=False)
+        standby.wait_until_promoted()
+        with standby.connect() as conn:
+            assert ROWS.insert({"id": -1, "owner": -1}).run(conn)["inserted"] == 1
+            loaded.report("from `promote` to the first write", f"{time.monotonic() - start_s:.2f} s")
+            loaded.report("CPU time of the promotion", f"{timing.cpu_s:.2f} s")
+            assert ROWS.get_all(-1, index="owner").count().run(conn) == 1 and ROWS.count().run(conn) == loaded.rows + 1
+
+
+def _measure_replay(loaded: LoadedServer, leader: LoadedServer, standby: ServerProcess) -> None:
+    """The two work in turns. Each update changes two of the four indexes."""
+    app_user.connect(leader.server.port).close()
+    _wait_for(standby, _archived_index(leader))
+    [job] = psutil.Process(standby.pid).children()
+    keys = random.Random(0).sample(range(loaded.rows), min(MAX_WRITES, loaded.rows // ROUNDS))
+    updates = expecting(frames(encode(ROWS.get(key).update({"city": STAMP})) for key in keys), "replaced", 1)
+    written, replayed, memory = [], [], []
+    for _ in range(ROUNDS):
+        job.suspend()
+        try:
+            endpoint = Endpoint(leader.server.port, leader.server.pid)
+            result = generate("replay", endpoint, updates, count=len(keys), connections=CONNECTIONS)
+            log_index = _archived_index(leader)
+        finally:
+            job.resume()
+        start_s, cpu_s = time.monotonic(), cpu_seconds(job.pid)
+        _wait_for(standby, log_index)
+        written.append((result.wall_s, result.server_cpu_s))
+        replayed.append((time.monotonic() - start_s, cpu_seconds(job.pid) - cpu_s))
+        memory.append(f"{job.memory_info().rss / MB:.0f}")
+    for label, times in (("single updates by the leader", written), ("their replay by the standby", replayed)):
+        rate, cpu_rate = (ROUNDS * len(keys) / sum(column) for column in zip(*times, strict=True))
+        loaded.report(label, f"{rate:,.0f} per s ({cpu_rate:,.0f} per CPU second)")
+    loaded.report("memory after each quarter of them", f"{', '.join(memory)} MB")
+
+
+def _archived_index(leader: LoadedServer) -> int:
+    leader.wait_until_archived()
+    return int(leader.run(SYSTEM.table("vaults").nth(0)["shipped_index"]))
+
+
+def _wait_for(standby: ServerProcess, log_index: int) -> None:
+    while (read_status(StandbyFiles(standby.data_dir)).log_index or 0) < log_index:
+        if not standby.is_running or "not following" in standby.output or "Traceback" in standby.output:
+            raise click.ClickException(f"The standby failed:\n{standby.output}")
+        time.sleep(0.02)
