@@ -5,6 +5,7 @@ from contextlib import closing
 
 from rethinkdb import r
 
+from integration.aging import AgingCluster
 from integration.backup_kit import add_vault, done, shipped
 from integration.cli import run_cli
 from integration.cluster_kit import LONG_ELECTION_MS, Cluster, wait_until
@@ -23,12 +24,17 @@ storage: {flush_interval_ms: 500, cache_bytes: 67_108_864}
 def fill(conn, vault):
     """Backs up a table with many index entries."""
     add_vault(conn, f"file://{vault}")
+    create_table(conn)
+    done(conn)
+    shipped(conn)
+
+
+def create_table(conn):
     r.table_create("t").run(conn)
     TABLE.insert(r.range(ROWS).map(lambda number: {"id": number})).run(conn)
     for name, function in INDEXES.items():
         TABLE.index_create(name, function).run(conn)
-    done(conn)
-    shipped(conn)
+    TABLE.index_wait().run(conn)
 
 
 def assert_indexed(conn, table=TABLE, rows=ROWS):
@@ -58,10 +64,12 @@ def test_every_member_builds_the_indexes_of_an_undropped_table(tmp_path):
         with cluster.leader().connect() as conn:
             fill(conn, tmp_path / "vault")
             r.table_drop("t").run(conn)
-            done(conn, "restores", undrop="test.t")
+            done(conn, "restores", undrop="test.t", vault="main")
             assert_indexed(conn)
             TABLE.between(ROWS - 100, ROWS).delete().run(conn)  # possibly during the follower's build
-        wait_until(lambda: "built 10 indexes of restored tables" in cluster.output(), "a bulk build")
+        wait_until(
+            lambda: "built 10 indexes of restored tables, 10 from stored entries" in cluster.output(), "a bulk build"
+        )
         with cluster.followers()[0].connect() as conn:
             local = r.table("t", read_mode="outdated")
             wait_until(lambda: "t" in r.table_list().run(conn, read_mode="outdated"), "the table on the follower")
@@ -70,6 +78,19 @@ def test_every_member_builds_the_indexes_of_an_undropped_table(tmp_path):
                 wait_until(lambda name=name: local.get_all(0, index=name).nth(0).run(conn), "the follower's index")
             assert_indexed(conn, local, ROWS - 100)
         assert "one core" not in cluster.output()
+
+
+def test_undrop_takes_the_entries_from_a_checkpoint(tmp_path):
+    with closing(AgingCluster(tmp_path)) as cluster, cluster.add("--log-level", "info").connect() as conn:
+        cluster.aging.set_up()  # its only base backup is older than the table
+        create_table(conn)
+        cluster.aging.expire_checkpoints()
+        TABLE.insert(r.range(ROWS, ROWS + 100).map({"id": r.row})).run(conn)
+        r.table_drop("t").run(conn)
+        done(conn, "restores", undrop="test.t")
+        assert_indexed(conn, rows=ROWS + 100)
+        wait_until(lambda: "indexes of restored tables" in cluster.output(), "a bulk build")
+        assert "10 from stored entries" in cluster.output()
 
 
 def test_two_members_join_by_snapshot_one_after_the_other(tmp_path):
