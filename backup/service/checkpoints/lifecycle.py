@@ -160,7 +160,7 @@ class CheckpointManager:
     @property
     def oldest(self) -> Checkpoint | None:
         """The oldest usable checkpoint; None if there is none or checkpoints are disabled."""
-        return self.available[0] if self.available and self._limits.disk_percent else None
+        return next(iter(self._usable()), None) if self._limits.disk_percent else None
 
     @property
     def since_ms(self) -> int | None:
@@ -182,7 +182,7 @@ class CheckpointManager:
 
     def retained(self) -> RetainedHistory:
         self._record_terms()
-        checkpoints = tuple(checkpoint for checkpoint in self.available if checkpoint != EMPTY_STATE)
+        checkpoints = tuple(checkpoint for checkpoint in self._usable() if checkpoint != EMPTY_STATE)
         first = checkpoints[0].log_index + 1 if self.is_branch and checkpoints else self._first_index()
         return RetainedHistory(first, tuple(self._directory.terms), self._directory.path, checkpoints)
 
@@ -342,6 +342,11 @@ class CheckpointManager:
         found = [one for one in self._directory.checkpoints() if one.log_index >= first - 1 and self._matches_log(one)]
         self.available = (EMPTY_STATE, *found) if first == 1 else tuple(found)
         self._directory.retains_log = bool(self.available and self._limits.disk_percent and self._spare_bytes() > 0)
+
+    def _usable(self) -> list[Checkpoint]:
+        """`available`, without the checkpoints whose log the WAL has deleted since the last refresh."""
+        first = self._first_index()
+        return [one for one in self.available if one.log_index >= first - 1]
 
     def _restart_log_at(self, log_index: int) -> None:
         """Records that the log restarts at `log_index`, within its current segments."""

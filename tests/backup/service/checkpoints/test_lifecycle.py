@@ -535,3 +535,17 @@ def test_checkpoint_in_progress_during_snapshot_is_discarded(server):
     server.pass_time(RETRY_S + 20)
     assert [path.name for path in server.folder.path.iterdir()] == [server.checkpoints.oldest.name]
     assert server.kept == [500]
+
+
+def test_checkpoint_is_not_offered_once_its_log_is_deleted(server):
+    """The segment in which a snapshot was installed is not retained. Readers must turn to a vault at once."""
+    server.install_snapshot(500)
+    server.create_table()
+    server.pass_time(10)
+    assert server.checkpoints.oldest is not None
+    number = server.store.segments[-1].number
+    while server.store.segments[-1].number == number:
+        server.put(*range(20))
+    server.release_log()
+    assert server.checkpoints.oldest is None
+    assert server.checkpoints.retained().checkpoints == ()
