@@ -64,6 +64,7 @@ from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
+ERASURE_WAIT_S: Final = 15  # a server archives an erasure's entry and writes the list independently
 PROGRESS_PHASES: Final = frozenset({"log", "files", "objects", "indexes"})  # progress phases other than "rows"
 
 
@@ -175,7 +176,9 @@ def hold(request: SetHolds, pipe: SimplePipe) -> HoldReport:
 
 def verify(request: VerifyVault, pipe: SimplePipe) -> VerifySummary:
     vault = request.writer.attach(request.vault.open())  # without the lease, it checks but records nothing
-    work = partial(verify_vault, vault, request.depth, progress_reporter(pipe), request.scratch, request.part)
+    work = partial(
+        verify_vault, vault, request.depth, progress_reporter(pipe), request.scratch, request.part, ERASURE_WAIT_S
+    )
     return repeat_after_deletions(vault, work, lambda report: report.problems).summary()
 
 

@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain, islice, zip_longest
 from pathlib import Path
+from time import sleep
 from typing import Final
 
 from rewinddb.backup.images.blocks import read_block
@@ -114,12 +115,14 @@ def verify(
     progress: Progress,
     scratch: Path | None = None,
     part: tuple[int, int] | None = None,
+    erasure_wait_s: int = 0,
 ) -> VerifyReport:
     """Verifies a vault to the given depth. Raises VaultUnavailable.
 
     Args:
         scratch: a directory for the depth `rows`; it is created and removed.
         part: (k, n) to read only the k-th of n parts of the objects.
+        erasure_wait_s: how long to wait for an erasure that is in the log to appear in the list.
     """
     report = VerifyReport(depth)
     contents = list_contents(vault)
@@ -135,7 +138,7 @@ def verify(
     _check_listing(vault, contents, report)
     if depth in (FILES, ROWS):
         _check_objects(vault, contents, report, progress, part)
-    _check_erasures(vault, contents, report)
+    _check_erasures(vault, contents, report, erasure_wait_s)
     with_bad_files = set(report.damaged)
     if depth == ROWS:
         assert scratch is not None, "the depth `rows` needs a scratch directory"
@@ -197,7 +200,7 @@ def _add_segment(contents: VaultContents, report: VerifyReport, segment: SliceNa
         report.notes.append(f"{damage}; no restore needs it")
 
 
-def _check_erasures(vault: Vault, contents: VaultContents, report: VerifyReport) -> None:
+def _check_erasures(vault: Vault, contents: VaultContents, report: VerifyReport, wait_s: int) -> None:
     """Checks that the erasure list is readable and complete. It is read last, since it follows the log."""
     try:
         listed = {erasure.id for erasure in read_erasures(vault)}
@@ -205,7 +208,10 @@ def _check_erasures(vault: Vault, contents: VaultContents, report: VerifyReport)
         report.add(str(error))
         return
     recorded = report.erasures.union(*(_erasures_in(image.catalog) for image in contents.images))
-    if lacking := recorded - listed:
+    if (lacking := recorded - listed) and wait_s:
+        sleep(1)
+        _check_erasures(vault, contents, report, wait_s - 1)
+    elif lacking:
         report.add(
             f"the erasure list lacks {plural(len(lacking), 'erasure')}, so a restore would return erased rows; "
             "a running server repairs it"

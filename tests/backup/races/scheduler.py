@@ -20,6 +20,7 @@ from greenlet import getcurrent, greenlet
 from twisted.internet.defer import Deferred, execute
 
 from rewinddb.app.worker import JOBS
+from rewinddb.backup.recovery import verify
 from rewinddb.backup.stores import factory
 from rewinddb.backup.stores.directory import DirectoryStore
 from rewinddb.backup.vaults import archive_job, maintenance, writers
@@ -123,6 +124,7 @@ class Scheduler:
         host = partial(archive_job.ArchiveHost, seconds=lambda: self.now_s, sleep=self.sleep)
         monkeypatch.setattr(archive_job, "ArchiveHost", host)
         monkeypatch.setattr(writers, "JobLease", partial(writers.JobLease, seconds=lambda: self.now_s))
+        monkeypatch.setattr(verify, "sleep", self.sleep)
         monkeypatch.setattr(maintenance, "MAX_PAUSE_S", 0)
         monkeypatch.setattr(maintenance, "ROUND_INTERVAL_S", 3)
         monkeypatch.setattr(factory, "DirectoryStore", partial(YieldingStore, self))
