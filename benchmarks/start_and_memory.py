@@ -107,7 +107,7 @@ def run_point_queries(server: ServerProcess, rows: int) -> None:
         lambda key: TABLE.get_all(key, key + 1),
         lambda key: TABLE.get(key).update({"age": key % 50}),
     ):
-        bodies = [encode(make_query(rng.randrange(rows))) for _ in range(POINT_QUERIES)]
+        bodies = [encode(make_query(rng.randrange(rows))) for _ in range(min(POINT_QUERIES, rows))]
         run(server.port, server.pid, bodies, 16, 0, count=len(bodies))
 
 
