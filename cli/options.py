@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import os
 import re
 import shlex
 from collections.abc import Callable
@@ -131,6 +132,9 @@ def pop_connection_params(flags: dict[str, Any]) -> ConnectionParams:
     user = flags.pop("user")
     if flags.pop("ask_password") and password is None:
         password = click.prompt(f"Password for `{user}`", hide_input=True, err=True)
+    named = os.environ.get("RETHINKDB_HOSTNAME", "localhost"), os.environ.get("RETHINKDB_DRIVER_PORT")
+    if password is None and (host, str(port)) == named:  # `branch run` sets all three; other servers have their own
+        password = os.environ.get("RETHINKDB_PASSWORD")
     return ConnectionParams(host, port, user, password, flags.pop("tls_cert"))
 
 

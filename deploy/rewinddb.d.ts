@@ -60,7 +60,20 @@ declare module 'rethinkdb-ts/lib/types' {
     unique?: boolean;
   }
 
+  interface IndexChangeResult {
+    /** Names the uniqueness or row expiry that ended with the index. */
+    warnings?: string[];
+  }
+
+  type Info = ReturnType<RQuery['info']> extends RDatum<infer Fields> ? Fields : never;
+
+  interface TableInfo extends Info {
+    expiry?: { index: string; paused: boolean };
+  }
+
   interface TableConfig {
+    /** Constraints that the table no longer enforces. null accepts their loss. */
+    lost_constraints?: string[] | null;
     unique_indexes?: string[];
     /** A JSON Schema that every row must match. It is returned as JSON text. null removes it. */
     schema?: string | object | null;
@@ -84,6 +97,7 @@ declare module 'rethinkdb-ts/lib/types' {
 
   interface RTable<T = any> {
     config(): RSingleSelection<TableConfig>;
+    info(): RDatum<TableInfo>;
     indexCreate(indexName: RValue<string>, options: IndexOptions): RDatum<IndexChangeResult>;
     grant(userName: string, options: Grants): RDatum<GrantResult>;
   }

@@ -41,7 +41,7 @@ def test_examples_of_the_manual_compile_and_print_what_their_comments_say(start,
         code = "".join(block.code for block in read_blocks(f"docs/{page}.md") if block.language == language)
         code = code.replace("'localhost', port: 28015", f"'127.0.0.1', port: {server.port}")
         assert "28015" not in code
-        return code.replace("/var/", f"{tmp_path}/")
+        return code.replace("~/", f"{tmp_path}/")
 
     shutil.copy(ROOT / "deploy/rewinddb.d.ts", programs)
     (programs / "bank.mts").write_text(code_in("typescript"))

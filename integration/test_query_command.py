@@ -121,6 +121,14 @@ def test_past_and_branch_leave_the_present_alone(server, shop):
     SYSTEM.table("branches").get("shell").delete().run(shop)
 
 
+def test_password_of_a_branch(server, shop):
+    SYSTEM.table("users").insert({"id": "clerk", "password": "a long password"}).run(shop)
+    run_cli("branch", "run", "-c", f"127.0.0.1:{server.port}", "--require-use", "--", *COMMAND, "query", "r.now()")
+    SYSTEM.table("branches").insert({"name": "locked"}).run(shop)
+    assert "--branch-password-file" in query(server, "--branch", "locked", "1", expect=1)
+    SYSTEM.table("branches").get("locked").delete().run(shop)
+
+
 def test_stalled_branch_is_waited_for(server, shop):
     branch = SYSTEM.table("branches").get("slow")
     SYSTEM.table("branches").insert({"name": "slow"}).run(shop)

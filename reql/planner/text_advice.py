@@ -35,6 +35,8 @@ DEFAULT_DB: Final = "test"
 
 def default_db_name(option: Any) -> str | None:
     """The name in the raw run option `db`, which may be absent. None if it is computed."""
+    if isinstance(option, str):  # as rethinkdb-ts sends it
+        return option
     return DEFAULT_DB if option is None else _db_name(option)
 
 

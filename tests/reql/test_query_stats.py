@@ -92,6 +92,11 @@ def test_long_default_database_displaces_nothing(world):
     assert list(by_query(world)) == ['r.table("t").count()', "..."]
 
 
+def test_default_database_may_be_a_plain_name(world):
+    world.evaluator.start(b'[1,[24,[1,2]],{"db":"shop"}]', world.context("admin"))
+    assert [totals.db for totals in world.query_stats.snapshot()] == ["shop"]
+
+
 def test_atomic_query_is_one_call(world):
     world.run(TABLE.get(1).update({"group": 0}), atomic=True)
     assert [(totals.query[:7], totals.calls) for totals in world.query_stats.snapshot()] == [("atomic ", 1)]

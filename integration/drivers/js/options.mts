@@ -14,6 +14,9 @@ await table.config().update({ expiry: null, unique_indexes: ['email'] }).run(con
 await table.grant('support', { read: true, history: false }).run(conn);
 await r.db('shop').grant('support', { history: null }).run(conn);
 await r.grant('support', { history: false }).run(conn);
+(await table.config().run(conn)).lost_constraints?.length;
+(await table.indexDrop('email').run(conn)).warnings?.length;
+(await table.info().run(conn)).expiry?.index.length;
 const isUnique: boolean | undefined = (await table.indexStatus().run(conn))[0].unique;
 await table.get(1).changes({ includePositions: isUnique }).run(conn);
 (await (await table.limit(5).changes({ live: true }).run(conn)).next()).new_val?.map(row => row.email);
