@@ -73,9 +73,11 @@ def status(**flags: Any) -> None:
         # The user may lack permission for these tables, and servers of earlier releases do not have them.
         processes = _read_unless(ReqlRuntimeError, client, "processes", outdated=not has_leader) or []
         restorable = _read_unless(ReqlRuntimeError, client, "restorable", outdated=not has_leader) or []
+        vaults = _read_unless(ReqlRuntimeError, client, "vaults", outdated=False) if has_leader else None
     if all(row["kind"] == "server" for row in processes):
         processes = []
     problems = list(cluster_problems(members, contacted, has_leader=has_leader))
+    warnings = [] if vaults is None else list(vault_warnings(vaults))
     document = {
         "members": members,
         "processes": processes,
@@ -83,13 +85,29 @@ def status(**flags: Any) -> None:
         "has_leader": has_leader,
         "issues": issues,
         "restorable": restorable,
+        "warnings": warnings,
     }
     lines = format_members(members, terminal_width())
     if processes:
         lines += ["", *format_table(PROCESS_COLUMNS, map(_process_cells, processes))]
     lines += [row["description"] for row in restorable if "." not in row["id"]]  # the other rows are for single tables
+    lines += [f"Warning: {warning}" for warning in warnings]
     is_healthy = not problems and not any(issue["critical"] for issue in issues or ())
     output.done([*lines, *problems, *format_issues(issues)], document, EXIT_OK if is_healthy else EXIT_FAILED)
+
+
+def vault_warnings(vaults: Sequence[Row]) -> Iterator[str]:
+    """Warns unless a vault is known to be off the data's disk. Earlier releases do not report `storage`."""
+    if any(vault.get("storage") in ("local", "remote") for vault in vaults):
+        return
+    remedy = "Add a vault elsewhere with `rewinddb vault add`."
+    if not vaults:
+        yield f"There is no vault, so the history is only on the same disk as the data. {remedy}"
+    for vault in vaults:
+        if vault.get("storage"):
+            yield f"The vault {vault['name']} is on the same disk as the data, and would be lost with it. {remedy}"
+        else:
+            yield f"It is unknown whether the vault {vault['name']} is on the same disk as the data."
 
 
 def format_issues(issues: Sequence[Row] | None) -> Iterator[str]:

@@ -256,6 +256,7 @@ class BackupService:
             gap=None if status is None else round(self.archiver.gap_s(status), 3),
             shipped_index=None if status is None else status.shipped_index,
             inventory=self.inventory.of(vault_id),
+            storage=self.inventory.storage(vault_id, self.context.data_dir),
             servers={server: CHECKING if error is None else error or OK for server, error in errors.items()},
         )
 

@@ -6,6 +6,7 @@ A backup counts only while a vault has it; a successful job does not prove that 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from msgspec import Struct, structs
@@ -13,6 +14,7 @@ from msgspec import Struct, structs
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, VaultDocument
 from rewinddb.backup.vaults.inventory import VaultListing
 from rewinddb.model.documents import Row
+from rewinddb.server.host.disks import disks_of
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
 
 MAX_AHEAD_S: Final = 86_400.0  # a later date comes from a wrong clock
@@ -45,6 +47,7 @@ class VaultStatus(Struct, frozen=True, kw_only=True):
     shipped_index: int | None
     inventory: Inventory | None
     servers: dict[str, str]
+    storage: str | None
 
 
 class _Entry(NamedTuple):
@@ -79,6 +82,16 @@ class VaultInventory:
         """Returns None until the vault has been listed."""
         entry = self._entries.get(vault_id)
         return None if entry is None else Inventory(**structs.asdict(entry.listing), seen=Timestamp.at(entry.seen_ms))
+
+    def storage(self, vault_id: str, data_dir: Path) -> str | None:
+        """Returns "data_disk", "local" for other storage of this machine, "remote", or None if that is unknown."""
+        vault = self._documents.all(VAULTS).get(vault_id)
+        listing = None if vault is None else self.listing(vault)
+        if listing is None or listing.disks is None:
+            return None
+        if not listing.disks:
+            return "remote"
+        return "local" if set(listing.disks).isdisjoint(disks_of(data_dir)) else "data_disk"
 
     def newest_s(self, vault: VaultDocument) -> float | None:
         """Returns the time of a vault's newest intact backup of the whole server, or None."""

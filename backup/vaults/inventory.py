@@ -6,15 +6,18 @@ System tables and `--json` show these structs, so their field names are public. 
 from __future__ import annotations
 
 from contextlib import suppress
+from pathlib import Path
 
 from msgspec import Struct, structs
 
+from rewinddb.backup.vaults.locations import local_directory
 from rewinddb.backup.vaults.manifest import ImageSummary, summarize_image
 from rewinddb.backup.vaults.plan import RestorableRange
 from rewinddb.backup.vaults.restorable import (
     survey,
 )
 from rewinddb.backup.vaults.vault import DamagedLabel, Vault
+from rewinddb.server.host.disks import disks_of
 
 
 class ListedImage(ImageSummary, frozen=True, kw_only=True):
@@ -66,6 +69,7 @@ class VaultListing(Struct, frozen=True, kw_only=True):
     log: ListedLog = ListedLog()
     stored_bytes: int = 0
     damaged: list[DamagedManifest] = []
+    disks: list[str] | None = None  # those of the listing machine that hold the vault
 
 
 def list_vault(vault: Vault) -> VaultListing:
@@ -80,6 +84,7 @@ def list_vault(vault: Vault) -> VaultListing:
         min((segment.first_index for segment in contents.segments), default=None),
         max((segment.last_index for segment in contents.segments), default=None),
     )
+    directory = local_directory(vault.url)
     return VaultListing(
         url=vault.url,
         cluster_id=None if label is None else label["cluster_id"],
@@ -109,4 +114,5 @@ def list_vault(vault: Vault) -> VaultListing:
         log=log,
         stored_bytes=log.bytes + sum(image.stored_bytes for image in contents.images),
         damaged=[DamagedManifest(name, reason) for name, reason in restorable.unreadable_objects()],
+        disks=[] if directory is None else disks_of(Path(directory)),
     )

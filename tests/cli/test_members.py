@@ -1,6 +1,6 @@
 """The output of `rewinddb status`, from rows of the system table `members`."""
 
-from rewinddb.cli.members import cluster_problems, format_issues, format_members
+from rewinddb.cli.members import cluster_problems, format_issues, format_members, vault_warnings
 
 
 def member(member_id, **fields):
@@ -17,6 +17,11 @@ def member(member_id, **fields):
         "version": "0.1.0",
         **fields,
     }
+
+
+def test_status_warns_unless_a_vault_is_known_to_be_off_the_disk():
+    near, old, far = {"name": "a", "storage": "data_disk"}, {"name": "b"}, {"name": "c", "storage": "remote"}
+    assert [len(list(vault_warnings(vaults))) for vaults in ([], [near], [old], [near, far])] == [1, 1, 1, 0]
 
 
 def test_healthy_cluster_has_no_problems():

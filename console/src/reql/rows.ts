@@ -359,6 +359,7 @@ export interface Inventory {
   log: ListedLog;
   stored_bytes: number;
   damaged: DamagedManifest[];
+  disks: string[] | null;
   seen: Timestamp;
 }
 
@@ -1003,6 +1004,7 @@ export interface VaultStatus {
   shipped_index: number | null;
   inventory: Inventory | null;
   servers: Record<string, string>;
+  storage: string | null;
 }
 
 export interface VersionRow {
