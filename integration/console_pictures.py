@@ -43,7 +43,7 @@ class Shop:
         """Sets the clock to `hours` ago, as if the machine had been running since the start."""
         self.clock.set(-hours * HOUR_S, (DAYS * 24 - hours) * HOUR_S)
 
-    def open(self):
+    def open(self, vault):
         r.db_create("shop").run(self.conn)
         for name in ("customers", "orders", "products", "sessions", "coupons"):
             r.table_create(name).run(self.conn)
@@ -67,7 +67,7 @@ class Shop:
         r.table("products").insert(goods).run(self.conn)
         r.db("rethinkdb").table("users").insert({"id": "anna", "password": False}).run(self.conn)
         r.db("shop").grant("anna", {"read": True, "write": True}).run(self.conn)
-        add_vault(self.conn, (self.directory / "vault").as_uri())
+        add_vault(self.conn, vault.as_uri())
         done(self.conn)
 
     def person(self, number):
@@ -197,11 +197,12 @@ def pictures(shop, browser, directory):
 
 
 def main(directory):
-    with tempfile.TemporaryDirectory() as scratch:
+    # The overview would warn about a vault on the file system of the data.
+    with tempfile.TemporaryDirectory() as scratch, tempfile.TemporaryDirectory(dir="/dev/shm") as vault:
         shop = Shop(Path(scratch), random.Random(4))
         browser = Browser()
         try:
-            shop.open()
+            shop.open(Path(vault))
             shop.write_history()
             pictures(shop, browser, directory)
         finally:

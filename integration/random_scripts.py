@@ -19,6 +19,7 @@ class Language:
     comment: str
     numbers: list[str]
     writes: list[str]
+    refused: str
     checked: str
     unchecked: list[str]  # the ways to type `checked`
     statements: list[str]
@@ -41,6 +42,7 @@ PYTHON = Language(
         't.filter((r.row["id"] > KEY) & (r.row["n"] < 9)).update({"n": r.row["n"] + 1})',
         "t.get(KEY).delete()",
     ],
+    refused="refused()",
     checked="checked(WRITE.run(conn))",
     unchecked=[
         "WRITE",
@@ -94,6 +96,7 @@ JAVASCRIPT = Language(
         "t.filter(r.row('id').gt(KEY)).update(function (row) { return {n: row('n').add(1)} })",
         "t.get(KEY).delete()",
     ],
+    refused="await refused();",
     checked="checked(await WRITE.run(conn));",
     unchecked=[
         "WRITE",
@@ -162,7 +165,7 @@ class RandomScript:
             return text.replace("KEY", rng.choice([*counters, str(rng.randrange(12))])).replace("VAR", name)
 
         if rng.random() < self._mistake_rate:
-            return [(indent + fill(rng.choice(language.mistakes)), f"{indent}refused();")]
+            return [(indent + fill(rng.choice(language.mistakes)), indent + language.refused)]
         if rng.random() < 0.45:
             write, forms = fill("WRITE"), (rng.choice(language.unchecked), language.checked)
             return [tuple(indent + fill(form.replace("WRITE", write)) for form in forms)]

@@ -248,7 +248,7 @@ WRONG = {
     "r.expr([1]).filter(x => x > 3)": r"write \.gt",
     "r.expr([1]).map(x => `${x}`)": r"use \.add",
     "r.expr(0 / 0)": "cannot contain `NaN`",
-    "for (const x of [1]) r.expr(x)": "Loops run on the server",
+    "for (const x of r.range(2)) r.expr(x)": "cannot iterate over a ReQL term",
     "r.expr(gone)": "`gone` is not defined",
     "[].constructor.constructor('return 1')()": "is not allowed",
     "r.expr(1": "Syntax error",
@@ -279,16 +279,16 @@ def test_first_vault_is_added_and_drilled(start, tmp_path, browser):
     browser.click("text=Run a drill now")
     browser.until(".dialog [role=status]", "Done in")
     browser.open(f"{address(server)}/#/")
-    browser.until(".headline", "All good.*Recovery was tested and took")
+    browser.until(".headline", "same disk.*Recovery was tested and took")
 
 
 def test_first_page_is_small_and_idle_console_polls_rarely(conn, people, vault, page):
     browser = page()
-    browser.until("#main", "All good. You can restore any point in time since .*Recovery is not tested yet")
+    browser.until("#main", "You can restore any point in time since .*Recovery is not tested yet")
     loaded = "return performance.getEntries().reduce((sum, one) => sum + (one.encodedBodySize ?? 0), 0)"
     browser.devtools("Network.clearBrowserCache")
     browser.send("/refresh")
-    browser.until("#main", "All good")
+    browser.until("#main", "Recovery is not tested")
     assert 20_000 < browser.js(loaded) < 100_000
     browser.js("performance.clearResourceTimings()")
     time.sleep(5)

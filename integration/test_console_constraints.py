@@ -105,3 +105,25 @@ def test_index_actions_stay_on_a_narrow_screen(conn, people, page):
     capture(browser, "function-index")
     browser.emulate(400, 900)
     assert browser.js("return find('text=Drop').getBoundingClientRect().right") <= 400
+
+
+def test_schema_is_set_and_removed_and_blocks_an_undo(conn, people, page):
+    people.update({"age": 1}).run(conn)
+    query = newest_query(conn)
+    browser = page("data/test/people/settings")
+    browser.click("text=Add a schema")
+    browser.fill(".dialog textarea", '{"required": ["email"]}')
+    browser.click(SUBMIT)
+    browser.until(".dialog [role=alert]", "email")
+    capture(browser, "schema-refused")
+    browser.fill(".dialog textarea", '{"properties": {"age": {"maximum": 47}}}')
+    browser.click(SUBMIT)
+    browser.until("[aria-label=Schema] > pre", '"maximum": 47')
+    capture(browser, "schema")
+    browser = page(f"time/{query}")
+    assert "Overwrite" not in browser.until("#main", r"\(schema\)")
+    capture(browser, "undo-schema")
+    browser = page("data/test/people/settings")
+    browser.click("[aria-label=Schema] .danger")
+    browser.click(".dialog footer button:last-child")
+    until(lambda: "schema" not in people.config().run(conn))

@@ -184,3 +184,35 @@ def test_profile_names_the_table_index_and_rows(conn, people, page):
     browser.click(".explore .button.main")
     browser.until(".tasks", r"test\.people, index age, 5 rows")
     capture(browser, "profile")
+
+
+def test_documents_are_sorted_by_any_column(conn, page):
+    r.table_create("items", durability="soft").run(conn)
+    size = 100_001  # beyond the array limit
+    r.table("items").insert(r.range(size).map(lambda n: {"id": n, "rank": (n + 7) % size})).run(conn)
+    r.table("items").insert({"id": "unranked"}).run(conn)
+    browser = page("data/test/items")
+    browser.click("[title='Sort by rank']")
+    browser.until("#row-0", "unranked")
+    assert browser.text("#row-1").split() == ["99994", "0"]
+    until(lambda: browser.js("find('.grid').scrollTop = 1100 * 33; return Boolean(find('#row-1101'))"))
+    assert browser.text("#row-1101").split() == ["1093", "1100"]
+    browser.click("[title='Sort by rank']")
+    browser.until("#row-0", r"99993\s+100000")
+    assert browser.text("[aria-sort=descending]") == "rank"
+    capture(browser, "sorted")
+    browser = page("data/test/items?field=rank&value=5..8&order=down")
+    assert browser.until("[role=rowgroup]", "8").split()[1::2] == ["8", "7", "6", "5"]
+
+
+def test_history_permission_is_shown_and_set(conn, page):
+    r.db("rethinkdb").table("users").insert({"id": "support", "password": False}).run(conn)
+    r.grant("support", {"read": True}).run(conn)
+    browser = page("users")
+    browser.click("[aria-label^='Change the permissions of support']")
+    browser.click(".dialog [aria-label=History] > :nth-child(2)")
+    capture(browser, "permissions")
+    browser.click("text=Save")
+    browser.until("#main tbody", r"read\s+history")
+    granted = r.db("rethinkdb").table("permissions").get(["support"])["permissions"].run(conn)
+    assert granted == {"read": True, "history": False}

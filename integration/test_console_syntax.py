@@ -43,7 +43,7 @@ REFUSED = {
     "delete().run({db: 'staging'})": "Run options are not supported",
     'get_all(77).optArg("index", "customer_id").delete()': "no term `optArg`",
     'delete(); old = r.table("orders").get(1).run(conn)': r"result of `\.run",
-    "delete(); n = 1; n += 1": "must be a statement of its own",
+    "delete(); n = 1; m = n += 1": "must be a statement of its own",
 }
 
 

@@ -6,7 +6,7 @@ import pytest
 from rethinkdb import r
 
 from integration.backup_kit import until
-from integration.console_kit import run
+from integration.console_kit import capture, run
 
 FOCUSED = "return document.activeElement"
 
@@ -178,3 +178,14 @@ def test_actions_follow_the_users_permissions(conn, people, page):
     r.db("test").grant("eve", {"write": True}).run(conn)
     page("data/test/people")
     browser.until("text=Document")
+
+
+@pytest.mark.parametrize("option", ["live: true", "squash: 'live'"])
+def test_live_query_is_updated_in_place(conn, people, page, option):
+    browser = page("explore")
+    run(browser, f"r.table('people').orderBy('id').limit(3).changes({{{option}, includeInitial: true}})")
+    browser.until("#row-0", "P0")
+    people.get(0).delete().run(conn)
+    browser.until("#row-0", "P1")
+    assert browser.text(".results [role=status]") == "3 rows, live"
+    capture(browser, "live")

@@ -7,10 +7,11 @@ import { fetchNow } from '../state/session';
 
 type Setting = '' | 'yes' | 'no';
 
-const PERMISSIONS = { read: 'Read', write: 'Write', config: 'Config', connect: 'Connect' } as const;
+const PERMISSIONS = { read: 'Read', write: 'Write', config: 'Config', history: 'History', connect: 'Connect' } as const;
 type Permission = keyof typeof PERMISSIONS;
 const HINTS: Partial<Record<Permission, string>> = {
   config: 'Create, rename and drop tables and indexes',
+  history: 'Read earlier versions of rows. Comes with Read unless it is denied',
   connect: 'Let the server load web pages with r.http',
 };
 
@@ -100,7 +101,10 @@ export function GrantDialog({
     changed[permission] ?? (set[permission] === undefined ? '' : set[permission] ? 'yes' : 'no');
   const grant = async (): Promise<void> => {
     const describe = Object.fromEntries(
-      permissions.map(permission => [permission, now(permission) === '' ? null : now(permission) === 'yes']),
+      // Earlier versions, which may lead the cluster during an upgrade, do not know every permission.
+      permissions
+        .filter(permission => permission in changed)
+        .map(permission => [permission, now(permission) === '' ? null : now(permission) === 'yes']),
     );
     const [db, table] = scope.split('.');
     await fetchNow(

@@ -37,6 +37,7 @@ export function VaultCard({
       <p class="muted truncate" title={vault.url}>
         {vault.url}
       </p>
+      {vault.storage === 'data_disk' && <p class="bad">On the same disk as the data, and would be lost with it.</p>}
       {vault.error && <p class="bad wraps">{vault.error}</p>}
       {inventory?.damaged.map(({ name, why }) => (
         <p class="bad wraps" key={name}>

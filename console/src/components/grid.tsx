@@ -29,7 +29,7 @@ function columnsOf(rows: unknown[], key = 'id', before: Column[] = []): Column[]
   return sorted.map(name => {
     const cells = sample.map(row => cellOf(row, name)).filter(cell => cell !== undefined);
     const letters = Math.min(
-      Math.max(name.length + 1, 4, ...cells.map(cell => formatLine(cell).length * 1.06)),
+      Math.max(name.length + 3, 4, ...cells.map(cell => formatLine(cell).length * 1.06)),
       name === key ? 120 : 36,
     ); // keys are not truncated
     return { name, letters, isNumber: cells.length > 0 && cells.every(cell => typeof cell === 'number') };
@@ -107,11 +107,13 @@ interface GridProps {
   /** Called near the last row, to fetch more. */
   onEnd?: () => void;
   editing?: Editing;
+  /** Makes the column headers buttons. */
+  sorting?: { column: string | undefined; isDown: boolean; onSort: (column: string) => void };
   /** The rows belong to an earlier query. */
   isStale?: boolean;
 }
 
-export function Grid({ label, rows, primaryKey, onOpen, onEnd, editing, isStale }: GridProps) {
+export function Grid({ label, rows, primaryKey, onOpen, onEnd, editing, sorting, isStale }: GridProps) {
   const container = useRef<HTMLDivElement>(null);
   const [viewport, setViewport] = useState({ first: 0, last: 40 });
   const [chosen, setChosen] = useState<Cell>({ row: -1, column: -1 });
@@ -119,7 +121,7 @@ export function Grid({ label, rows, primaryKey, onOpen, onEnd, editing, isStale 
   const isFew = rows.length < SAMPLED;
   const before = useRef<Column[]>([]);
   const columns = useMemo(
-    () => columnsOf(rows, primaryKey, editing && before.current),
+    () => columnsOf(rows, primaryKey, (editing ?? sorting) && before.current),
     [isFew ? rows : rows[0], isFew, primaryKey],
   );
   before.current = columns;
@@ -202,10 +204,23 @@ export function Grid({ label, rows, primaryKey, onOpen, onEnd, editing, isStale 
             <div
               class={`cell ${column.isNumber ? 'number' : ''}`}
               role="columnheader"
+              aria-sort={sorting?.column !== column.name ? undefined : sorting.isDown ? 'descending' : 'ascending'}
               key={column.name}
               style={{ width: widthOf([column]) }}
             >
-              <b>{column.name}</b>
+              {sorting ? (
+                <button
+                  title={`Sort by ${column.name}`}
+                  onClick={() => {
+                    container.current!.scrollTop = 0;
+                    sorting.onSort(column.name);
+                  }}
+                >
+                  <b>{column.name}</b>
+                </button>
+              ) : (
+                <b>{column.name}</b>
+              )}
             </div>
           ))}
         </div>

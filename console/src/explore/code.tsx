@@ -5,7 +5,7 @@ import type { Term } from '../reql/terms';
 import { type Editor, makeEditor } from './editor';
 import { functionOf } from './function';
 import { language } from './language';
-import { SourceError } from './source';
+import { SourceError } from './script/source';
 
 export interface FunctionField {
   /** Parses the text. On an error, marks its position and throws. */

@@ -174,7 +174,7 @@ export function makeEditor(
         closeBrackets(),
         highlightActiveLine(),
         autocompletion({ override: [complete(terms, known)], icons: false }),
-        javascript(),
+        javascript({ typescript: true }),
         syntaxHighlighting(colors),
         theme,
         EditorView.lineWrapping,

@@ -14,6 +14,8 @@ export interface Result {
   rows: unknown[];
   isValue: boolean;
   isFeed: boolean;
+  /** The changefeed of a live query. `rows` has only its latest result. */
+  isLive: boolean;
   isOpen: boolean;
   /** The query was stopped, was replaced or failed before its last rows were read. */
   isTruncated: boolean;
@@ -39,6 +41,8 @@ const PRINTED = 500;
 /** A one-line summary of a result. */
 export function summaryOf(result: Result): string {
   const list = listOf(result);
+  if (result.isLive && result.rows.length)
+    return `${list ? plural(list.length, 'row') : 'one value'}, ${result.isOpen ? 'live' : 'no longer updated'}`;
   return result.isFeed
     ? `${plural(result.total, 'change')}${result.isOpen ? ', waiting for more' : ''}`
     : `${list ? plural(list.length, 'row') : 'one value'}${result.isOpen || result.isTruncated ? ', and more,' : ''} in ${seconds(result.tookMs / 1000)}`;
@@ -179,7 +183,7 @@ export function Results({
         (shown.length ? (
           <Grid label="Rows" rows={shown} onEnd={result.isFeed ? undefined : onMore} onOpen={onOpen} />
         ) : (
-          <Empty title={result.isFeed ? 'Waiting for changes' : 'No rows'} />
+          <Empty title={result.isFeed && !result.rows.length ? 'Waiting for changes' : 'No rows'} />
         ))}
       {view === 'tree' && (
         <div class="card grow" style={{ overflow: 'auto' }} tabIndex={0}>

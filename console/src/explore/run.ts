@@ -3,21 +3,23 @@
 // Responses to a stopped or replaced query are ignored. After a failure, the previous result stays, marked as stale.
 import { useRef, useState } from 'preact/hooks';
 import { seconds } from '../format';
-import { Connection, QueryError } from '../reql/connection';
+import { Connection } from '../reql/connection';
 import { type Raw, r } from '../reql/terms';
 import { viewedTime } from '../state/route';
 import { viewOptions, trackError } from '../state/session';
 import type { Editor } from './editor';
-import { type ParsedText, interpret } from './interpret';
 import { ifSlow } from './index_advice';
 import { language, tableOf } from './language';
 import { isSecret } from './storage';
 import type { Result } from './results';
-import { SourceError } from './source';
+import { Execution } from './script/execute';
+import { SourceError } from './script/source';
+import { isLiveQuery } from './script/trees';
 
 const FIRST_ROWS = 200,
   FEED_ROWS = 1000,
   PAUSE_MS = 200,
+  OUTPUT_CHARACTERS = 100_000,
   MAX_HISTORY = 20;
 const connection = new Connection(); // separate, so that a long query does not delay other pages
 
@@ -25,8 +27,7 @@ const connection = new Connection(); // separate, so that a long query does not 
 export interface Running {
   token: number;
   began: number;
-  position: number;
-  of: number;
+  label: string;
 }
 
 /** A finished query with its first batch of rows. */
@@ -49,6 +50,8 @@ export interface Runner {
   /** A message that says when the last query was stopped. */
   stopped: string | undefined;
   error: Error | undefined;
+  /** The end of what the script has printed with `console.log`. */
+  output: string;
   /** The table that the result's documents come from, if they are whole documents. */
   from: [string, string] | undefined;
   isBusy: boolean;
@@ -66,12 +69,26 @@ const stopQuery = (token: number): void => {
   connection.stop(token).catch(() => undefined);
 };
 
+const printed = (value: unknown): string =>
+  typeof value === 'object' && !(value instanceof Error)
+    ? JSON.stringify(value)
+    : typeof value === 'function'
+      ? '(a query or a function)'
+      : String(value);
+
+/** Applies a batch of a live query's changes. States, which have no value, change nothing. */
+function latestOf(changes: unknown[]): Partial<Result> {
+  const last = (changes as { new_val?: unknown }[]).findLast(change => 'new_val' in change);
+  return last ? { rows: [last.new_val], isValue: true } : {};
+}
+
 /** onDone: receives the text of each query that succeeds. */
 export function useRunner(onDone: (text: string) => void): Runner {
   const [result, setResult] = useState<Result>();
   const [error, setError] = useState<Error>();
   const [from, setFrom] = useState<[string, string]>();
   const [earlier, setEarlier] = useState<HistoryEntry[]>([]);
+  const [output, setOutput] = useState('');
   const [isBusy, setBusy] = useState(false);
   const [running, setRunning] = useState<Running>();
   const [stopped, setStopped] = useState<string>();
@@ -79,6 +96,7 @@ export function useRunner(onDone: (text: string) => void): Runner {
   const [isPaused, setPaused] = useState(false);
   const now = useRef({
     generation: 0,
+    script: new AbortController(),
     token: 0,
     isPaused: false,
     rows: [] as unknown[],
@@ -100,16 +118,15 @@ export function useRunner(onDone: (text: string) => void): Runner {
 
   const stop = (): void => {
     now.generation += 1;
+    now.script.abort();
     if (now.token) stopQuery(now.token);
     now.token = 0;
     now.reading = undefined;
     if (now.running) {
-      const { token, began, position, of } = now.running;
+      const { token, began, label } = now.running;
       stopQuery(token);
       const passed = seconds((performance.now() - began) / 1000);
-      setStopped(
-        `Stopped after ${passed}${of > 1 ? `, in query ${position + 1} of ${of}` : ''}, before it returned a result.`,
-      );
+      setStopped(`Stopped after ${passed}${label && `, in ${label}`}, before it returned a result.`);
     }
     updateRunning(undefined);
     setBusy(false);
@@ -127,8 +144,9 @@ export function useRunner(onDone: (text: string) => void): Runner {
           old && {
             ...old,
             total: old.total + incoming.length,
-            rows: incoming.length ? [...incoming, ...old.rows].slice(0, FEED_ROWS) : old.rows,
+            rows: incoming.length && !old.isLive ? [...incoming, ...old.rows].slice(0, FEED_ROWS) : old.rows,
             isOpen: response.isPartial,
+            ...(old.isLive && latestOf(response.items)),
           },
       );
       if (!response.isPartial) return;
@@ -147,69 +165,62 @@ export function useRunner(onDone: (text: string) => void): Runner {
     setError(undefined);
     pause(false);
     editor.mark([]);
-    let parsed: ParsedText | undefined,
-      position = 0;
-    try {
-      parsed = interpret(text, (await language()).r);
-      if (!parsed.queries.length) throw new Error('There is no query in this text.');
-      const options = {
-        db: r.db(database).raw,
-        max_batch_rows: FIRST_ROWS,
-        first_batch_scaledown_factor: 1,
-        ...viewOptions(),
-        ...runOptions,
+    setOutput('');
+    const began = performance.now();
+    const db = r.db(database).raw;
+    let lines = '';
+    now.script = new AbortController();
+    const execution = new Execution({
+      connection,
+      options: { db, max_batch_rows: FIRST_ROWS, first_batch_scaledown_factor: 1, ...viewOptions(), ...runOptions },
+      signal: now.script.signal,
+      onRequest: (token, label) => updateRunning({ token, began, label }),
+      log: (...values) => setOutput((lines = `${lines}${values.map(printed).join(' ')}\n`.slice(-OUTPUT_CHARACTERS))),
+    });
+    const showLast = (): void => {
+      if (now.generation !== generation || !execution.last) return;
+      const { raw, response, tookMs } = execution.last;
+      now.token = response.isPartial ? response.token : 0;
+      now.rows = response.items;
+      now.failure = undefined;
+      updateRunning(undefined);
+      setStale(false);
+      const source = tableOf(raw, database);
+      const found = {
+        rows: response.items,
+        isValue: response.isValue,
+        isFeed: response.isFeed,
+        isOpen: response.isPartial,
+        isTruncated: false,
+        at: viewedTime.value,
+        tookMs,
+        profile: runOptions.profile ? response.profile : undefined, // otherwise it has only the total time
+        slowQuery: ifSlow(raw, db, response.profile),
+        total: response.items.length,
+        isLive: isLiveQuery(raw),
+        ...(isLiveQuery(raw) && { rows: [], ...latestOf(response.items) }),
       };
-      for (const [number, { term }] of parsed.queries.entries()) {
-        position = number;
-        const began = performance.now();
-        const of = parsed.queries.length;
-        const response = await connection.start(term, options, undefined, token =>
-          updateRunning({ token, began, position: number, of }),
+      setFrom(source);
+      setResult(found);
+      if (!isSecret(text))
+        setEarlier(old =>
+          [{ text: text.trim(), result: found, from: source, ranAt: Date.now() }, ...old].slice(0, MAX_HISTORY),
         );
-        const isLast = number === parsed.queries.length - 1;
-        if (response.isPartial && (now.generation !== generation || !isLast)) stopQuery(response.token);
-        if (now.generation !== generation) return;
-        if (!isLast) continue;
-        now.token = response.isPartial ? response.token : 0;
-        now.rows = response.items;
-        now.failure = undefined;
-        updateRunning(undefined);
-        setStale(false);
-        const source = tableOf(term.raw, database);
-        const found = {
-          rows: response.items,
-          isValue: response.isValue,
-          isFeed: response.isFeed,
-          isOpen: response.isPartial,
-          isTruncated: false,
-          at: viewedTime.value,
-          tookMs: performance.now() - began,
-          profile: runOptions.profile ? response.profile : undefined, // otherwise it has only the total time
-          slowQuery: ifSlow(term.raw, options.db, response.profile),
-          total: response.items.length,
-        };
-        setFrom(source);
-        setResult(found);
-        if (!isSecret(text))
-          setEarlier(old =>
-            [{ text: text.trim(), result: found, from: source, ranAt: Date.now() }, ...old].slice(0, MAX_HISTORY),
-          );
-        onDone(text.trim());
-        if (response.isFeed) await readFeed(generation, response.token);
+    };
+    try {
+      await execution.run(text, (await language()).r).finally(showLast); // a failed write has a result too
+      if (now.generation !== generation) return;
+      if (!execution.last && !lines) {
+        if (!now.running) throw new Error('Nothing was run: the script reached no query in this text.');
+        setStopped('The script has ended without a result.');
       }
+      onDone(text.trim());
+      if (execution.last?.response.isFeed) await readFeed(generation, execution.last.response.token);
     } catch (failure) {
       if (now.generation !== generation) return;
-      const problem = trackError(failure);
-      const isOneOfMany = parsed !== undefined && parsed.queries.length > 1;
-      setError(
-        isOneOfMany ? new Error(`Query ${position + 1} of ${parsed!.queries.length}: ${problem.message}`) : problem,
-      );
+      setError(trackError(failure));
       close();
-      if (failure instanceof SourceError) editor.mark([failure]);
-      else if (failure instanceof QueryError && parsed) {
-        const found = parsed.locate(parsed.queries[position]!.term.raw, failure.path);
-        if (found) editor.mark([{ from: found[0], to: found[1], message: failure.message }]);
-      }
+      if (failure instanceof SourceError && editor.text() === text) editor.mark([failure]);
     } finally {
       if (now.generation === generation) {
         updateRunning(undefined);
@@ -221,6 +232,7 @@ export function useRunner(onDone: (text: string) => void): Runner {
   const showAgain = ({ result: found, from: source }: HistoryEntry): void => {
     stop();
     now.rows = found.rows;
+    setOutput('');
     setStale(false);
     setStopped(undefined);
     setError(undefined);
@@ -278,6 +290,7 @@ export function useRunner(onDone: (text: string) => void): Runner {
     running,
     stopped,
     error,
+    output,
     from,
     isBusy,
     isPaused,

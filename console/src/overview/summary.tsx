@@ -4,14 +4,41 @@ import { ErrorMessage } from '../components/controls';
 import { Icon } from '../components/icons';
 import { href } from '../state/route';
 import { span } from '../state/activity';
-import { isUnavailable, issues, recoveryWindow, reportsOf, serverStatus, statusError } from '../state/server';
+import {
+  type Vault,
+  isUnavailable,
+  issues,
+  recoveryWindow,
+  reportsOf,
+  serverStatus,
+  statusError,
+} from '../state/server';
 import { isLeaderless } from '../state/session';
 
-/** Describes the current RPO. gapS: the archive lag in seconds. */
-const describeRpo = (gapS: number): string =>
-  gapS === Infinity
-    ? 'No vault is receiving changes.'
-    : `If this server were lost now, ${gapS < 1 ? 'less than 1 s' : `at most ${seconds(Math.ceil(gapS))}`} of changes would be lost.`;
+/** Describes the RPO for the largest failure that one of the vaults is known to survive. */
+function describeRpo(vaults: Vault[]): string | undefined {
+  for (const [storage, lost] of [
+    ['remote', 'this server'],
+    ['local', "the data's disk"],
+  ]) {
+    const gapS = Math.min(...vaults.filter(vault => vault.storage === storage).map(vault => vault.gap!));
+    if (gapS === Infinity) continue;
+    const changes = gapS < 1 ? 'less than 1 s' : `at most ${seconds(Math.ceil(gapS))}`;
+    const limit = storage === 'local' ? ' The backups are on the same machine.' : '';
+    return `If ${lost} were lost now, ${changes} of changes would be lost.${limit}`;
+  }
+}
+
+function Exposure({ vaults }: { vaults: Vault[] }) {
+  if (!vaults.length) return <>No vault is receiving changes.</>;
+  if (vaults.some(vault => !vault.storage)) return <>It is unknown whether the backups would survive this disk.</>;
+  return (
+    <>
+      <strong class="bad">The current backups are on the same disk as the data, and would be lost with it.</strong>{' '}
+      <a href={href(['backups'])}>Add a vault elsewhere</a>.
+    </>
+  );
+}
 
 export function Summary() {
   const status = serverStatus.value;
@@ -68,13 +95,14 @@ export function Summary() {
         There is no usable backup. <span class="muted">After the next one, you can restore any point in time.</span>
       </p>
     );
-  const { since, gap } = recoveryWindow.value;
+  const { since, archiving } = recoveryWindow.value;
+  const rpo = describeRpo(archiving);
   const drill = reportsOf(status.drill)[0];
   return (
     <p class="headline">
-      {issues.value.length ? '' : 'All good. '}You can restore any point in time since {formatTime(since)}.{' '}
+      {issues.value.length || !rpo ? '' : 'All good. '}You can restore any point in time since {formatTime(since)}.{' '}
       <span class="muted">
-        {describeRpo(gap)}{' '}
+        {rpo ?? <Exposure vaults={archiving} />}{' '}
         {drill ? (
           `Recovery was tested and took ${seconds(drill.restore_seconds ?? 0)}.`
         ) : (

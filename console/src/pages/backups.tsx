@@ -81,7 +81,7 @@ export default function Backups() {
           <div class="row wrap">
             <button class="button" onClick={() => setDialog('vault')}>
               <Icon name="plus" size={16} />
-              Vault
+              Add a vault
             </button>
             <button class="button" onClick={() => void start('backups', 'Full backup', { full: true })}>
               Full backup

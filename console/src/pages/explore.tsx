@@ -40,7 +40,7 @@ function fieldsOf(db: string, table: string): Promise<string[]> {
 }
 
 /** The elapsed time of a running query. */
-function Elapsed({ began, position, of }: Running) {
+function Elapsed({ began, label }: Running) {
   const [now, setNow] = useState(performance.now());
   useEffect(() => {
     const timer = setInterval(() => setNow(performance.now()), 100);
@@ -48,7 +48,7 @@ function Elapsed({ began, position, of }: Running) {
   }, []);
   return (
     <span class="elapsed">
-      Running for {(Math.max(0, now - began) / 1000).toFixed(1)} s{of > 1 && `, query ${position + 1} of ${of}`}
+      Running for {(Math.max(0, now - began) / 1000).toFixed(1)} s{label && `, ${label}`}
     </span>
   );
 }
@@ -205,8 +205,13 @@ export default function Explore() {
         />
       )}
       <ErrorMessage error={error} />
+      {runner.output && (
+        <pre class="card output" role="log" aria-label="Output" tabIndex={0}>
+          {runner.output}
+        </pre>
+      )}
       {result?.slowQuery && !runner.isStale && <IndexAdvice query={result.slowQuery} onCreated={known.reload} />}
-      {!result && !error && !isBusy && (
+      {!result && !error && !isBusy && !runner.output && (
         <Hints
           tables={databases.find(one => one.name === database)?.tables.map(one => one.name) ?? []}
           onChoose={text => {

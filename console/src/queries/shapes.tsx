@@ -44,7 +44,8 @@ export function Shapes({ rows, order, onChanged }: { rows: QueryStatsRow[]; orde
               </code>
               <div class="row wrap">
                 <span class="muted">
-                  {row.user} in {row.db}
+                  {row.user}
+                  {row.db && ` in ${row.db}`}
                 </span>
                 {row.index && <Pill tone="good">index {row.index}</Pill>}
               </div>

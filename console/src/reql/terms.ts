@@ -92,7 +92,7 @@ const WRAPS = new Set([
 
 export const letters = (name: string): string => name.toLowerCase().replaceAll('_', '');
 
-const isPlain = (value: unknown): value is Record<string, unknown> =>
+export const isPlain = (value: unknown): value is Record<string, unknown> =>
   value !== null && typeof value === 'object' && Object.getPrototypeOf(value) === Object.prototype;
 
 export const isTerm = (value: unknown): value is Term =>
@@ -115,8 +115,12 @@ export function makeR(terms: TermRow[]): Term {
     if (typeof value === 'number' && !Number.isFinite(value))
       throw new TypeError(`A query cannot contain \`${value}\`.`);
     if (typeof value === 'function') return functionOf(value as (...args: Term[]) => unknown);
+    if (value instanceof RegExp)
+      return /[ims]/.test(value.flags) ? `(?${value.flags.replace(/[^ims]/g, '')})${value.source}` : value.source;
+    if (value instanceof Date && Number.isNaN(value.getTime()))
+      throw new TypeError('A query cannot contain an invalid date.');
     if (value instanceof Date) return { $reql_type$: 'TIME', epoch_time: value.getTime() / 1000, timezone: '+00:00' };
-    if (Array.isArray(value)) return [MAKE_ARRAY, value.map(rawOf)];
+    if (Array.isArray(value)) return [MAKE_ARRAY, Array.from(value, rawOf)];
     if (value !== null && typeof value === 'object') {
       return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, rawOf(item)]));
     }

@@ -53,12 +53,11 @@ export const hasHistory = computed(
 async function load(): Promise<void> {
   const high = Date.now();
   await loadUndos();
-  const known =
-    recoveryWindow.value?.since ??
-    (loaded.value?.activity?.since ? Date.parse(loaded.value.activity.since) : undefined);
-  let found = await activityOf(known ?? high - 60 * MINUTE, high);
-  const since = found.activity?.since ? Date.parse(found.activity.since) : undefined;
-  if (known === undefined && since !== undefined) found = await activityOf(Math.max(since, high - 10 * YEAR), high);
+  // The server's own history may reach further back than the vaults, so only its report has the start.
+  const low = loaded.value?.low ?? recoveryWindow.value?.since ?? high - 60 * MINUTE;
+  let found = await activityOf(low, high);
+  const since = found.activity?.since ? Math.max(Date.parse(found.activity.since), high - 10 * YEAR) : low;
+  if (since !== low && since < high) found = await activityOf(since, high);
   loaded.value = found;
   try {
     sessionStorage.setItem(STORAGE_KEY, JSON.stringify(found));

@@ -97,15 +97,14 @@ document.addEventListener('visibilitychange', () => void poll());
 /** Whether the server cannot use a vault's location, so that its inventory is unknown or out of date. */
 export const isUnavailable = ({ state }: Vault): boolean => state === 'unavailable' || state === 'refused';
 
-/** The start of the recovery window and the smallest archive lag; null if no available vault has a base backup. */
+/** The start of the vaults' recovery window, and the vaults that continue it; null if none has a base backup. */
 export const recoveryWindow = computed(() => {
   const vaults = (serverStatus.value?.vaults ?? []).filter(
     vault => !isUnavailable(vault) && vault.inventory?.ranges.length,
   );
   if (!vaults.length) return null;
   const since = Math.min(...vaults.map(vault => vault.inventory!.ranges.at(-1)!.first_ms));
-  const gaps = vaults.filter(vault => vault.state === 'ok').map(vault => vault.gap ?? Infinity);
-  return { since, gap: Math.min(...gaps, Infinity) };
+  return { since, archiving: vaults.filter(vault => vault.state === 'ok' && vault.gap !== null) };
 });
 
 /** The latest log index that is known to be archived in a vault. */

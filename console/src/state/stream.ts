@@ -1,13 +1,13 @@
 // A hook that fetches a query's rows in batches, on demand.
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { QueryResponse } from '../reql/connection';
-import type { Term } from '../reql/terms';
+import type { Raw, Term } from '../reql/terms';
 import { browseOptions, viewOptions, connection, trackError } from './session';
 
 const BATCH = 200;
 
 /** Runs `make()` whenever `key` changes. The previous rows stay, with `isStale` set, until the new ones arrive. */
-export function useStream(make: () => Term, key: string) {
+export function useStream(make: () => Term, key: string, runOptions: Record<string, Raw> = {}) {
   const [{ rows, shownFor }, setShown] = useState<{ rows: unknown[]; shownFor: string }>({ rows: [], shownFor: key });
   const setRows = (change: (old: unknown[]) => unknown[]): void =>
     setShown(old => ({ ...old, rows: change(old.rows) }));
@@ -21,16 +21,19 @@ export function useStream(make: () => Term, key: string) {
     open.current.token = 0;
   };
   useEffect(() => {
-    const mine = (open.current = { token: 0, isFetching: false });
+    const mine: typeof open.current = (open.current = { token: 0, isFetching: true });
     setState({ isLoading: true, isOver: false });
     const options = { max_batch_rows: BATCH, first_batch_scaledown_factor: 1, ...viewOptions(), ...browseOptions() };
-    const start = async (): Promise<QueryResponse> => connection.start(make(), options); // async, so that a build error rejects
+    // Async, so that a build error rejects. With the token, a query can be stopped before its first response.
+    const start = async (): Promise<QueryResponse> =>
+      connection.start(make(), { ...options, ...runOptions }, undefined, token => (mine.token = token));
     start().then(
       response => {
         if (mine !== open.current) {
           if (response.isPartial) connection.stop(response.token).catch(() => undefined);
           return;
         }
+        mine.isFetching = false;
         mine.token = response.isPartial ? response.token : 0;
         setShown({ rows: response.isValue ? (response.items[0] as unknown[]) : response.items, shownFor: key });
         setState({ isLoading: false, isOver: !response.isPartial });

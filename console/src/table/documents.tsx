@@ -19,9 +19,13 @@ import { useStream } from '../state/stream';
 import { CellEditor } from './cell';
 import { ConditionRows } from './conditions';
 import { definitionOf, loadIndexes } from './index_status';
-import { type Conditions, filtered, isSorted, parseConditions } from './filter';
+import { type Conditions, filtered, isInIndexOrder, parseConditions, sorted } from './filter';
 
 const SAMPLE = 100; // rows sampled for field names
+
+const SORTED_ROWS = 1000; // by which a sorted list grows; the server holds only those that are requested
+const MAX_SORTED_EXPORT = 100_000; // the server's array limit, since it holds all rows of an export
+const ANY_TABLE_SIZE = { array_limit: Number.MAX_SAFE_INTEGER }; // the limit also counts the rows that a sort drops
 
 const TYPING_MS = 300; // the pause after which a filter is applied
 
@@ -58,7 +62,15 @@ export function Documents({
   onChanged: () => void;
 }) {
   const fields = useRef(new Set<string>()).current;
-  const { field, index, value: requested = '', order, doc, where } = Object.fromEntries(query.value);
+  const {
+    field,
+    index,
+    value: requested = '',
+    sort: column = field,
+    order,
+    doc,
+    where,
+  } = Object.fromEntries(query.value);
   const by = field === undefined ? { by: index ?? primaryKey, isIndex: true } : { by: field, isIndex: false };
   const isDown = order === 'down';
   const [value, setValue] = useState(requested);
@@ -82,15 +94,26 @@ export function Documents({
   const conditions = conditionsIn(editedWhere) ?? parseConditions(undefined);
   const setConditions = (next: Conditions): void => setEditedWhere(next.list.length ? JSON.stringify(next) : undefined);
   const source = r.db(db).table(table);
-  const filter = { ...by, text: requested, isDown, conditions: conditionsIn(where) };
+  const hasOrder = !by.isIndex || isInIndexOrder(requested);
+  const isByKey = column === primaryKey && hasOrder && (!by.isIndex || by.by === primaryKey);
+  const sort = isByKey ? undefined : column;
+  const filter = { ...by, text: requested, sort, isDown, conditions: conditionsIn(where) };
+  const listKey = JSON.stringify([db, table, filter]);
+  const [grown, setGrown] = useState({ listKey, limit: SORTED_ROWS });
+  const limit = grown.listKey === listKey ? grown.limit : SORTED_ROWS;
   const selection = (): Term => {
     if (!filter.conditions) throw new Error('The conditions in this URL are malformed.');
     return filtered(source, primaryKey, { ...filter, conditions: filter.conditions });
   };
-  const { rows, isStale, error, isLoading, isOver, more, put } = useStream(
-    selection,
-    JSON.stringify([db, table, filter, viewedTime.value, isLeaderless.value, round]),
+  const { rows, isStale, error, isLoading, put, ...stream } = useStream(
+    () => (sort === undefined ? selection() : sorted(selection(), primaryKey, filter).limit(limit)),
+    JSON.stringify([listKey, limit, viewedTime.value, isLeaderless.value, round]),
+    sort === undefined ? {} : ANY_TABLE_SIZE,
   );
+  const isAtLimit = sort !== undefined && stream.isOver && (isStale || rows.length === limit);
+  const isOver = stream.isOver && !isAtLimit;
+  const more = isAtLimit && !isStale ? () => setGrown({ listKey, limit: limit + SORTED_ROWS }) : stream.more;
+  const exportsInOrder = sort === undefined || (isOver ? rows.length : (known.rows ?? Infinity)) <= MAX_SORTED_EXPORT;
   for (const row of rows.slice(0, SAMPLE)) for (const name of Object.keys(row as Row)) fields.add(name);
   const indexes = [primaryKey, ...known.indexes];
   const statuses = useQuery(signal => loadIndexes(db, table, signal), [db, table, known.indexes, viewedTime.value]);
@@ -99,6 +122,7 @@ export function Documents({
   const coversField = (name: string): boolean => name === primaryKey || definitions.get(name) === name;
   const labelOf = (name: string): string =>
     coversField(name) || !definitions.has(name) ? name : `${name}: ${definitions.get(name)}`;
+  const sortedBy = column ?? (hasOrder && coversField(by.by) ? by.by : undefined);
   const [isDownloading, setDownloading] = useState(false);
   const changed = (): void => {
     setRound(old => old + 1);
@@ -127,7 +151,7 @@ export function Documents({
           value={`${by.isIndex ? 'index' : 'field'}:${by.by}`}
           onChange={event => {
             const [kind, ...name] = event.currentTarget.value.split(':');
-            setParams({ field: null, index: null, [kind!]: name.join(':') });
+            setParams({ field: null, index: null, sort: null, [kind!]: name.join(':') });
           }}
         >
           <optgroup label="Indexes">
@@ -157,10 +181,12 @@ export function Documents({
         <button
           class="button"
           onClick={() => setParams({ order: isDown ? null : 'down' })}
-          disabled={!isSorted(filter)}
+          disabled={column === undefined && !hasOrder}
+          title={`Sorted by ${column ?? by.by}`}
           aria-label={isDown ? 'Descending' : 'Ascending'}
         >
           {isDown ? '↓' : '↑'}
+          {column !== undefined && column !== by.by && ` ${column}`}
         </button>
         <button
           class="button"
@@ -220,14 +246,24 @@ export function Documents({
           primaryKey={primaryKey}
           isStale={isStale}
           onEnd={more}
+          sorting={{
+            column: sortedBy,
+            isDown,
+            onSort: name => setParams({ sort: name, order: name === sortedBy && !isDown ? 'down' : null }),
+          }}
           editing={viewedTime.value === null && permissions.canWrite ? editing : undefined}
           onOpen={row => setParams({ doc: JSON.stringify(keyOf(row)) })}
         />
       )}
       {isDownloading && (
-        <ExportDialog name={`${db}.${table}`} rows={selection} onClose={() => setDownloading(false)}>
+        <ExportDialog
+          name={`${db}.${table}`}
+          rows={() => (exportsInOrder ? sorted(selection(), primaryKey, filter) : selection())}
+          onClose={() => setDownloading(false)}
+        >
           <p>
-            Downloads all {requested || where ? 'matching ' : ''}documents of {db}.{table}.
+            Downloads all {requested || where ? 'matching ' : ''}documents of {db}.{table}
+            {exportsInOrder ? '' : ', unsorted'}.
           </p>
         </ExportDialog>
       )}

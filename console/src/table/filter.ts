@@ -31,6 +31,8 @@ export interface Filter {
   by: string;
   isIndex: boolean;
   text: string;
+  /** The field to sort by, which reads all matching documents. Without it, they come in the order of the index. */
+  sort: string | undefined;
   isDown: boolean;
   conditions: Conditions;
 }
@@ -73,9 +75,8 @@ function rangeOf(text: string): [string, string] | undefined {
   return found ? [found[1]!, found[2]!] : undefined;
 }
 
-/** Whether the documents are returned in index order. */
-export const isSorted = ({ isIndex, text }: Pick<Filter, 'isIndex' | 'text'>): boolean =>
-  !isIndex || text === '' || rangeOf(text) !== undefined;
+/** Whether a search returns the documents in the order of its index. */
+export const isInIndexOrder = (text: string): boolean => text === '' || rangeOf(text) !== undefined;
 
 const contains = (value: Term, text: string): Term =>
   value
@@ -103,23 +104,28 @@ function matches(row: Term, { field, operator, text }: Condition): Term {
   return r.or(...candidates.map(other => compare(value, operator, other))).default(false);
 }
 
-function searched(source: Term, primaryKey: string, { by, isIndex, text, isDown }: Filter): Term {
+function searched(source: Term, primaryKey: string, { by, isIndex, text, sort, isDown }: Filter): Term {
   const index = isIndex ? by : primaryKey;
-  const order = { index: isDown ? r.desc(index) : index };
+  const ordered = (rows: Term): Term =>
+    sort === undefined ? rows.orderBy({ index: isDown ? r.desc(index) : index }) : rows;
   const range = rangeOf(text);
-  if (text === '') return source.orderBy(order);
+  if (text === '') return ordered(source);
   if (isIndex) {
     if (!range) return source.getAll(...candidatesOf(text).filter(key => key !== null), { index });
     const [low, high] = [range[0] ? valueOf(range[0]) : r.minval, range[1] ? valueOf(range[1]) : r.maxval];
-    return source.between(low, high, { index, rightBound: 'closed' }).orderBy(order);
+    return ordered(source.between(low, high, { index, rightBound: 'closed' }));
   }
-  return source.orderBy(order).filter((row: Term): Term => {
+  return ordered(source).filter((row: Term): Term => {
     const value = row(by);
     if (!range) return contains(value, text);
     const [low, high] = range.map(valueOf);
     return r.and(range[0] ? value.ge(low) : true, range[1] ? value.le(high) : true);
   });
 }
+
+/** Sorts the result of `filtered`. Documents without the field come first, where an index would omit them. */
+export const sorted = (rows: Term, primaryKey: string, { sort, isDown }: Pick<Filter, 'sort' | 'isDown'>): Term =>
+  sort === undefined ? rows : rows.orderBy(...[sort, primaryKey].map(name => (isDown ? r.desc(name) : name)));
 
 /** Conditions that are still being typed are ignored. */
 export function filtered(source: Term, primaryKey: string, filter: Filter): Term {

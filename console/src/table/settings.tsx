@@ -12,6 +12,7 @@ import { go, href } from '../state/route';
 import { fetchNow, isPermissionError, write } from '../state/session';
 import { Expiry } from './expiry';
 import { WriteHook } from './hook';
+import { Schema } from './schema';
 
 /** The table, database and global grants that apply to a table. */
 function Grants({ db, table }: { db: string; table: string }) {
@@ -172,6 +173,7 @@ export function Settings({ db, table, onChanged }: { db: string; table: string; 
       <section class="card c6 stack">
         <WriteHook db={db} table={table} query={config.write_hook?.query} onChanged={loaded.reload} />
       </section>
+      <Schema db={db} table={table} schema={config.schema} onChanged={loaded.reload} />
       <Expiry db={db} table={table} indexes={config.indexes} expiry={config.expiry} onChanged={loaded.reload} />
       <Grants db={db} table={table} />
     </div>

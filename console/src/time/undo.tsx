@@ -35,6 +35,7 @@ function describeConflict({ table, field, before, after, now, holder }: FieldSam
         would have the same key as <RowLink table={table} value={holder} />
       </>
     );
+  if (field === '(schema)') return "would not match the table's schema";
   if (field === '') {
     if (now === undefined) return after === undefined ? 'was inserted and deleted again' : 'was deleted';
     return before === undefined ? 'was changed' : 'was inserted again';
@@ -120,7 +121,7 @@ function Conflicts({
               <span class="muted">
                 {plural(plan.in_conflict[field] ?? 0, 'row')}: {outcomeOf(field)}
               </span>
-              {onChoose && field !== '' && field !== '...' && !field.startsWith('(unique index ') && (
+              {onChoose && !['', '...', '(schema)'].includes(field) && !field.startsWith('(unique index ') && (
                 <span class="row wrap">
                   {choice(field, 'overwrite', 'Overwrite with the old value')}
                   {(choices.delta.includes(field) || of(field).some(isCounted)) &&

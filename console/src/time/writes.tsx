@@ -113,6 +113,11 @@ export function WritesPage() {
         </ul>
       )}
       {value && value.more > 0 && <p class="muted">{plural(value.more, 'earlier line')} not shown.</p>}
+      {!!value?.unknown_origin && (
+        <p class="muted">
+          {plural(value.unknown_origin, 'write')} of unknown origin not shown. Clear the user to see all.
+        </p>
+      )}
       {value && value.since !== null && (
         <p class="muted">The query history starts at {formatTime(msOf(value.since), true)}.</p>
       )}

@@ -1,0 +1,156 @@
+// Calls of the script's own functions, of ReQL terms, of `run` and of JavaScript's library.
+import type * as js from '@babel/types';
+import { Keywords, type Raw, isPlain, isTerm, letters } from '../../reql/terms';
+import { type Callable, STORE_ARGUMENTS, callBuiltin } from './builtins';
+import { type Context, Pending, type Steps } from './context';
+import {
+  SKIPPED,
+  bindList,
+  evaluate,
+  evaluateLink,
+  evaluateOrPending,
+  items,
+  keyOf,
+  property,
+  settle,
+} from './expressions';
+import { onlyPrints } from './parse';
+import { Scope } from './scope';
+import { Thrown, at, errorAt } from './source';
+import { hoistVariables, runBlock } from './statements';
+
+type Call = js.CallExpression | js.OptionalCallExpression;
+type FunctionNode = js.FunctionDeclaration | js.FunctionExpression | js.ArrowFunctionExpression;
+
+const RUN_OPTIONS = ['array_limit', 'at', 'atomic', 'durability', 'query_label', 'read_mode'];
+/** The `conn` of a script. */
+export const CONNECTION = Object.freeze({ close: () => undefined });
+
+const bodies = new WeakMap<object, (args: unknown[]) => Steps>();
+
+/** Returns a function that ReQL and the library can call too, though it cannot run a query for them. */
+export function closure(context: Context, node: FunctionNode, outer: Scope): Callable {
+  function* run(args: unknown[]): Steps {
+    context.countStep(node);
+    const scope = new Scope(outer);
+    if (node.type === 'FunctionExpression' && node.id) scope.declare(node.id.name, callback);
+    hoistVariables(node.body, scope);
+    yield* bindList(context, node.params, args, scope, 'let');
+    if (node.body.type !== 'BlockStatement') return yield* evaluateOrPending(context, node.body, scope);
+    return (yield* runBlock(context, node.body.body, scope))?.value;
+  }
+
+  function* body(args: unknown[]): Steps {
+    if (!node.async) return yield* run(args);
+    return new Pending(function* (isUsed) {
+      return yield* settle(context, node, yield* run(args), isUsed);
+    });
+  }
+
+  function callback(...args: unknown[]): unknown {
+    const { done, value } = body(args).next();
+    if (done && !(value instanceof Pending)) return value;
+    throw errorAt(node, 'A callback cannot run a query. In ReQL, return the query; in JavaScript, use `for (… of …)`.');
+  }
+
+  bodies.set(callback, body);
+  const length = node.params.findIndex(param => /^(AssignmentPattern|RestElement)$/.test(param.type));
+  return Object.defineProperty(callback, 'length', { value: length < 0 ? node.params.length : length });
+}
+
+function* apply(context: Context, node: js.Node, called: unknown, self: unknown, args: unknown[]): Steps {
+  if (typeof called !== 'function') throw errorAt(node, 'This is not a function.');
+  const body = bodies.get(called);
+  if (body) return yield* body(args);
+  if (isTerm(called) || called === context.r || called === context.log) return at(node, () => called(...args));
+  if (STORE_ARGUMENTS.has(called)) context.writes.store(args);
+  return at(node, () => callBuiltin(called as Callable, self, args));
+}
+
+/** Python's keyword arguments become one last item. */
+function* reqlArguments(context: Context, nodes: js.Node[], scope: Scope): Steps<unknown[]> {
+  const first = nodes.findIndex(node => node.type === 'AssignmentExpression');
+  if (first < 0) return yield* items(context, nodes, scope);
+  const positional = yield* items(context, nodes.slice(0, first), scope);
+  const keywords = new Keywords();
+  for (const node of nodes.slice(first)) {
+    if (node.type !== 'AssignmentExpression' || node.operator !== '=' || node.left.type !== 'Identifier')
+      throw errorAt(node, 'An argument cannot follow a keyword argument.');
+    if (keywords.values.has(node.left.name)) throw errorAt(node, `\`${node.left.name}\` is given twice.`);
+    keywords.values.set(node.left.name, yield* evaluate(context, node.right, scope));
+  }
+  return [...positional, keywords];
+}
+
+/** Whether the first argument of `run` names the connection of the program that the query was copied from. */
+function isForeignConnection(node: js.Node | undefined, scope: Scope): boolean {
+  if (node?.type === 'MemberExpression') return isForeignConnection(node.object, scope);
+  return node?.type === 'ThisExpression' || (node?.type === 'Identifier' && !scope.has(node.name));
+}
+
+function* runOptions(context: Context, node: Call, scope: Scope): Steps<Record<string, Raw>> {
+  const args = node.arguments.slice(isForeignConnection(node.arguments[0], scope) ? 1 : 0);
+  if (args.at(-1)?.type.endsWith('FunctionExpression') && onlyPrints(args.at(-1)!)) args.pop();
+  const options: Record<string, Raw> = {};
+  for (const value of yield* reqlArguments(context, args, scope)) {
+    if (value === CONNECTION) continue;
+    if (!(value instanceof Keywords || isPlain(value)))
+      throw errorAt(node, '`run` takes `conn` and options. In place of a callback, use `await`.');
+    for (const [key, item] of value instanceof Keywords ? value.values : Object.entries(value)) {
+      const name = RUN_OPTIONS.find(option => letters(option) === letters(key));
+      if (!name) throw errorAt(node, `Run options are not supported, other than ${RUN_OPTIONS.join(', ')}.`);
+      options[name] = at(node, () => context.r.expr(item).raw);
+    }
+  }
+  return options;
+}
+
+/** `promise.then(onResult, onError)`. */
+const then = (context: Context, node: Call, promise: Pending, [onResult, onError]: unknown[]): Pending =>
+  new Pending(function* (isUsed) {
+    let handler = onResult,
+      value;
+    try {
+      value = yield* promise.settle(isUsed || Boolean(onResult));
+    } catch (error) {
+      if (!onError || !(error instanceof Thrown)) throw error;
+      [handler, value] = [onError, error.value];
+    }
+    if (!handler) return value;
+    return yield* settle(context, node, yield* apply(context, node, handler, undefined, [value]), isUsed);
+  });
+
+export function* call(context: Context, node: Call, scope: Scope): Steps {
+  const { callee } = node;
+  const isSkipped = (link: { optional?: boolean | null }, value: unknown): boolean =>
+    value === SKIPPED || Boolean(link.optional && (value === null || value === undefined));
+  let self: unknown, called: unknown;
+  if (callee.type === 'MemberExpression' || callee.type === 'OptionalMemberExpression') {
+    const of = (self = yield* evaluateLink(context, callee.object, scope));
+    if (isSkipped(callee, of)) return SKIPPED;
+    const key = yield* keyOf(context, callee, scope);
+    if (of instanceof Pending && (key === 'then' || key === 'catch')) {
+      const handlers = yield* items(context, node.arguments, scope);
+      return then(context, node, of, key === 'then' ? handlers : [undefined, ...handlers]);
+    }
+    if (Array.isArray(of) && key === 'toArray' && !node.arguments.length) return of; // stands for a cursor
+    if (isTerm(of) && callee.computed) called = at(callee, () => of(key));
+    else if (isTerm(of) && key === 'run') {
+      const options = yield* runOptions(context, node, scope);
+      return new Pending(
+        isUsed => context.query(of, node, isUsed, options),
+        true,
+        Object.keys(options).length ? undefined : of,
+      );
+    } else {
+      const method = (called = property(context, callee, of, key));
+      if (typeof method !== 'function' && !node.optional) throw errorAt(callee, `\`${key}\` is not a function.`);
+      if (isTerm(of) || of === context.r) {
+        const args = yield* reqlArguments(context, node.arguments, scope);
+        return at(callee.property, () => (method as Callable)(...args));
+      }
+    }
+  } else called = yield* evaluateLink(context, callee, scope);
+  if (isSkipped(node, called)) return SKIPPED;
+  return yield* apply(context, node, called, self, yield* items(context, node.arguments, scope));
+}

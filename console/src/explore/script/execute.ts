@@ -1,0 +1,164 @@
+// Runs a script against the server. docs/console.md states the rules.
+//
+// The text is interpreted, because the Content Security Policy forbids `eval`, and because JavaScript itself cannot
+// refuse an operator on a term.
+import { count, decodePseudoType, isTime, msOf } from '../../format';
+import { type Connection, QueryError, type QueryResponse } from '../../reql/connection';
+import { type Raw, type Term, isPlain } from '../../reql/terms';
+import { Context, Pending, type Query, type Steps } from './context';
+import { parseScript } from './parse';
+import { planScript } from './plan';
+import { Positions, SourceError, Thrown, errorAt } from './source';
+import { runProgram } from './statements';
+import { raiseHiddenFailures, sequence } from './trees';
+
+const MAX_ROWS = 100_000; // of a result that the script uses
+
+export interface Host {
+  connection: Connection;
+  /** The page's run options. With `atomic`, the whole script is one transaction. */
+  options: Record<string, Raw>;
+  signal: AbortSignal;
+  /** A request is under way. label: such as "query 2 of 3"; empty if the script has one query. */
+  onRequest: (token: number, label: string) => void;
+  log: (...values: unknown[]) => void;
+}
+
+/** Converts a result as the drivers do. */
+function native(value: unknown): unknown {
+  if (isTime(value)) return new Date(Math.round(msOf(value)));
+  if (Array.isArray(value)) return value.map(native);
+  if (!isPlain(value)) return value;
+  if (value.$reql_type$ === 'GROUPED_DATA') return native(decodePseudoType(value));
+  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, native(item)]));
+}
+
+const pending = (work: () => Promise<unknown>): Pending =>
+  new Pending(function* () {
+    return yield work;
+  }, true);
+
+export class Execution {
+  /** The latest query, if it has a response. After a successful run, its stream is still open. */
+  last: { raw: Raw; response: QueryResponse; tookMs: number } | undefined;
+  readonly #positions = new Positions();
+  readonly #feeds = new Set<number>();
+  #started = 0;
+  #planned = 0; // 0 if the number of queries is unknown
+
+  constructor(readonly host: Host) {}
+
+  /** Throws SourceError if the script fails or is refused. */
+  async run(text: string, r: Term): Promise<void> {
+    const script = parseScript(text);
+    const { queries, obstacle } = planScript(
+      script,
+      r,
+      this.#positions,
+      this.host.options.atomic ? this.host.log : undefined,
+    );
+    for (const query of queries) this.#optionsOf(query);
+    try {
+      if (!this.host.options.atomic) {
+        this.#planned = obstacle ? 0 : queries.length;
+        await this.#drive(runProgram(new Context(script, r, this.#positions, this.host.log)));
+      } else if (obstacle) throw obstacle;
+      else if (queries.length) {
+        this.#planned = 1;
+        const [first] = queries as [Query];
+        const other = queries.find(query => JSON.stringify(query.options) !== JSON.stringify(first.options));
+        if (other) throw errorAt(other.node, 'With Atomic, all queries must have the same run options.');
+        await this.#send({ ...first, node: script.program }, sequence(queries.map(query => query.term.raw)));
+      }
+    } catch (error) {
+      if (this.last?.response.isPartial) this.#closeLast();
+      if (error instanceof SourceError && this.#started && this.#label) {
+        const isOfQuery = error instanceof Thrown && error.isOfQuery;
+        error.message = `${isOfQuery ? this.#label.replace('q', 'Q') : `After ${this.#label}`}: ${error.message}`;
+      }
+      throw error;
+    } finally {
+      for (const token of this.#feeds) this.#stop(token);
+    }
+  }
+
+  get #label(): string {
+    if (this.#planned < this.#started) return `query ${count(this.#started)}`;
+    return this.#planned > 1 ? `query ${count(this.#started)} of ${count(this.#planned)}` : '';
+  }
+
+  async #drive(steps: Steps<void>): Promise<void> {
+    for (let step = steps.next(); !step.done;) {
+      step = await (typeof step.value === 'function' ? step.value() : this.#send(step.value)).then(
+        result => steps.next(result),
+        error => steps.throw(error),
+      );
+    }
+  }
+
+  #optionsOf({ options, node }: Query): Record<string, Raw> {
+    for (const [name, value] of Object.entries(this.host.options))
+      if (name in options && options[name] !== value)
+        throw errorAt(node, `The run option \`${name}\` contradicts the setting below the editor.`);
+    return { ...options, ...this.host.options };
+  }
+
+  async #send(query: Query, written = query.term.raw): Promise<unknown> {
+    const { connection, signal, onRequest } = this.host;
+    signal.throwIfAborted();
+    const options = this.#optionsOf(query);
+    const raw = options.atomic ? written : raiseHiddenFailures(written);
+    this.#closeLast();
+    this.#started += 1;
+    const began = performance.now();
+    try {
+      const response = await connection.start({ raw }, options, undefined, token => onRequest(token, this.#label));
+      const isFeedOfScript = query.isUsed && response.isFeed;
+      if (isFeedOfScript) this.#feeds.add(response.token);
+      else this.last = { raw, response, tookMs: performance.now() - began };
+      signal.throwIfAborted();
+      if (isFeedOfScript) return this.#feed(response);
+      if (!query.isUsed) return response.items;
+      while (response.isPartial && response.items.length <= MAX_ROWS) await this.#readBatch(response);
+      if (response.items.length > MAX_ROWS)
+        throw errorAt(query.node, `A script can use up to ${count(MAX_ROWS)} rows of a result. Add .limit(…).`);
+      return native(response.isValue ? response.items[0] : response.items);
+    } catch (error) {
+      signal.throwIfAborted();
+      if (!(error instanceof QueryError)) throw error;
+      this.#closeLast();
+      const [from, to] = this.#positions.locate(raw, error.path) ?? [query.node.start!, query.node.end!];
+      throw Thrown.ofQuery(error.message, from, to);
+    }
+  }
+
+  async #readBatch(response: QueryResponse): Promise<void> {
+    const batch = await this.host.connection.next(response.token);
+    this.host.signal.throwIfAborted();
+    for (const item of batch.items) response.items.push(item);
+    response.isPartial = batch.isPartial;
+  }
+
+  #feed(response: QueryResponse): object {
+    const next = async (): Promise<unknown> => {
+      this.host.onRequest(response.token, this.#label);
+      while (!response.items.length && response.isPartial) await this.#readBatch(response);
+      if (!response.items.length) throw new Error('The changefeed has ended.');
+      return native(response.items.shift());
+    };
+    const close = async (): Promise<void> => {
+      response.isPartial = false;
+      if (this.#feeds.delete(response.token)) this.#stop(response.token);
+    };
+    return { next: () => pending(next), close: () => pending(close) };
+  }
+
+  #closeLast(): void {
+    if (this.last?.response.isPartial) this.#stop(this.last.response.token);
+    this.last = undefined;
+  }
+
+  #stop(token: number): void {
+    this.host.connection.stop(token).catch(() => undefined); // it may have ended already
+  }
+}

@@ -1,0 +1,144 @@
+// Parses a script whole, and refuses unsupported syntax and unknown names before any of it runs.
+import { parse } from '@babel/parser';
+import type { Node, Program } from '@babel/types';
+import { GLOBALS } from './builtins';
+import { SourceError, errorAt } from './source';
+
+export interface ParsedScript {
+  program: Program;
+  /** The variables that are read, other than to print them. */
+  usedNames: Set<string>;
+  /** The variables that an `if` decides to run as queries. */
+  optionalNames: Set<string>;
+}
+
+const SUPPORTED = new RegExp(
+  `^(${[
+    'Program|Identifier|VariableDeclarator|CatchClause|ObjectProperty|(Spread|Rest|Template)Element',
+    '(Expression|Block|Empty|If|For|ForOf|ForIn|While|DoWhile|Break|Continue|Return|Throw|Try)Statement',
+    '(Variable|Function|Import|TSInterface|TSTypeAlias)Declaration',
+    '(Numeric|String|Boolean|Null|RegExp|Template)Literal',
+    '(Array|Object|Assignment)Pattern',
+    '(Array|Object|(Arrow)?Function|(Optional)?(Call|Member)|New|Await|TS(As|NonNull|Satisfies))Expression',
+    '(Unary|Update|Binary|Logical|Conditional|Assignment)Expression',
+  ].join('|')})$`,
+);
+const UNSUPPORTED = 'Explore does not support this JavaScript syntax.';
+const REMEDIES = new Map([
+  ['SequenceExpression', 'Write […] for an array, or `;` between queries.'],
+  ['LabeledStatement', 'Labels are not supported. Write r.expr({…}) for an object.'],
+]);
+const NOT_CODE = /^(typeAnnotation|typeParameters|typeArguments|returnType|directives)$/;
+const CONNECTION = /^(this\.|self\.)?\w+$/;
+
+/** The name in `a.name(…)`. */
+export function methodOf(node: Node): string | undefined {
+  if (node.type !== 'CallExpression' || node.callee.type !== 'MemberExpression' || node.callee.computed) return;
+  return node.callee.property.type === 'Identifier' ? node.callee.property.name : undefined;
+}
+
+const receiverOf = (node: Node): string | undefined =>
+  node.type === 'CallExpression' && node.callee.type === 'MemberExpression' && node.callee.object.type === 'Identifier'
+    ? node.callee.object.name
+    : undefined;
+
+/** The subnodes that are code: neither types nor the names of properties. */
+export function children(node: Node): Node[] {
+  if (/^(Import|TS\w+)Declaration$/.test(node.type)) return [];
+  const isNamed = 'computed' in node && !node.computed;
+  return Object.entries(node)
+    .filter(([key]) => !NOT_CODE.test(key) && !(isNamed && (key === 'key' || key === 'property')))
+    .flatMap(([, value]) => value as Node)
+    .filter(value => typeof value?.type === 'string');
+}
+
+/** The identifiers that a declaration, a function, an assignment or a pattern binds. */
+export function bindings(node: Node | null | undefined): (Node & { type: 'Identifier' })[] {
+  switch (node?.type) {
+    case 'Identifier':
+      return [node];
+    case 'VariableDeclarator':
+      return bindings(node.id);
+    case 'AssignmentPattern':
+    case 'AssignmentExpression':
+    case 'ForOfStatement':
+    case 'ForInStatement':
+      return bindings(node.left);
+    case 'ObjectPattern':
+      return node.properties.flatMap(one => bindings(one.type === 'RestElement' ? one : one.value));
+    case 'CatchClause':
+      return bindings(node.param);
+    case 'FunctionDeclaration':
+    case 'FunctionExpression':
+    case 'ArrowFunctionExpression':
+      return children(node).flatMap(one => (one === node.body ? [] : bindings(one)));
+    case 'VariableDeclaration':
+    case 'ArrayPattern':
+    case 'RestElement':
+      return children(node).flatMap(bindings);
+    default:
+      return [];
+  }
+}
+
+/** Whether a callback of `run` only prints the result, which Explore shows anyway. */
+export function onlyPrints(node: Node): boolean {
+  const isPrinting = /^(console|JSON)$/.test(receiverOf(node) ?? '') || /^(toArray|each)$/.test(methodOf(node) ?? '');
+  return (isPrinting || !/(Call|Assignment|Update)Expression$/.test(node.type)) && children(node).every(onlyPrints);
+}
+
+function parseProgram(text: string): Program {
+  try {
+    return parse(text, { sourceType: 'module', plugins: ['typescript'], attachComment: false }).program;
+  } catch (error) {
+    if (!(error instanceof SyntaxError)) throw error;
+    const from = Math.max(0, Math.min((error as { pos?: number }).pos ?? 0, text.length - 1));
+    const reason = /\blambda\s*$/.test(text.slice(0, from))
+      ? 'Write `row => …` in place of `lambda row: …`'
+      : error.message.replace(/\.? \(\d+:\d+\)$/, '');
+    throw new SourceError(`Syntax error. ${reason}.`, from, from + 1);
+  }
+}
+
+/** Throws SourceError. */
+export function parseScript(text: string): ParsedScript {
+  const script = { program: parseProgram(text), usedNames: new Set<string>(), optionalNames: new Set<string>() };
+  const declared = new Set(['r', 'conn', 'console', ...GLOBALS.keys()]);
+  const targets = new Set<Node>();
+  const references = new Map<string, Node>();
+
+  function visit(node: Node, parent: Node, isPrinted: boolean, isInIf: boolean): void {
+    if (!SUPPORTED.test(node.type) || ('generator' in node && node.generator))
+      throw errorAt(node, REMEDIES.get(node.type) ?? UNSUPPORTED);
+    if (node.type === 'ImportDeclaration' && !/^rethinkdb(-ts|dash)?$/.test(node.source.value))
+      throw errorAt(node, 'Explore cannot import modules.');
+    if (receiverOf(node) === 'r' && methodOf(node)?.startsWith('connect'))
+      throw errorAt(node, 'Remove this statement: `conn` is connected to this server, and to the database below.');
+    if (node.type === 'Identifier') {
+      if (targets.has(node)) return;
+      if (!references.has(node.name)) references.set(node.name, node);
+      if (!isPrinted) script.usedNames.add(node.name);
+      if (isInIf && /^(ExpressionStatement|AwaitExpression)$/.test(parent.type)) script.optionalNames.add(node.name);
+      return;
+    }
+    for (const target of bindings(node)) {
+      targets.add(target);
+      declared.add(target.name);
+    }
+    let parts = children(node);
+    if (node.type === 'CallExpression') isPrinted = receiverOf(node) === 'console';
+    if (node.type === 'AwaitExpression') isPrinted = false;
+    if (node.type === 'CallExpression' && methodOf(node) === 'run') {
+      if (isInIf) script.optionalNames.add(receiverOf(node) ?? '');
+      const [first] = node.arguments; // a pasted query may call its connection anything
+      parts = parts.filter(part => part !== first || !CONNECTION.test(text.slice(part.start!, part.end!)));
+    }
+    for (const part of parts) visit(part, node, isPrinted, isInIf || node.type === 'IfStatement');
+  }
+
+  visit(script.program, script.program, false, false);
+  for (const [name, node] of references)
+    if (!declared.has(name))
+      throw errorAt(node, `\`${name}\` is not defined${name in globalThis ? ' in Explore' : ''}.`);
+  return script;
+}

@@ -1,0 +1,77 @@
+// Inspects and rewrites queries in the wire format.
+import { type Raw, isPlain } from '../../reql/terms';
+
+type Call = [number, Raw[], Record<string, Raw>?];
+
+const MAKE_ARRAY = 2,
+  VAR = 10,
+  ERROR = 12,
+  IMPLICIT_VAR = 13,
+  GET_FIELD = 31,
+  HAS_FIELDS = 32,
+  PLUCK = 33,
+  FUNCALL = 64,
+  BRANCH = 65,
+  FOR_EACH = 68,
+  FUNC = 69,
+  DEFAULT = 92,
+  CHANGES = 152,
+  BRACKET = 170;
+const ROW_WRITES = Object.values({ update: 53, delete: 54, replace: 55, insert: 56, forEach: FOR_EACH });
+const OTHER_WRITES = Object.values({
+  ...{ dbCreate: 57, dbDrop: 58, tableCreate: 60, tableDrop: 61, indexCreate: 75, indexDrop: 76, indexRename: 156 },
+  ...{ sync: 138, reconfigure: 176, rebalance: 179, grant: 188, setWriteHook: 189 },
+});
+export const ERROR_FIELDS: unknown[] = ['errors', 'first_error'];
+
+const RESULT = [VAR, [0]]; // the query builder counts its variables from 1
+const FIRST_ERROR = [RESULT, 'first_error'];
+const OR_RAISE = [BRANCH, [[HAS_FIELDS, FIRST_ERROR], [ERROR, [[BRACKET, FIRST_ERROR]]], RESULT]];
+const RAISE_FIRST_ERROR = [FUNC, [[MAKE_ARRAY, [0]], OR_RAISE]];
+
+const is = (raw: Raw, ...kinds: number[]): boolean => Array.isArray(raw) && kinds.includes(raw[0]);
+const argument = (raw: Raw, position: number): Raw => (raw as Call)[1][position];
+export const isWrite = (raw: Raw): boolean => is(raw, ...ROW_WRITES, ...OTHER_WRITES);
+export const isFunction = (raw: Raw): boolean => is(raw, FUNC);
+
+export function isLiveQuery(raw: Raw): boolean {
+  const options = is(raw, CHANGES) ? (raw as Call)[2] : undefined;
+  return options?.live === true || options?.squash === 'live';
+}
+
+export function subterms(raw: Raw, found: Call[] = []): Call[] {
+  if (Array.isArray(raw)) found.push(raw as Call);
+  for (const part of Array.isArray(raw) ? [...raw[1], raw[2]] : isPlain(raw) ? Object.values(raw) : [])
+    subterms(part, found);
+  return found;
+}
+
+/** One query that runs several in order, and returns the result of the last. Unlike `do`, `branch` can return a stream. */
+export const sequence = (queries: Raw[]): Raw =>
+  queries.length === 1 ? queries[0] : [BRANCH, [[MAKE_ARRAY, queries.slice(0, -1)], queries.at(-1), null]];
+
+/** Makes a write raise its first error if the query neither returns nor examines its result, as in `insert(…).do(…)`. */
+export function raiseHiddenFailures(query: Raw): Raw {
+  const readsErrors = (term: Call): boolean =>
+    is(term, BRACKET, GET_FIELD, PLUCK, HAS_FIELDS) && term[1].some(name => ERROR_FIELDS.includes(name));
+  return subterms(query).some(readsErrors) ? query : guard(query, true);
+}
+
+/** isSeen: the term's value reaches the client whole. An unchanged term keeps its identity, and so its position. */
+function guard(raw: Raw, isSeen: boolean): Raw {
+  if (!subterms(raw).some(term => is(term, ...ROW_WRITES))) return raw;
+  if (isPlain(raw)) return Object.fromEntries(Object.entries(raw).map(([name, item]) => [name, guard(item, isSeen)]));
+  if (is(raw, ...ROW_WRITES) && !isSeen) return [FUNCALL, [RAISE_FIRST_ERROR, guard(raw, true)]];
+  const [kind, args, ...options] = raw as Call;
+  const guarded = args.map((arg, position) => {
+    if (kind === BRANCH) return position % 2 === 0 && position < args.length - 1 ? arg : guard(arg, isSeen);
+    if (kind === FUNCALL && position > 0) return branchesOnParameter(args[0]) ? arg : guard(arg, false);
+    return guard(arg, isSeen && (is(raw, MAKE_ARRAY, FUNC, FUNCALL, DEFAULT) || (kind === FOR_EACH && position === 1)));
+  });
+  return guarded.every((arg, position) => arg === args[position]) ? raw : [kind, guarded, ...options];
+}
+
+const branchesOnParameter = (raw: Raw): boolean =>
+  isFunction(raw) &&
+  is(argument(raw, 1), BRANCH) &&
+  subterms(argument(argument(raw, 1), 0)).some(term => is(term, VAR, IMPLICIT_VAR));

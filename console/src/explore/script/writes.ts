@@ -1,0 +1,106 @@
+// Tracks each write of a script, from its construction to its result.
+//
+// Invariant: no write is sent while an earlier one is known to be discarded, or has an unhandled failure.
+import type { Node } from '@babel/types';
+import { plural } from '../../format';
+import { type Raw, isPlain, isTerm } from '../../reql/terms';
+import { termsIn } from './builtins';
+import type { ParsedScript } from './parse';
+import { Thrown, errorAt } from './source';
+import { ERROR_FIELDS, isWrite, subterms } from './trees';
+
+type WriteResult = Record<string, unknown>;
+
+function failuresIn(result: unknown): WriteResult[] {
+  if (isPlain(result) && 'errors' in result && 'inserted' in result)
+    return result.errors && 'first_error' in result ? [result] : [];
+  return isPlain(result) || Array.isArray(result) ? Object.values(result).flatMap(failuresIn) : [];
+}
+
+const describe = (failure: WriteResult): string =>
+  `${plural(failure.errors as number, 'write')} failed. The first error: ${failure.first_error}`;
+
+export class WriteTracker {
+  /** The writes that no variable holds, with the depth of the statement that has to use them. */
+  readonly #loose = new Map<Raw, number>();
+  readonly #unsent = new Map<Raw, Node>();
+  readonly #known = new WeakSet<object>();
+  readonly #sent = new WeakSet<object>();
+  readonly #failures = new Map<unknown, Node>();
+  #depth = 0;
+
+  constructor(readonly script: ParsedScript) {}
+
+  /** Registers the result of a call, if it is a new write. */
+  add(value: unknown, node: Node): void {
+    if (!isTerm(value) || !isWrite(value.raw) || this.#known.has(value.raw as object)) return;
+    this.#known.add(value.raw as object);
+    this.#unsent.set(value.raw, node);
+    this.#loose.set(value.raw, this.#depth);
+  }
+
+  /** Records that a variable or, without `name`, an array or an object holds the writes in `value`. */
+  store(value: unknown, name?: string): void {
+    const isOptional = name !== undefined && this.script.optionalNames.has(name);
+    if (!(isOptional ? this.#unsent : this.#loose).size) return;
+    if (name !== undefined && !this.script.usedNames.has(name)) return;
+    for (const write of termsIn(value).flatMap(term => subterms(term.raw))) {
+      this.#loose.delete(write);
+      if (isOptional) this.#unsent.delete(write);
+    }
+  }
+
+  /** Runs a statement, which has to run or store each write that it builds. */
+  *within<Request>(statement: Generator<Request, void>): Generator<Request, void> {
+    const depth = ++this.#depth;
+    try {
+      yield* statement;
+    } finally {
+      this.#depth -= 1;
+    }
+    for (const [write, own] of this.#loose) if (own >= depth) this.#refuse(write);
+  }
+
+  hasRun(value: unknown): boolean {
+    return isTerm(value) && this.#sent.has(value.raw as object);
+  }
+
+  /** Precedes each query. Returns whether it writes. */
+  send(query: Raw): boolean {
+    const writes = subterms(query).filter(isWrite);
+    if (!writes.length) return false;
+    this.#checkFailures();
+    this.#sent.add(query as object);
+    for (const write of writes) {
+      this.#loose.delete(write);
+      this.#unsent.delete(write);
+    }
+    return true;
+  }
+
+  /** Receives the result of a query that writes. Unless the script uses it, a failure is an exception. */
+  receive(result: unknown, node: Node, isUsed: boolean): void {
+    for (const failure of failuresIn(result)) {
+      if (!isUsed) throw Thrown.ofQuery(describe(failure), node.start!, node.end!);
+      this.#failures.set(failure, node);
+    }
+  }
+
+  /** Records that the script has read a property, which may handle a failure. */
+  read(object: unknown, name: string): void {
+    if (ERROR_FIELDS.includes(name)) this.#failures.delete(object);
+  }
+
+  finish(): void {
+    this.#checkFailures();
+    for (const write of this.#unsent.keys()) this.#refuse(write);
+  }
+
+  #checkFailures(): void {
+    for (const [failure, node] of this.#failures) throw errorAt(node, describe(failure as WriteResult));
+  }
+
+  #refuse(write: Raw): never {
+    throw errorAt(this.#unsent.get(write)!, 'This write would not run. Make it a statement of its own, or await it.');
+  }
+}
