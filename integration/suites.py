@@ -49,7 +49,11 @@ def _has(*programs):
 
 
 REQUIREMENTS = (
-    ("npm and its registry", _has_npm, ("test_cutover_apps.py*", "test_drivers_js.py*", "test_install.py*azure]")),
+    (
+        "npm and its registry",
+        _has_npm,
+        ("test_console_scripts.py*node", "test_cutover_apps.py*", "test_drivers_js.py*", "test_install.py*azure]"),
+    ),
     ("a C compiler, to give servers their own clocks", _has("cc"), ("test_*clocks.py*",)),
     (
         "a RethinkDB server, named by the environment variable RETHINKDB",
