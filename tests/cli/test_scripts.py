@@ -1,3 +1,5 @@
+"""Which terms a script tracks as writes, and when the prompt accepts an input."""
+
 import pytest
 
 import rewinddb.reql.terms  # noqa: F401 (registers the terms)

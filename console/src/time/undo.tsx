@@ -112,7 +112,7 @@ function Conflicts({
           </button>
         )}
       </header>
-      <p class="muted">These values were changed again after the query.</p>
+      <p class="muted">These values were changed again after the query, or would violate a constraint.</p>
       <ul class="list conflicts">
         {fields.map(field => (
           <li key={field}>

@@ -1,3 +1,5 @@
+"""The disks below a path, with a simulated mount table and block devices."""
+
 from pathlib import Path
 from types import SimpleNamespace
 
