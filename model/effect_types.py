@@ -16,7 +16,7 @@ from typing import Annotated, Any, ClassVar, Final, Self, cast, dataclass_transf
 
 from rewinddb.model.errors import Corrupt
 
-Effect = tuple[Any, ...]
+Effect = tuple[object, ...]
 """Any effect, named or not. Its items have no types, so that the type checker refuses their use by position."""
 
 RawEffect = tuple[Any, ...]
@@ -63,7 +63,8 @@ class NamedEffect(tuple[object, ...]):
 
     def __init_subclass__(cls, kind: Kind | None = None) -> None:
         for name, annotation in cls.__annotations__.items():
-            choices = [dict] if get_origin(annotation) is dict else get_args(annotation) or [annotation]
+            origin: object = get_origin(annotation)
+            choices = [dict] if origin is dict else get_args(annotation) or [annotation]
             cls.item_types += (tuple(get_origin(choice) or choice for choice in choices),)
             setattr(cls, name, property(itemgetter(len(cls.item_types))))
             setattr(cls, "__match_args__", (*getattr(cls, "__match_args__", ()), name))  # noqa: B010

@@ -32,11 +32,11 @@ from rewinddb.model.effect import (
     PUT_ROW,
     PUT_ROWS,
     Effect,
-    Kind,
     decode_stored,
     expand_packed,
     packed_contents,
 )
+from rewinddb.model.effect_types import CreateIndex, CreateTable, DropDatabase, DropIndex, DropTable, RawEffect, named
 from rewinddb.model.errors import Corrupt, Overloaded, Unfinished
 from rewinddb.model.index_function import IndexFunction, lists_omitted_rows
 from rewinddb.os_calls import monotonic_seconds
@@ -106,7 +106,7 @@ class _LargeEntry:
 
     log_index: int
     time_ms: int
-    effects: list[Effect]
+    effects: list[RawEffect]
     staged: int = 0
     changes: list[AppliedChange] = field(default_factory=list)
 
@@ -293,7 +293,9 @@ class Machine:
         self._seal(entry.log_index)
         self._write_parts()
 
-    def _stage_effects(self, log_index: int, time_ms: int, effects: list[Effect], changes: list[AppliedChange]) -> None:
+    def _stage_effects(
+        self, log_index: int, time_ms: int, effects: list[RawEffect], changes: list[AppliedChange]
+    ) -> None:
         """Stages effects of one entry, and adds those of watched tables to `changes`."""
         between_steps = self.between_steps
         rows, ranges = self._staged.rows, self._staged.ranges
@@ -351,7 +353,7 @@ class Machine:
                 self._seal(log_index - 1)
                 rows, ranges = self._staged.rows, self._staged.ranges
 
-    def _put_new_rows(self, log_index: int, effect: Effect) -> bool:
+    def _put_new_rows(self, log_index: int, effect: RawEffect) -> bool:
         """Fast path for packed rows that replace nothing and have no index or watcher. False if it does not apply."""
         table_id = effect[1]
         table = self._tables.get(table_id)
@@ -389,7 +391,7 @@ class Machine:
                 return False
         return not self.engine.scan_chunk(first, last + b"\0", 1)[0]
 
-    def _prefetch(self, effects: list[Effect]) -> dict[bytes, bytes | None]:
+    def _prefetch(self, effects: list[RawEffect]) -> dict[bytes, bytes | None]:
         """Prefetches the unstaged rows that a large entry replaces. Three times faster if they are absent."""
         tables, staged = self._tables, self._staged.rows
         found = (effect for effect in effects if effect[0] in (PUT_ROW, DELETE_ROW) and effect[1] in tables)
@@ -493,21 +495,20 @@ class Machine:
             self.before_catalog(log_index, time_ms, effect)
         if catalog_documents.is_obsolete(self.catalog, effect):
             return
-        kind = effect[0]
-        dropped: list[int] = []
-        if kind == Kind.DROP_TABLE:
-            dropped = [effect[1]]
-        elif kind == Kind.DROP_DATABASE:
-            dropped = [table.table_id for table in self.catalog.databases_by_uuid[effect[1]].tables.values()]
-        for table_id in dropped:
-            self._drop_table(table_id)
-        if kind == Kind.DROP_INDEX:
-            self._drop_sindex(effect[1], effect[2])
+        match named(effect):
+            case DropTable(table_id):
+                self._drop_table(table_id)
+            case DropDatabase(uuid):
+                for table in self.catalog.databases_by_uuid[uuid].tables.values():
+                    self._drop_table(table.table_id)
+            case DropIndex(table_id, index_id):
+                self._drop_sindex(table_id, index_id)
         self.catalog.apply(effect)
-        if kind == Kind.CREATE_TABLE:
-            self._tables[effect[1]] = IndexedTable(effect[1])
-        elif kind == Kind.CREATE_INDEX:
-            self._add_sindex(effect[1], effect[2], None)
+        match named(effect):
+            case CreateTable(table_id):
+                self._tables[table_id] = IndexedTable(table_id)
+            case CreateIndex(table_id, index_id):
+                self._add_sindex(table_id, index_id, None)
         catalog_documents.save_changed(self._staged, self.catalog, effect)
         if self.on_catalog is not None:
             self._events.append((log_index, partial(self._report_catalog, effect)))

@@ -24,7 +24,8 @@ from rewinddb.backup.vaults.restorable import (
 from rewinddb.backup.vaults.vault_contents import IMAGES, finished_name, manifest_name
 from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import DatabaseEffect, TableEffect, named
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.suggestions import did_you_mean
@@ -58,12 +59,12 @@ def selected_catalog(catalog: Catalog, tables: Sequence[Table], everything: bool
     databases = {table.database for table in tables}
     kept = []
     for effect in effects:
-        kind = effect[0]
-        if kind == Kind.CREATE_DATABASE:
-            if effect[1] in databases:
-                kept.append(effect)
-        elif kind == Kind.PUT_SYSTEM or effect[1] in ids:
-            kept.append(effect)
+        match named(effect):
+            case DatabaseEffect(uuid) if uuid not in databases:
+                continue
+            case TableEffect(table_id) if table_id not in ids:
+                continue
+        kept.append(effect)
     return kept
 
 

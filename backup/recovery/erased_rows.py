@@ -18,15 +18,12 @@ from rewinddb.backup.recovery.log_entries import LogEntry
 from rewinddb.backup.vaults.manifest import ImageManifest, TableImage
 from rewinddb.model.catalog import Table
 from rewinddb.model.effect import (
-    DELETE_ROW,
-    PUT_ROW,
-    PUT_ROWS,
     Effect,
-    Kind,
     decode_stored,
     encode,
     packed_contents,
 )
+from rewinddb.model.effect_types import DeleteRow, PutRows, PutSystem, SingleRowEffect, named
 from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, Erasure, ErasureList
 from rewinddb.model.errors import Corrupt, UnfitArchive
 from rewinddb.model.packed_rows import pack_rows
@@ -56,14 +53,14 @@ def hide_in_entries(erased: ErasureList, entries: Iterable[LogEntry]) -> Iterato
 
 
 def _hide_in_effect(erased: ErasureList, log_index: int, effect: Effect) -> Effect:
-    kind, table_id = effect[0], effect[1]
-    if kind in (PUT_ROW, DELETE_ROW) and erased.hides(table_id, effect[2], log_index):
-        return (DELETE_ROW, table_id, HIDDEN_KEY, *effect[4 if kind == PUT_ROW else 3 :])
-    if kind == PUT_ROWS and erased.affects(table_id, log_index):
-        keys, rows = packed_contents(effect)
-        kept = [at for at, key in enumerate(keys) if not erased.hides(table_id, key, log_index)]
-        if len(kept) < len(keys):
-            return (PUT_ROWS, table_id, pack_rows([keys[at] for at in kept], [rows[at] for at in kept]))
+    match named(effect):
+        case SingleRowEffect(table_id, key) as write if erased.hides(table_id, key, log_index):
+            return (*DeleteRow(table_id, HIDDEN_KEY), *write.extra_items)
+        case PutRows(table_id) if erased.affects(table_id, log_index):
+            keys, rows = packed_contents(effect)
+            kept = [at for at, key in enumerate(keys) if not erased.hides(table_id, key, log_index)]
+            if len(kept) < len(keys):
+                return PutRows(table_id, pack_rows([keys[at] for at in kept], [rows[at] for at in kept]))
     return effect
 
 
@@ -72,8 +69,8 @@ def logged_erasures(entries: Iterable[LogEntry]) -> Iterator[Erasure]:
     collection = ERASURE_LIST.name.encode()
     for _, _, _, payload in entries:
         for effect in decode_stored(payload).effects if collection in payload else ():
-            if effect[0] == Kind.PUT_SYSTEM and effect[1] == ERASURE_LIST.name:
-                yield ERASURE_LIST.decode(effect[3])
+            if (put := PutSystem.of(effect)) and put.collection == ERASURE_LIST.name:
+                yield ERASURE_LIST.decode(put.document)
 
 
 def hide_in_rows(erased: ErasureList, image: ImageManifest, rows: ImageRows) -> ImageRows:
@@ -173,5 +170,5 @@ def _delete_rows(engine: RocksEngine, rows: Iterable[tuple[int, bytes]], has_ind
         from rewinddb.reql.index_functions import index_function
 
         machine.index_function = index_function
-    machine.apply([(log_index, encode([(DELETE_ROW, *row) for row in rows], 0))])
+    machine.apply([(log_index, encode([DeleteRow(*row) for row in rows], 0))])
     machine.flush()

@@ -23,7 +23,8 @@ from rewinddb.backup.recovery.sources import RestoreSource
 from rewinddb.backup.recovery.target_scan import TargetScan, narrow_plan
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Index, Table
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, decode_stored
+from rewinddb.model.effect import Effect, decode_stored
+from rewinddb.model.effect_types import RawEffect, RowEffect, SingleRowEffect
 from rewinddb.model.errors import Overloaded, ReqlError, UnfitArchive
 from rewinddb.model.index_function import IndexFunction
 from rewinddb.model.keys import primary_key_bytes
@@ -195,8 +196,8 @@ class LogReplay:
             effects = decode_stored(payload).effects if payload else []
             if self._table_ids is not None:
                 effects = [effect for effect in effects if self._is_selected(effect)]
-            if all(effect[0] == PUT_ROW or effect[0] == DELETE_ROW for effect in effects):
-                for effect in effects:
+            if all(map(SingleRowEffect.includes, effects)):
+                for effect in cast("list[RawEffect]", effects):
                     self._rows[effect[1], effect[2]] = effect
                 self._bytes += len(payload)
             else:
@@ -208,9 +209,9 @@ class LogReplay:
                 self._apply_merged()
         self._apply_merged()
 
-    def _is_selected(self, effect: Effect) -> bool:
+    def _is_selected(self, effect: RawEffect) -> bool:
         assert self._table_ids is not None
-        return effect[1] in self._table_ids if effect[0] in (PUT_ROW, DELETE_ROW, PUT_ROWS) else not self._only_rows
+        return effect[1] in self._table_ids if effect[0] in RowEffect.kinds else not self._only_rows
 
     def _apply_merged(self) -> None:
         rows, self._rows, self._bytes = self._rows, {}, 0

@@ -54,7 +54,8 @@ from rewinddb.backup.vaults.vault_contents import (
     wrong_entries_name,
 )
 from rewinddb.backup.vaults.writable import WritableVault
-from rewinddb.model.effect import Effect, Kind, decode_stored
+from rewinddb.model.effect import Effect, decode_stored
+from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError, SyncFailed, UnfitArchive
 from rewinddb.model.formatting import format_size, plural
@@ -219,7 +220,7 @@ def _check_erasures(vault: Vault, contents: VaultContents, report: VerifyReport,
 
 
 def _erasures_in(effects: Iterable[Effect]) -> set[str]:
-    return {effect[2] for effect in effects if effect[0] == Kind.PUT_SYSTEM and effect[1] == ERASURE_LIST.name}
+    return {put.key for put in PutSystem.among(effects) if put.collection == ERASURE_LIST.name}
 
 
 # -- manifest

@@ -216,7 +216,10 @@ class Replica:
         )
         self.unique_builds = UniqueBuilds(self, fibers)
         self.finish_unique = self.unique_builds.finish
-        # Bind the methods to save a call per row read. Their objects are never replaced.
+        self._bind(log, rows, pending, gate)
+
+    def _bind(self, log: ReplicatedLog, rows: LiveRows, pending: PendingRows, gate: CommitGate) -> None:
+        """Binds methods to save a call per row read. Their objects are never replaced."""
         self.catalog: Catalog = rows.catalog
         self.can_read = log.can_read
         self.get = rows.get

@@ -1,3 +1,5 @@
+"""Which schemas are refused, and how a row that does not match is described."""
+
 import json
 from functools import reduce
 

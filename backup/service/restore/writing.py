@@ -21,7 +21,8 @@ from rewinddb.backup.service.restore.lineage import restored_rows_effects, resto
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, check_names_free, find_table
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
+from rewinddb.model.effect_types import CreateDatabase, CreateIndex, DropDatabase, DropTable
 from rewinddb.model.errors import BadSetting, Overloaded, ReqlError, RewindError
 from rewinddb.model.expected_constraints import Expected, expect_effects
 from rewinddb.model.features import ROW_EXPIRY
@@ -130,9 +131,7 @@ class TableRestore:
 
     def _begin(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         self._check(catalog)
-        effects: list[Effect] = [
-            (int(Kind.CREATE_DATABASE), self.scratch_uuid, f"{SCRATCH_NAME}{self.scratch_uuid[-12:]}")
-        ]
+        effects: list[Effect] = [CreateDatabase(self.scratch_uuid, f"{SCRATCH_NAME}{self.scratch_uuid[-12:]}")]
         for at, target in enumerate(self._targets):
             source = target.source
             table_id = self._ids[source.table_id] = allocate_id()
@@ -205,7 +204,7 @@ class TableRestore:
         effects: list[Effect] = []
         for target, table in zip(self._targets, self._scratch_tables(catalog), strict=True):
             effects += target.source.definition.index_effects(table.table_id, allocate_id)
-        self._sindexes = [effect[2] for effect in effects]
+        self._sindexes = [made.index_id for made in CreateIndex.among(effects)]
         return effects, None
 
     def _finish(
@@ -218,12 +217,12 @@ class TableRestore:
         effects = places.new_databases
         for target, table, copy in zip(self._targets, tables, places.copies, strict=True):
             if (old := find_table(catalog, target.name)) is not None:
-                effects.append((int(Kind.DROP_TABLE), old.table_id))
+                effects.append(DropTable(old.table_id))
             definition = target.source.definition
             effects += definition.finish_effects(table, copy.database, str(target.name.table))
             effects += expect_effects(catalog, copy.name, Expected.of(definition, table.uuid))
             effects.append(restored_table_effect(catalog, row, target, table, self._data.applied_index))
-        effects.append((int(Kind.DROP_DATABASE), self.scratch_uuid))
+        effects.append(DropDatabase(self.scratch_uuid))
         row = replace(row, opened=places.opened)
         return [*effects, *places.grants, *self._job.finish(row, catalog)], row
 
@@ -249,7 +248,7 @@ def place_tables(catalog: Catalog, targets: Sequence[TableToRestore], uuids: Seq
         database = target.name.database
         if database not in databases:
             databases[database] = _database_uuid(catalog, target, set(databases.values()))
-            new_databases.append((int(Kind.CREATE_DATABASE), databases[database], database))
+            new_databases.append(CreateDatabase(databases[database], database))
         if (old := find_table(catalog, target.name)) is not None:
             replaced[old.uuid] = uuid
         copies.append(table_copy(target, databases[database], uuid))
