@@ -1,6 +1,7 @@
 """What clients do. Each function is one action, which either fails as unavailable or checks its answers."""
 
 import itertools
+import json
 from dataclasses import dataclass, field
 
 from rethinkdb import errors, r
@@ -10,6 +11,7 @@ from integration.chaos.schema import (
     ACCOUNT_COUNT,
     ACCOUNTS,
     BOARD,
+    GAUGES,
     GROUP_COUNT,
     GROUPS,
     ITEM_COUNT,
@@ -158,6 +160,38 @@ def audit(actor):
     require(min(balances) >= 0, "no account is overdrawn", balances)
 
 
+def live_audit(actor):
+    """Follows the bank's total until the balances have changed, which its own transfer makes sure of."""
+    query = r.expr({"total": ACCOUNTS.sum("balance"), "transfers": LEDGER.count()})
+    with dropping(actor.home.connect()) as connection:
+        results, seen = query.changes(live=True, include_initial=True).run(connection), -1
+        transfer(actor)
+        latest = actor.run(LEDGER.count())
+        while seen < latest:
+            result = results.next()["new_val"]
+            require(result["total"] == ACCOUNT_COUNT * OPENING_BALANCE, "the bank keeps its live total", result)
+            require(result["transfers"] > seen, "live results come in order", (seen, result))
+            seen = result["transfers"]
+
+
+def write_gauge(actor):
+    result = actor.run(GAUGES.insert({"id": actor.rng.randrange(3), "n": actor.rng.randrange(10)}, conflict="replace"))
+    succeed_if(not result["errors"] or "Schema violation" in result["first_error"], result.get("first_error"))
+
+
+def change_gauge_schema(actor):
+    """Sets, changes and removes a schema while other clients write. Each has a title of its own."""
+    for limit in (actor.rng.randrange(3, 9), actor.rng.randrange(3, 9), None):
+        schema = limit and json.dumps({"title": actor.new_name("schema"), "properties": {"n": {"maximum": limit}}})
+        actor.run(GAUGES.update({"n": 0}))
+        result = actor.run(GAUGES.config().update({"schema": schema}))
+        succeed_if(not result["errors"], result.get("first_error"))
+        write_gauge(actor)
+        values = list(actor.run(GAUGES["n"]))
+        if limit and actor.run(GAUGES.config()).get("schema") == schema:  # an earlier request may have come late
+            require(all(n <= limit for n in values), "every row matches the schema", (limit, values))
+
+
 def sign_up(actor):
     """Competes with the other clients for the next two addresses."""
     key, outcomes = actor.new_name("person"), actor.cluster.records.sign_ups
@@ -274,4 +308,18 @@ def cursor_across_a_fault(actor):
         _check_cursor(cursor)
 
 
-SHORT_ACTIONS = (long_cursor, lookups, join, totals, copy_table, transfer, transfer, audit, sign_up, sign_up, feed)
+SHORT_ACTIONS = (
+    long_cursor,
+    lookups,
+    join,
+    totals,
+    copy_table,
+    transfer,
+    transfer,
+    audit,
+    live_audit,
+    write_gauge,
+    sign_up,
+    sign_up,
+    feed,
+)

@@ -98,6 +98,7 @@ def _start_actors(history, cluster):
         yield start(f"cursors_{server.name}", [clients.cursor_across_a_fault], 0.1, server)
     yield start("schema", administrator.SCHEMA_ACTIONS, 0.8)
     yield start("jobs", [*administrator.JOB_ACTIONS, past.erase], 1.0)
+    yield start("validation", [clients.change_gauge_schema], 1.0)
     yield start("subscriber", [past.resumed_feed, past.feed_resumed_after_a_fault], 0.5)
     yield start("clerk", [past.undo_by_user_across_faults], 0.5)
 

@@ -11,6 +11,7 @@ ITEMS = r.table("items")
 TEMPLATE = r.table("template")  # the same rows, never changed
 GROUPS = r.table("groups")
 ACCOUNTS, LEDGER = r.table("accounts"), r.table("ledger")
+GAUGES = r.table("gauges")
 SIGN_UPS = r.table("sign_ups")
 BOARD = r.table("board")  # each changefeed has its own rows here
 NOTES, SECRETS = r.table("notes"), r.table("secrets")
@@ -44,6 +45,7 @@ def create_tables(actor):
         "accounts",
         "ledger",
         "sign_ups",
+        "gauges",
         "board",
         "notes",
         "secrets",

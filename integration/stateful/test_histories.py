@@ -19,6 +19,7 @@ CASTS = {
     "general": ([name for name in DEFAULT_GROUPS if name not in ("constraints", "aging", "standby")], ()),
     "aging": (["aging", "subscriber", "erasure"], ("clients",)),
     "constraints": (["constraints"], BESIDE_CONSTRAINTS),
+    "aged constraints": (["constraints"], ("trim_log", "branches", "vaults", "erasure")),
     "standby": (["standby"], ("clients", "vaults", "restore", "erasure")),
     "aged standby": (["standby"], ("clients", "aging", "erasure")),
     "lineage": (["lineage"], ()),

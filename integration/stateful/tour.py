@@ -15,8 +15,8 @@ MAX_STEPS = 3 * STEPS
 
 
 def run_tour(command, report, tour_seed, groups, supporting=()):
-    """Returns the rules of `groups` that never ran. Those of the `supporting` groups may run as well."""
-    rules = {name: one for name, one in RULES.items() if one.group_name in (*groups, *supporting)}
+    """Returns the rules of `groups` that never ran. The `supporting` groups and single rules may run as well."""
+    rules = {name: one for name, one in RULES.items() if {name, one.group_name} & {*groups, *supporting}}
     history, server = machine_class(report, list(rules.values())), new_server(command, rules.values())
 
     errors = []
@@ -39,7 +39,7 @@ def run_tour(command, report, tour_seed, groups, supporting=()):
         assume(data.draw(st.integers(0, 1000)))  # skips the example of all zeros
         machine, runs = history(server), Counter()
         try:
-            machine.start(data, {GROUPS[name] for name in (*groups, *supporting)})
+            machine.start(data, {GROUPS[one.group_name] for one in rules.values()})
             while (name := next_rule(machine, runs)) is not None:
                 runs[name] += 1
                 machine.run_rule(rules[name].method)

@@ -1,7 +1,9 @@
-"""A table with a unique index and row expiry, under writes, undos, restores, branches, vaults and erasures."""
+"""A table with a unique index, a schema and expiry, under writes, undos, restores, branches, vaults and erasures."""
 
+import json
 from dataclasses import replace
 from itertools import combinations
+from typing import NamedTuple
 
 from rethinkdb import r
 from rethinkdb.errors import ReqlOpFailedError
@@ -19,6 +21,20 @@ def clashes(rows):
     return any(one["u"] == other["u"] for one, other in combinations(rows.values(), 2))
 
 
+class Checks(NamedTuple):
+    """Whether `u` is unique, and the value of it that the schema forbids, if there is a schema."""
+
+    is_unique: bool = True
+    banned: int | None = None
+
+    @property
+    def schema(self):
+        return None if self.banned is None else json.dumps({"properties": {"u": {"not": {"const": self.banned}}}})
+
+    def allow(self, rows):
+        return not (self.is_unique and clashes(rows)) and all(row["u"] != self.banned for row in rows.values())
+
+
 def has_constrained_rows(machine):
     return machine.table is not None and bool(machine.table.rows)
 
@@ -32,33 +48,34 @@ def vaults_with_backups(machine):
     return [vault for vault in getattr(machine, "vaults", ()) if vault.kept and machine.table is not None]
 
 
-def configuration(is_unique, is_paused):
-    return {"expiry": {"index": "at", "paused": is_paused}} | ({"unique_indexes": ["u"]} if is_unique else {})
+def configuration(checks, is_paused):
+    fields = {"unique_indexes": checks.is_unique and ["u"], "schema": checks.schema}
+    return {"expiry": {"index": "at", "paused": is_paused}} | {name: value for name, value in fields.items() if value}
 
 
 def read_configuration(name):
-    return reql_table(name).config().pluck("unique_indexes", "expiry")
+    return reql_table(name).config().pluck("unique_indexes", "expiry", "schema")
 
 
 class ConstraintRules(Machine):
     """Combines only with the groups that write no rows of their own to the server; see `runner.BESIDE_CONSTRAINTS`.
 
-    was_unique: by log index. copies: whether each copy of the table has the unique index.
+    past_checks: by log index. copies: the `Checks` of each copy of the table.
     """
 
     share = 0.1
     table = None
-    is_unique = True
+    checks = Checks()
     is_paused = False
     has_branched = False
 
     def __init__(self, server):
         super().__init__(server)
-        self.was_unique, self.copies = {}, {}
+        self.past_checks, self.copies = {}, {}
 
     def commit(self, query=None):
         super().commit(query)
-        self.was_unique[self.model.snapshots[-1].log_index] = self.is_unique
+        self.past_checks[self.model.snapshots[-1].log_index] = self.checks
 
     def begin_constraints(self):
         if self.table is None:
@@ -81,10 +98,10 @@ class ConstraintRules(Machine):
             rows = {key: row for key, row in rows.items() if key not in due}
         self.table.rows = rows
         self.commit()
-        self.pasts.append((f"index:{self.model.snapshots[-1].log_index}", rows, self.is_unique))
+        self.pasts.append((f"index:{self.model.snapshots[-1].log_index}", rows, self.checks))
 
     def allows(self, rows):
-        return not (self.is_unique and clashes(rows))
+        return self.checks.allow(rows)
 
     def since_now(self):
         return time_text(self.model.snapshots[-1].time_ms + 1)
@@ -128,11 +145,27 @@ class ConstraintRules(Machine):
     @step()
     def toggle_unique(self):
         rows = self.begin_constraints()
-        self.log(f"set the uniqueness of a.c to {not self.is_unique}")
-        result = self.server.run(self.rows.config().update({"unique_indexes": [] if self.is_unique else ["u"]}))
+        self.log(f"set the uniqueness of a.c to {not self.checks.is_unique}")
+        result = self.server.run(self.rows.config().update({"unique_indexes": [] if self.checks.is_unique else ["u"]}))
         require_equal(bool(result["errors"]), clashes(rows), "unique", f"the outcome {result}")
-        self.is_unique ^= not result["errors"]
+        if not result["errors"]:
+            self.checks = self.checks._replace(is_unique=not self.checks.is_unique)
         self.settle(rows)
+
+    @step(weight=3)
+    def change_schema(self):
+        """Requests two schemas and none, in any order, and tries to write each forbidden value."""
+        self.begin_constraints()
+        choices, first = [self.choose(VALUES[:2]), self.choose(VALUES[2:]), None], self.choose(range(3))
+        for banned in choices[first:] + choices[:first]:
+            checks, rows = self.checks._replace(banned=banned), self.table.rows
+            self.log(f"set the schema of a.c to {checks.schema}")
+            result = self.server.run(self.rows.config().update({"schema": checks.schema}))
+            require_equal(not result["errors"], checks.allow(rows), "schema", f"the outcome {result}")
+            if not result["errors"]:
+                self.checks = checks
+            self.settle(rows)
+            self.write_rows([{"id": self.choose(KEYS), "u": banned or 0, "at": FUTURE}])
 
     @step(weight=2)
     def toggle_expiry(self):
@@ -170,7 +203,7 @@ class ConstraintRules(Machine):
 
     @step(when=lambda self: self.table is not None)
     def restore_constrained_table(self):
-        target, rows, self.is_unique = self.choose(self.pasts)
+        target, rows, self.checks = self.choose(self.pasts)
         if not self.has_branched:  # once, since it starts a server
             self.has_branched = True
             self.check_constrained_branch(target, rows)
@@ -228,21 +261,21 @@ class ConstraintRules(Machine):
         super().restore_copy(vault, snapshot, target)
         copy = self.model.all_tables[-1]
         if self.table is not None and copy.source in (self.table, *self.copies):
-            self.copies[copy] = self.copies.get(copy.source, self.was_unique[snapshot.log_index])
+            self.copies[copy] = self.copies.get(copy.source, self.past_checks[snapshot.log_index])
 
     def expect_fresh_branch(self):
         super().expect_fresh_branch()
-        self.is_unique_in_branch = self.was_unique[(self.branch.snapshot or self.model.snapshots[-1]).log_index]
+        self.checks_in_branch = self.past_checks[(self.branch.snapshot or self.model.snapshots[-1]).log_index]
 
     @step(weight=4, when=is_in_branch)
     def write_constrained_in_branch(self):
         name = self.table.full_name
         config = self.run_in_branch(read_configuration(name))
-        require_equal(config, configuration(self.is_unique_in_branch, True), "constraints-changed", "a.c in the branch")
+        require_equal(config, configuration(self.checks_in_branch, True), "constraints-changed", "a.c in the branch")
         rows = self.branch.rows[name]
         new = {"id": -1, "u": self.choose([*(row["u"] for row in rows.values()), *VALUES]), "at": PAST}
         self.log(f"in the branch: write {new} to a.c")
-        is_refused = self.is_unique_in_branch and clashes(rows | by_key([new]))
+        is_refused = not self.checks_in_branch.allow(rows | by_key([new]))
         errors = self.run_in_branch(self.rows.insert(new, conflict="replace"))["errors"]
         require_equal(errors, int(is_refused), "unique", "rows refused in the branch")
         self.branch.rows[name] = rows if is_refused else rows | by_key([new])
@@ -252,11 +285,15 @@ class ConstraintRules(Machine):
         super().check_state()
         if self.table is None:
             return
-        expected = {copy.full_name: configuration(is_unique, True) for copy, is_unique in self.copies.items()}
-        expected[self.table.full_name] = configuration(self.is_unique, self.is_paused)
+        expected = {copy.full_name: configuration(checks, True) for copy, checks in self.copies.items()}
+        expected[self.table.full_name] = configuration(self.checks, self.is_paused)
         actual = self.server.run(r.expr({name: read_configuration(name) for name in expected}))
         require_equal(actual, expected, "constraints-changed", "the configurations of a.c and its copies")
         paused = sorted(name for name, config in expected.items() if config["expiry"]["paused"])
         issues = {issue["type"]: issue["info"] for issue in self.server.run(SYSTEM.table("current_issues"))}
         require_equal(issues.get("expiry_paused", {}).get("tables", []), paused, "expiry", "tables with paused expiry")
-        require(not issues.keys() & {"constraint_lost", "unique_violated"}, "constraints-changed", f"issues: {issues}")
+        require(
+            not issues.keys() & {"constraint_lost", "unique_violated", "schema_violated"},
+            "constraints-changed",
+            f"issues: {issues}",
+        )
