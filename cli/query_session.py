@@ -14,6 +14,7 @@ from rethinkdb import r
 from rethinkdb.ast import Repl, ReQLDecoder, RqlQuery
 from rethinkdb.errors import ReqlError
 
+from rewinddb.cli.scripts.driver_hooks import print_values
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.model.errors import ToolFailed
 
@@ -41,6 +42,7 @@ class QuerySession:
         self.db = db
         self.names: dict[str, Any] = {"r": r, "conn": self, "true": True, "false": False, "null": None}
         self.names["__name__"] = "__main__"
+        self.names["print"] = print_values
         Repl.set(self)
 
     def use(self, db: str) -> None:

@@ -73,6 +73,8 @@ STOPPED = {
     't.update(lambda row: {"n": max(row["n"], 1)})': "no truth value",
     't.filter(lambda row: not isinstance(row["n"], int)).delete()': "cannot inspect",
     """t.update(lambda row: {"n": f"#{row['n']}"})""": "to text",
+    't.insert({"id": str(r.uuid())})': "source text",
+    't.insert({"id": f"n{t.count()}"})': "source text",
     "def change(row):\n    t.delete()\n    return {}\nt.update(change)": "Line 3: This query would not run",
     'copy = t.insert({"id": 1})\nprint(copy)': "Line 2: The `insert` would not run",
     "(t.get(key).delete() for key in [0])": "generator would not run",

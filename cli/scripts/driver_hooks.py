@@ -89,4 +89,14 @@ def _to_bool(term: RqlQuery) -> bool:
 def _to_str(term: RqlQuery) -> str:
     if depends_on_row(term):
         raise refuse("Python cannot convert a field of a row to text.", 'Use .coerce_to("string") and +.')
+    if not str(sys._getframe(1).f_globals.get("__name__")).startswith(("rethinkdb.", "rewinddb.")):
+        raise refuse(
+            "Python would convert this query to its source text, not to its result.",
+            'Call .run() first, or use .coerce_to("string") and +. repr() shows the source text.',
+        )
     return str(_STR(term))
+
+
+def print_values(*values: object, **options: Any) -> None:
+    """A script's `print`. It may show a term's source text, which cannot become data that way."""
+    print(*values, **options)  # noqa: T201
