@@ -76,12 +76,24 @@ def check_reconnect_loop(directory, subscribe):
                 expect("bd")
 
 
-def test_reconnect_loop_of_the_manual_stays_correct(tmp_path):
+def manual_loop():
     [code] = [block.code for block in read_blocks("docs/changefeeds.md") if "def follow" in block.code]
     exec(code, page := {})
+    return page["follow"]
 
+
+def test_reconnect_loop_of_the_manual_stays_correct(tmp_path):
     def subscribe(ports):
         in_turn = itertools.cycle(ports)
-        return page["follow"](lambda: r.connect("127.0.0.1", next(in_turn)), OPEN_CARDS)
+        return manual_loop()(lambda: r.connect("127.0.0.1", next(in_turn)), OPEN_CARDS)
 
     check_reconnect_loop(tmp_path, subscribe)
+
+
+def test_reconnect_loop_keeps_a_row_that_leaves_one_part_of_a_union(server, conn):
+    r.expr([r.table_create("cards"), CARDS.insert({"id": "a", "open": True})]).run(conn)
+    with closing(manual_loop()(server.connect, OPEN_CARDS.union(CARDS))) as copies:
+        next(copies)
+        CARDS.get("a").update({"open": False}).run(conn)
+        CARDS.insert({"id": "last", "open": True}).run(conn)
+        assert next(itertools.islice(copies, 3, None))["a"] == {"id": "a", "open": False}
