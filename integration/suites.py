@@ -19,6 +19,8 @@ EXTENDED = (
     "test_cutover_command.py::*-follow]",
     "test_drivers_js.py*",
     "test_guides.py*",
+    "test_histories.py::test_server_agrees_with_model?[2-9]]",  # CI runs a new and an aged seed, and every rule
+    "test_histories.py::*aged *]",
     "test_install.py*",
     "test_load_generator.py*",
     "test_many_feeds.py*",
