@@ -24,6 +24,7 @@ from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.fork_server import ForkServer
 from rewinddb.server.jobs.messages import Done, Failed, encode_line, from_wire
 from rewinddb.server.jobs.pipe import Handler, run_handler
+from rewinddb.wal.files import NO_SPACE
 
 EXIT_ORPHANED: Final = 3  # exit code when standard input closes
 
@@ -114,8 +115,10 @@ def run_job(request: dict[str, Any], send: Callable[[object], None], commands: S
     except RewindError as error:
         send(from_wire(error.as_plain(), Failed))
     except Exception as error:  # damaged data can cause any exception
-        traceback.print_exc()
-        send(Failed(f"{type(error).__name__}: {error}", kind=RewindError.__name__, is_of_source=True))
+        is_disk_full = isinstance(error, OSError) and error.errno in NO_SPACE  # neither a bug nor damage
+        if not is_disk_full:
+            traceback.print_exc()
+        send(Failed(f"{type(error).__name__}: {error}", kind=RewindError.__name__, is_of_source=not is_disk_full))
     else:
         return 0
     return 1
