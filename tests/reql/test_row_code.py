@@ -224,7 +224,7 @@ def test_index_keys_match_closures(make: Any, is_multi: bool) -> None:
         except ReqlError:
             expected.append([])
     definition = {"function": func.raw, "multi": is_multi}
-    keys_of, fields, decoder = index_function(None, Index(1, "i", definition))  # type: ignore[arg-type]
+    keys_of, fields, decoder, _ = index_function(None, Index(1, "i", definition))  # type: ignore[arg-type]
     for decode in {decoder(fields), decoder(None)}:  # decoding extra fields changes nothing
         assert keys_of(decode(list(map(dumps, rows)))) == expected
         assert [keys_of(decode([dumps(row)]))[0] for row in rows] == expected
