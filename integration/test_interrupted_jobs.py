@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import signal
 import sys
 from contextlib import ExitStack, suppress
@@ -20,6 +19,9 @@ from integration.cluster_kit import free_port
 from integration.cutover_kit import CUT_OVERS, Front, compare, prepared
 from integration.erasure_kit import files_with
 from integration.replication_kit import SHOP, Rewind
+from rewinddb.backup.images.expire import retire_images
+from rewinddb.backup.vaults.access import VaultAccess, open_vault
+from rewinddb.backup.vaults.writers import OfflineTool
 
 TABLE = r.table("t")
 ROWS = 20
@@ -274,8 +276,8 @@ def test_deletion_is_completed_after_a_kill(start, tmp_path, task, finished):
         SYSTEM.table("vaults").update({"retention": {"keep_images": 1}}).run(world.conn)
 
     def delete_some():  # as if the worker had got that far
-        for image in (first, second)[:finished]:
-            shutil.rmtree(tmp_path / "vault" / "images" / image)
+        opened = open_vault(VaultAccess(name="main", url=(tmp_path / "vault").as_uri()))
+        retire_images(OfflineTool().attach(opened), (first, second)[:finished])
 
     world.interrupt("backup_tasks", request, 1, KILL, while_paused=delete_some)
 
