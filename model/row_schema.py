@@ -10,6 +10,7 @@ from functools import lru_cache
 from typing import Any, Final
 from urllib.parse import unquote
 
+import msgspec
 import orjson
 
 from rewinddb.model.datum import PTYPE_KEY
@@ -22,6 +23,7 @@ MAX_DEPTH: Final = 64
 PATTERN_BYTES: Final = 16 << 20  # of all compiled patterns, which bounds the time to compile them
 MAX_SHOWN_CHARS: Final = 300
 
+_decode_row: Final = msgspec.json.Decoder().decode  # faster than orjson on rows of text
 _TYPE_REFERENCES: Final = {name.upper(): f"urn:reql:{name}" for name in ("time", "binary", "geometry")}
 _DRAFTS: Final = ("draft/2020-12", "draft/2019-09", "draft-07", "draft-06")  # all are read as the first
 
@@ -75,11 +77,11 @@ class RowSchema:
     def problem(self, row: bytes) -> str | None:
         """Returns the path and the rule that a row violates, without its values. None if it matches."""
         try:
-            if not self._is_valid(value := orjson.loads(row)):
+            if not self._is_valid(value := _decode_row(row)):
                 self._validator.validate(value)
         except self._error_type as error:
             return _describe(error)
-        except ValueError:
+        except (ValueError, RecursionError):
             return "at `/`: the row is nested too deeply to be checked"
         return None
 
