@@ -391,10 +391,10 @@ class ClusterService:
 
     def tick(self) -> None:
         self._forwarder.tick()
-        self._renamer.tick()
         for check in self._peer_checks:
             check.tick()
         self._slow_leader.tick()
+        self._renamer.tick()  # after the checks, since it fails on a full disk
         self._record_residence()
 
     def _record_residence(self) -> None:

@@ -12,6 +12,8 @@ from typing import Any
 
 from twisted.internet.task import LoopingCall
 
+from rewinddb.wal.files import NO_SPACE
+
 log = logging.getLogger("rewinddb.server")
 
 
@@ -35,7 +37,10 @@ class PeriodicTasks:
             except Exception as error:
                 if self._failures.get(number) != repr(error):  # logged once, not each second
                     name = getattr(task, "__qualname__", task)
-                    log.exception("periodic task %s failed; retrying at its next interval", name)
+                    if isinstance(error, OSError) and error.errno in NO_SPACE:
+                        log.warning("periodic task %s is waiting for free disk space: %s", name, error)
+                    else:
+                        log.exception("periodic task %s failed; retrying at its next interval", name)
                 self._failures[number] = repr(error)
             else:
                 self._failures.pop(number, None)
