@@ -53,7 +53,7 @@ def open_standby(data_dir: Path) -> Iterator[StandbyFiles]:
 
 
 def read_status(files: StandbyFiles) -> StandbyStatus:
-    """The reader judges health and computes the lag, so that a job that hangs or has died cannot look healthy."""
+    """Computes health and lag at read time, so that a job that hangs or has died cannot look healthy."""
     job = files.status.read()
     if job is None:
         return StandbyStatus(state="promoted" if files.promoted.exists() else "stopped")
