@@ -59,7 +59,6 @@ class InterruptionRules(VaultRules):
         for backup in [one for one in vault.kept if one.image not in listed]:
             vault.kept.remove(backup)
             vault.expired.append(backup)
-            backup.is_unreported = has_failed
         for image in listed.keys() - known.keys():
             is_backup, parent = action == "backup", listed[image]["depends_on"]
             snapshot = self.model.snapshots[-1] if is_backup else vault.kept[-1].snapshot

@@ -18,14 +18,12 @@ class Backup:
     """A base backup in one vault.
 
     parent: the backup that it depends on. has_job: whether it has a row in `backups`, unlike a consolidated one.
-    is_unreported: the expiry that deleted it crashed, so that its row says `lost` instead of `expired`.
     """
 
     image: str
     snapshot: Snapshot
     parent: "Backup | None" = None
     has_job: bool = True
-    is_unreported: bool = False
 
     @property
     def chain(self):
@@ -124,7 +122,7 @@ class VaultRules(Machine):
             own = [image for image in images if image["vault"] == vault.name]
             actual = {image["image"]: (bool(image.get("expired")), bool(image.get("lost"))) for image in own}
             jobs = [backup for backup in (*vault.kept, *vault.expired) if backup.has_job]
-            expected = {one.image: (one in vault.expired and not one.is_unreported, one.is_unreported) for one in jobs}
+            expected = {one.image: (one in vault.expired, False) for one in jobs}
             require_equal(actual, expected, "expiry", f"(expired, lost) in {vault.name}")
             listed = self.server.run(SYSTEM.table("vault_contents").get(vault.name)["images"])
             stored = {image["image"]: (image["depends_on"], image["damage"]) for image in listed}
