@@ -25,6 +25,7 @@ def test_vault_on_s3(start, tmp_path, s3):  # noqa: F811
     conn = server.connect()
     add_vault(conn, f"s3://{BUCKET}/one", options_file=str(file))
     use_a_vault(conn)
+    server.stop()  # it replaces its lease, which would vanish between the listing and the read
     assert "hunter" not in server.output
     objects = client.list_objects_v2(Bucket=BUCKET, Prefix="one/")["Contents"]
     assert any("/images/" in entry["Key"] for entry in objects) and any("/log/" in entry["Key"] for entry in objects)
