@@ -50,7 +50,7 @@ from rewinddb.reql.responses import (
     Response,
 )
 from rewinddb.reql.row_sources import Stream, array_texts, as_stream, is_sequence, to_list
-from rewinddb.reql.shapes import MAX_SHAPES, ShapeKey, lift
+from rewinddb.reql.shapes import MAX_SHAPES, MAX_TOTAL_KEY_BYTES, ShapeKey, lift
 from rewinddb.reql.short_reads import NeedsFiber, read_inline, tables_if_short
 from rewinddb.reql.single_row_write import write_inline
 from rewinddb.reql.trace import Trace
@@ -237,6 +237,7 @@ class ReqlEvaluator:
         self._world = world
         self._new_compiler = new_compiler
         self._shapes: dict[ShapeKey, CompiledQuery] = {}
+        self._key_bytes = 0
         self._cache: dict[bytes, tuple[CompiledQuery, list[Any]]] = {}  # short queries by their bytes, to skip parsing
         self._old_cache: dict[bytes, tuple[CompiledQuery, list[Any]]] = {}
         self._templates = QueryTemplates(self._parse_known)
@@ -423,8 +424,12 @@ class ReqlEvaluator:
         return CompiledQuery(root, compiler)
 
     def _cache_shape(self, key: ShapeKey, shape: CompiledQuery) -> None:
-        if len(self._shapes) >= MAX_SHAPES:
-            del self._shapes[next(iter(self._shapes))]
+        if key in self._shapes:  # another query compiled it meanwhile
+            return
+        self._key_bytes += len(key[1])
+        while len(self._shapes) >= MAX_SHAPES or self._key_bytes > MAX_TOTAL_KEY_BYTES:
+            del self._shapes[oldest := next(iter(self._shapes))]
+            self._key_bytes -= len(oldest[1])
         self._shapes[key[0], compact_copy(key[1])] = shape
 
     def _run(

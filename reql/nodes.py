@@ -37,6 +37,7 @@ class Node:
         plan: For a term on objects, how it evaluates its other arguments.
         code: For a function body, the code that `row_code` generates after enough rows.
         condition: For the body of a predicate, its `FunctionCondition`, once that is needed.
+        fields: For the body of a function of one row, its `fields_read`, once that is needed; else MISSING.
         consumers: For a sort and the terms chained to it, the list of those terms, in order.
         run_inline: For a write, a non-blocking `run`. It returns None, with no effect, if the general path is needed
             (see `single_row_write`).
@@ -49,6 +50,7 @@ class Node:
         "constant",
         "consumers",
         "determinism",
+        "fields",
         "is_not_generatable",
         "optargs",
         "path",
@@ -88,6 +90,7 @@ class Node:
         self.rows_seen = 0
         self.code: Any = None
         self.condition: Any = None
+        self.fields: Any = MISSING
         self.consumers: list[Consumer] | None = None
         self.is_not_generatable = False
         self.run_inline: Run | None = None

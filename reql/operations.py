@@ -27,11 +27,13 @@ class Operation:
     Attributes:
         expands: One row may produce any number of rows, so `expand` yields them in chunks.
         keeps_rows: The operation only filters or groups; its output rows are its input rows.
+        pairs_stored_rows: Each output row holds at most two unmodified stored rows, so its size needs no check.
     """
 
     __slots__ = ("func", "kind", "path")
     expands = False
     keeps_rows = False
+    pairs_stored_rows = False
 
     def __init__(self, kind: str, path: Path, func: Any = None) -> None:
         self.kind = kind

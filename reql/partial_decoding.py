@@ -17,6 +17,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.index_function import Decode, Fields
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import MISSING
 from rewinddb.reql.registry import has_trait
 from rewinddb.reql.traits import NAMES_FIELDS
 from rewinddb.reql.values import Func
@@ -36,10 +37,19 @@ def fields_read(func: Func, at: int = 0, arity: int = 1) -> Fields | None:
     """Returns the fields that a function of `arity` arguments reads from argument `at`; None for all or unknown."""
     if not func.slots and func.arity == 0:
         return NO_FIELDS
-    raw = func.raw
+    raw, body = func.raw, func.compiled_body
+    if len(func.slots) != arity or raw.__class__ is not list or raw[:1] != [Term.FUNC]:
+        return None
+    if body is None or arity != 1:
+        return _fields_in(raw, at)
+    if body.fields is MISSING:
+        body.fields = _fields_in(raw, at)
+    fields: Fields | None = body.fields
+    return fields
+
+
+def _fields_in(raw: list[Any], at: int) -> Fields | None:
     try:
-        if len(func.slots) != arity or raw.__class__ is not list or raw[0] != Term.FUNC:
-            return None
         variables, body = raw[1]
         found: set[str] = set()
         _walk(body, variables[1][at], found)

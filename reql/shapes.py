@@ -31,14 +31,15 @@ _RULES: Final[dict[int, range | int]] = {
     int(Term.VAR): _VARIABLE, int(Term.FUNC): _FUNCTION, int(Term.DATUM): _DATUM,
 }  # fmt: skip
 _NAMES: Final = frozenset({int(Term.IMPLICIT_VAR), int(Term.DB), int(Term.TABLE)})
-_NEVER_LITERAL: Final = frozenset(map(int, Term)) - {int(Term.MAKE_ARRAY), int(Term.DATUM), int(Term.ISO8601)}
+_CALLS: Final = frozenset(map(int, Term)) - _NAMES - {int(Term.MAKE_ARRAY), int(Term.DATUM), int(Term.ISO8601)}
 _SCALARS: Final = frozenset({str, int, float})
 
 ShapeKey = tuple[int, bytes]
 """A shape's cache key: (number of lifted literals, JSON text of the remaining query)."""
 
-MAX_KEY_BYTES: Final = 4096
+MAX_KEY_BYTES: Final = 8192
 MAX_SHAPES: Final = 2000
+MAX_TOTAL_KEY_BYTES: Final = 2 << 20  # of all cached shapes, whose memory is proportional to their keys
 MAX_ITEMS: Final = MAX_KEY_BYTES // 2  # terms, or arguments of one; each takes at least two bytes of a key
 
 
@@ -115,11 +116,15 @@ def _lift_term(raw: list[Any], parameters: _Lifted, names: dict[int, int]) -> No
             raise NotCacheable
         at = 0
         for argument in arguments:
+            kind = argument.__class__
+            if kind is list and argument and argument[0] in _CALLS:
+                _lift_term(argument, parameters, names)
+                at += 1
+                continue
             if at in rule:
-                kind = argument.__class__
                 if kind is str or (kind is int and -MAX_INT <= argument <= MAX_INT):  # the common case, inlined
                     value = argument
-                elif kind is list and argument and argument[0] in _NEVER_LITERAL:
+                elif kind is list and argument and argument[0] in _NAMES:
                     value = MISSING
                 else:
                     value = literal(argument)
@@ -128,8 +133,8 @@ def _lift_term(raw: list[Any], parameters: _Lifted, names: dict[int, int]) -> No
                     parameters.append(value)
                     at += 1
                     continue
-            if argument.__class__ is list or argument.__class__ is dict:
-                _lift_inside(arguments, at, at == 0 and argument.__class__ is list, parameters, names)
+            if kind is list or kind is dict:
+                _lift_inside(arguments, at, at == 0 and kind is list, parameters, names)
             at += 1
     elif arguments.__class__ is dict:
         _lift_members(arguments, parameters, names)

@@ -314,7 +314,9 @@ class Stream(Value):
         rows = self.chunk(env)
         if rows is None:
             return None
-        if self._is_size_bounded and not env.has_copies:
+        if (self._is_size_bounded and not env.has_copies) or (
+            self.operations and self.operations[-1].pairs_stored_rows
+        ):
             CHECK_JSON_SIZE.set(False)
         texts = [d.dumps(row) for row in rows]
         CHECK_JSON_SIZE.set(env.checks_text_size)

@@ -73,7 +73,10 @@ class AllOf(NamedTuple):
 
 
 class AnyOf(NamedTuple):
+    """`equalities` repeats the parts if each equates the same subject with a value."""
+
     parts: tuple[Condition, ...]
+    equalities: tuple[Comparison, ...] = ()
 
 
 class Defaulted(NamedTuple):
@@ -238,7 +241,7 @@ class _Function:
         if parts := _chained(raw, Term.AND):
             return AllOf(tuple(map(self.condition, parts)))
         if parts := _chained(raw, Term.OR):
-            return AnyOf(tuple(map(self.condition, parts)))
+            return _any_of(tuple(map(self.condition, parts)))
         if len(parts := _arguments(raw, Term.DEFAULT)) == 2 and id(parts[1]) not in self._dependent:
             return Defaulted((self.condition(parts[0]),), parts[1])
         found: list[Condition] = []
@@ -298,6 +301,12 @@ class _Function:
             return raw
         raw = _unwrapped(raw)
         return Literal(raw.__class__, raw) if raw.__class__ in _SCALARS else self.subject(raw)
+
+
+def _any_of(parts: tuple[Condition, ...]) -> AnyOf:
+    plain = tuple(one for one in parts if isinstance(one, Comparison) and one.operator == Term.EQ and not one.default)
+    is_list = len(plain) == len(parts) and all(one.subject == plain[0].subject for one in plain)
+    return AnyOf(parts, plain if is_list else ())
 
 
 def _chained(raw: Any, term: int) -> list[Any]:

@@ -134,6 +134,9 @@ def key_sets(condition: Condition, operands: Operands) -> KeySets:
     if isinstance(condition, Defaulted):
         found = key_sets(*condition.parts, operands) if _is_required(condition, operands) else {}
         return {at: KeySet(one.keys, one.ranges, (*one.rules, Rule.CONDITION_DEFAULT)) for at, one in found.items()}
+    if condition.equalities:
+        keys = _listed_keys(list(map(operands.compared_value, condition.equalities)))
+        return {} if keys is None else {operands.subject(condition.equalities[0]): keys}
     each = [key_sets(part, operands) for part in condition.parts]
     shared = [subject for subject in each[0] if all(subject in other for other in each)]
     return {subject: _union([one[subject] for one in each]) for subject in shared}
@@ -207,14 +210,22 @@ def restrict(found: KeySets, more: KeySets) -> KeySets:
     return found
 
 
+def _listed_keys(values: list[Any]) -> KeySet | None:
+    if len(values) > MAX_KEYS or NO_VALUE in values:
+        return None
+    try:
+        return KeySet(frozenset(map(_key_of, values)), (), (Rule.VALUE_LIST,))
+    except ReqlError:  # a value has no key
+        return None
+
+
 def _compared_keys(comparison: Comparison, value: Any) -> KeySet | None:
     operator = comparison.operator
     try:
         if operator == _EQ:
             return KeySet(frozenset((_key_of(value),)))
         if operator == Term.CONTAINS:
-            is_usable = value.__class__ is list and len(value) <= MAX_KEYS
-            return KeySet(frozenset(map(_key_of, value)), (), (Rule.VALUE_LIST,)) if is_usable else None
+            return _listed_keys(value) if value.__class__ is list else None
         if operator == Term.MATCH:
             prefix = literal_prefix(value) if value.__class__ is str else ""
             return (

@@ -27,6 +27,7 @@ FIRST_PROBE: Final = 32  # the first budget in entries, if there are several pla
 FIRST_BUDGET: Final = 256  # otherwise
 BUDGET_GROWTH: Final = 8
 ENTRIES_PER_SCANNED_ROW: Final = 4  # after a failed attempt to collect candidates
+CACHED_KEYS: Final = 64  # the row cache takes a larger read for a scan, and stays out of it
 MAX_REORDERED: Final = 8192  # rows
 MAX_HELD_BYTES: Final = 16 << 20  # of the rows that one read keeps
 
@@ -76,7 +77,9 @@ class KeyList(PlannedRead):
         table = self._source.table
         if env.world.disk.is_cold(table.table_id):
             prefetch_rows(env, table, keys)
-        rows = list(filter(None, env.data.get_many(table.table_id, keys)))
+        rows: list[bytes] = []
+        for at in range(0, len(keys), CACHED_KEYS):
+            rows += filter(None, env.data.get_many(table.table_id, keys[at : at + CACHED_KEYS]))
         self._source.count_chunk(env, rows)
         return rows
 

@@ -156,12 +156,19 @@ def _join(id: Term, name: str, pairs_of: Callable[[Any, Condition, RightSide], P
                     error.path = nodes[0].path if error.at == 0 else path
                 raise
             pairs = _PairBuilder(env, nodes[2], RightSide(env, nodes[1], path), pairs_of)
-            return convert_at_path(
-                lambda env, joined: materialize_if_array(env, joined), env, stream.add(pairs.operation(path)), path
+            kind = (
+                _StoredPairs if stream.is_stored and stream.keeps_texts() and nodes[1].term == Term.TABLE else ConcatMap
             )
+            operation = kind(pairs.func(path), path)
+            return convert_at_path(materialize_if_array, env, stream.add(operation), path)
 
         determinism = combined_determinism(nodes)
         return Node(run, id, path, raw, determinism, arguments=nodes)
+
+
+class _StoredPairs(ConcatMap):
+    __slots__ = ()
+    pairs_stored_rows = True
 
 
 class _PairBuilder:
@@ -177,8 +184,8 @@ class _PairBuilder:
         self._func: Func | None = None
         self._pairs = pairs_of(env, self._condition, right)
 
-    def operation(self, path: Path) -> ConcatMap:
-        return ConcatMap(NativeFunc(self._env, self._pairs, 1, path), path)
+    def func(self, path: Path) -> Func:
+        return NativeFunc(self._env, self._pairs, 1, path)
 
     def _condition(self) -> Func:
         if self._func is None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import reduce
+
 import pytest
 from rethinkdb import r
 
@@ -150,3 +152,23 @@ def test_datum_that_resembles_a_term_stays_data(world, data):
     datum = [1, data]
     assert world.run(datum) == data
     assert world.run([2, [datum, 1]]) == [data, 1]
+
+
+def or_chain(field, first):
+    return T.filter(lambda row: reduce(r.or_, [row[field].eq(first + at) for at in range(120)])).count()
+
+
+def test_long_or_chain_is_compiled_once(run, compiled, table):
+    table("t", [{"id": at, "customer": at} for at in range(3)])
+    assert [run(or_chain("customer", first)) for first in range(4)] == [3, 2, 1, 0]
+    assert len(compiled) == 1
+
+
+def test_cache_of_shapes_is_bounded_in_bytes(run, compiled, table, monkeypatch):
+    monkeypatch.setattr("rewinddb.reql.evaluator.MAX_TOTAL_KEY_BYTES", 12_000)  # two chains
+    table("t", [])
+    counts = []
+    for field in "ababcba":
+        run(or_chain(field, 0))
+        counts.append(len(compiled))
+    assert counts == [1, 2, 2, 2, 3, 3, 4]
