@@ -17,6 +17,7 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlDriverError, ReqlOpIndeterminateError, ReqlPermissionError
 
 from integration.cluster_kit import wait_until
+from integration.patches import patched
 from integration.raw_driver import DriverPool, encode
 from integration.readers_kit import (
     BY_READERS,
@@ -29,6 +30,7 @@ from integration.readers_kit import (
 )
 from integration.server_watch import poll_pause
 from integration.test_web import asker
+from rewinddb.app.server_process import COMMAND
 from rewinddb.proxy.handshake import MAGIC_V0_4, WIRE_JSON
 from tests import pem
 
@@ -119,7 +121,7 @@ def test_hung_reader_is_replaced(start):
 
 @pytest.mark.own_placement
 def test_connections_in_transit_to_a_dead_reader_are_served(start):
-    server = start("--readers", "1", *CACHE)
+    server = start("--readers", "1", *CACHE, command=patched(COMMAND, "patient_supervisor"))
     (reader,) = wait_for_readers(server, 1)
     os.kill(reader["pid"], signal.SIGSTOP)
     with ThreadPoolExecutor(8) as threads:
