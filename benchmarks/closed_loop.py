@@ -39,8 +39,16 @@ def cpu_seconds(pid: int) -> float:
     process, total_s = psutil.Process(pid), 0.0
     for one in (process, *process.children(recursive=True)):
         with suppress(psutil.NoSuchProcess):  # its parent has its time now
-            total_s += sum(one.cpu_times()[:4])
+            total_s += _own_seconds(one.pid) + sum(one.cpu_times()[2:4])
     return total_s
+
+
+def _own_seconds(pid: int) -> float:
+    """Reads the clock that Linux's `clock_getcpuclockid` names. The times in /proc advance in steps of 10 ms."""
+    try:
+        return time.clock_gettime(~pid << 3 | 2)
+    except OSError as error:
+        raise psutil.NoSuchProcess(pid) from error
 
 
 @dataclass(frozen=True, slots=True)

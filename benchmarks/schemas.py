@@ -28,8 +28,8 @@ SCHEMA: Final = {"properties": PROPERTIES, "required": list(PROPERTIES), "additi
 
 
 @click.command(help=__doc__)
-@click.option("--rounds", default=15, help="Measurements of each table, in turns.")
-@click.option("--rows", default=3000, help="Single inserts per measurement. Batches have five times as many rows.")
+@click.option("--rounds", default=100, help="Measurements of each table, in turns.")
+@click.option("--rows", default=320, help="Single inserts per measurement. Batches have five times as many rows.")
 def main(rounds: int, rows: int) -> None:
     with tempfile.TemporaryDirectory() as directory, ServerProcess(Path(directory, "data"), "--readers=0") as server:
         with server.connect() as conn:
