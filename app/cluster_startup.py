@@ -11,7 +11,7 @@ from rewinddb.app.new_cluster.separation import read_log_state, remove_other_mem
 from rewinddb.conf.settings import Settings
 from rewinddb.consensus.messages import ConfState
 from rewinddb.server.cluster.discovery import PeerDiscovery, find_cluster
-from rewinddb.server.cluster.discovery_state import current_residence, read_discovery_state
+from rewinddb.server.cluster.discovery_state import current_residence, read_discovery_state, update_discovery_state
 from rewinddb.server.cluster.quorum_recovery import FoundNewCluster, JoinNewCluster
 from rewinddb.server.cluster.startup_ports import StartupPorts
 from rewinddb.server.host.data_directory import DataDirectory
@@ -32,7 +32,7 @@ def resolve_cluster(
     elif settings.cluster.as_new_cluster and settings.cluster.peers:
         _recover_with_peers(ports, directory)
     elif settings.cluster.as_new_cluster and (directory.has_cluster or not settings.bootstrap.vault):
-        separate(directory, say, is_recovery=_is_survivor(settings, directory))
+        _recover_alone(settings, directory, say)
     with ExitStack() as stack:
         bootstrapper = None
         if settings.bootstrap.vault and not directory.has_cluster:
@@ -48,17 +48,34 @@ def resolve_cluster(
     return settings
 
 
+def note_absent_flag(directory: DataDirectory, say: Callable[[str], None]) -> None:
+    """Records a start without `--as-new-cluster`, after which that flag acts again."""
+    try:
+        update_discovery_state(directory, had_flag=False)
+    except OSError as error:  # a server must start on a full disk
+        say(f"Could not update peers.json, so --as-new-cluster may have no effect at the next start: {error}")
+
+
 async def _bootstrap_alone(ports: StartupPorts, bootstrapper: Bootstrapper) -> bool:
     while (is_staged := await ports.deferred(bootstrapper.attempt())) is None:
         continue
     return is_staged
 
 
-def _is_survivor(settings: Settings, directory: DataDirectory) -> bool:
-    """Whether `--as-new-cluster` was given to a member of a larger cluster, rather than to a copy of its directory."""
-    if directory.is_own_cluster or read_discovery_state(directory).residence != current_residence(settings, directory):
-        return False
-    return _has_other_voters(read_log_state(directory).conf, directory.identity.member_id)
+def _recover_alone(settings: Settings, directory: DataDirectory, say: Callable[[str], None]) -> None:
+    """Handles `--as-new-cluster` without `--peers`. A flag that was left in place must not split a cluster."""
+    state = read_discovery_state(directory)
+    is_in_place = state.residence == current_residence(settings, directory)
+    is_survivor = is_in_place and _has_other_voters(read_log_state(directory).conf, directory.identity.member_id)
+    if is_survivor and directory.is_own_cluster and state.had_flag is not False:
+        say(
+            "--as-new-cluster has no effect: it has founded this cluster already. If that has lost its quorum too, "
+            "start this server once without the flag, and then with it"
+        )
+        is_survivor = False
+    if state.had_flag is False:
+        update_discovery_state(directory, had_flag=True)
+    separate(directory, say, is_recovery=is_survivor)
 
 
 def _has_other_voters(conf: ConfState, member_id: int) -> bool:

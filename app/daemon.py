@@ -96,6 +96,10 @@ def run(settings: Settings) -> int:
         except StartupInterrupted:
             _print_line("Server got a signal before it had a cluster; shutting down...")
             return 0
+    elif directory.is_own_cluster:
+        from rewinddb.app.cluster_startup import note_absent_flag
+
+        note_absent_flag(directory, _print_line)
     if directory.identity.doubt:
         raise DataMissing(directory.identity.doubt)
     _print_line(f"Loading data from directory {directory.path}")

@@ -5,6 +5,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from contextlib import closing
 
 import pytest
 from rethinkdb import errors, r
@@ -146,6 +147,20 @@ def test_survivor_succeeds_its_cluster_in_the_vault_but_its_copy_does_not(start,
         assert vault(survivor.start("--as-new-cluster").connect())["url"] == location
     finally:
         cluster.close()
+
+
+def test_survivor_recovers_again_only_after_a_start_without_the_flag(tmp_path):
+    with closing(Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS).grow(1)) as cluster:
+        [survivor] = cluster.members
+        survivor.kill()
+        r.table_create("t").run(survivor.start("--as-new-cluster").connect())
+        for member in cluster.grow(2).members:
+            member.kill()
+        assert "--as-new-cluster has no effect" in survivor.start("--as-new-cluster").process.output
+        survivor.kill()
+        survivor.start().kill()
+        assert ROWS.insert({"id": 1}).run(survivor.start("--as-new-cluster").connect())["inserted"] == 1
+        assert "It is the successor" in survivor.process.output
 
 
 def test_copy_of_a_member_does_not_replace_it(tmp_path):
