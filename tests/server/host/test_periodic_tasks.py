@@ -1,5 +1,6 @@
 """Error handling of periodic tasks."""
 
+import errno
 import logging
 
 from twisted.internet.task import Clock, LoopingCall
@@ -28,3 +29,11 @@ def test_failing_task_is_retried_and_does_not_block_others(caplog):
     with caplog.at_level(logging.ERROR):
         clock.advance(1)
     assert caplog.text.count("Traceback") == 2
+
+
+def test_full_disk_is_a_warning(caplog):
+    def fails():
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    PeriodicTasks(fails)()
+    assert [(record.levelname, record.exc_info) for record in caplog.records] == [("WARNING", None)]
