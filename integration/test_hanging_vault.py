@@ -65,3 +65,15 @@ def test_erasure_that_waits_for_a_restore_holds_up_no_undo(conn, tmp_path):
     until(lambda: erasure["state"].run(conn) == "successful")
     assert "the vault seems to hang" in restore["error"].run(conn)
     assert ITEMS.count().run(conn) == 0
+
+
+def test_restore_that_waits_for_a_vault_lets_an_undrop_pass(conn, tmp_path):
+    hang(tmp_path / "vault")
+    request = {"to": "latest", "vault": "main", "table": "test.items", "as": {"test.items": "test.copy"}}
+    restore = begin(conn, "restores", "reading from vault main", **request)
+    r.table_drop("items").run(conn)
+    assert done(conn, "restores", undrop="test.items")["rows"] == 1
+    assert restore["finished"].run(conn) is None
+    until(lambda: restore["phase"].run(conn) == "reading from vault main")
+    assert restore.delete().run(conn)["deleted"] == 1
+    assert r.table_list().run(conn) == ["items"]

@@ -40,6 +40,7 @@ MAX_FINISHED_JOBS: Final = 500  # per table
 
 STEPPED_DOWN: Final = "The job was interrupted: this server is no longer the leader."
 INTERRUPTED: Final = "The job was interrupted: the leader stopped or stepped down."
+POSTPONED: Final = "The job lets later ones run first."
 DELETED: Final = "The job was deleted before it finished."
 
 
@@ -78,6 +79,10 @@ class JobDocument(Document, frozen=True, kw_only=True):
         """Returns the error of a job that ends in this state. Subclasses add what it has changed nevertheless."""
         return reason
 
+    def may_overtake(self, earlier: Self) -> bool:
+        """Whether it may run before an earlier job, if that was postponed."""
+        return True
+
 
 T = TypeVar("T")
 JobT = TypeVar("JobT", bound=JobDocument)
@@ -100,6 +105,7 @@ class Job(Generic[JobT]):
         is_deleted: whether that reason is the deletion of its row.
         on_cancel: set by the work in order to be interrupted; called with the reason.
         can_cancel: False from the point of no return on.
+        has_overtaken: whether an earlier job is queued behind it.
         outcome: the final document, once `finish` has been called.
     """
 
@@ -110,6 +116,7 @@ class Job(Generic[JobT]):
         self.is_deleted = False
         self.on_cancel: Callable[[str], None] | None = None
         self.can_cancel = True
+        self.has_overtaken = False
         self.outcome: JobT | None = None
         self.is_stored = False  # whether the log has its state as running
         self._row = row
@@ -165,6 +172,11 @@ class Job(Generic[JobT]):
             self.cancelled = reason
             if self.on_cancel is not None:
                 self.on_cancel(reason)
+
+    def postpone(self) -> None:
+        """Interrupts the job and queues it again, if another can then run. It may overtake no job from now on."""
+        if self._queue.note_postponed(self.id):
+            self.cancel(POSTPONED)
 
     def record(self, row: JobT, catalog: Catalog) -> list[Effect]:
         """Returns the effects that store the job's progress. Raises RewindError if the job was cancelled.
@@ -224,6 +236,7 @@ class JobQueue(Generic[JobT]):
         self._is_resumable = is_resumable
         self._waiters: dict[str, list[Callable[..., None]]] = {}
         self._deletion: tuple[str, str] = ("", "")  # the ID and the reason of the last cancellation
+        self._postponed: set[str] = set()
         self._woken_s = 0.0
         self._has_recovered = False  # whether the jobs that an earlier leader left running were handled
         self._is_stopped = False
@@ -254,7 +267,7 @@ class JobQueue(Generic[JobT]):
             self.tick()
 
     def tick(self) -> None:
-        """Starts the oldest queued job, if none is running."""
+        """Starts the next queued job, if none is running."""
         self.on_applied()
         if self._is_stopped or not self.documents.is_leader():
             self._has_recovered = False
@@ -264,10 +277,10 @@ class JobQueue(Generic[JobT]):
         if not self._has_recovered:
             self._has_recovered = True
             self._end_interrupted()
-        if self.running is None and not self.holds:
-            rows = self.documents.all(self.collection).values()
-            if queued := [row for row in rows if row.state == QUEUED]:
-                self._start(min(queued, key=lambda row: (row.requested.epoch_time, row.id)))
+        if self.running is None and not self.holds and (queued := self._in_order()):
+            self._postponed &= {row.id for row in queued}
+            row = self._next(queued)
+            self._start(row, has_overtaken=row is not queued[0])
 
     def on_applied(self) -> None:
         """Called soon after a change of the collection is applied. Cancels a job that has lost its row."""
@@ -314,6 +327,11 @@ class JobQueue(Generic[JobT]):
             stored is not None and stored.started == started.started and stored.state != QUEUED and not stored.finished
         )
 
+    def note_postponed(self, job_id: str) -> bool:
+        """Returns whether another job should run in place of this one."""
+        self._postponed.add(job_id)
+        return bool(jobs := self._in_order()) and self._next(jobs).id != job_id
+
     def cancel_if_lost(self, job: Job[JobT], catalog: Catalog) -> None:
         if job.is_stored and job.can_cancel and not self.has_row(job.row, catalog):
             job.is_deleted = self._deletion[0] == job.id or job.id not in catalog.documents(self.collection.name)
@@ -339,6 +357,18 @@ class JobQueue(Generic[JobT]):
             log.info("scheduled job %s was interrupted; starting attempt %d", row.name, attempt)
 
     # -- internals
+
+    def _in_order(self) -> list[JobT]:
+        """Returns the queued jobs and the running one, oldest first."""
+        rows = self.documents.all(self.collection).values()
+        active = [row for row in rows if row.state == QUEUED or self._is_running(row.id)]
+        return sorted(active, key=lambda row: (row.requested.epoch_time, row.id))
+
+    def _next(self, jobs: list[JobT]) -> JobT:
+        for at, row in enumerate(jobs):
+            if row.id not in self._postponed and all(map(row.may_overtake, jobs[:at])):
+                return row
+        return jobs[0]
 
     def _unfinished(self) -> Job[JobT] | None:
         """Returns the running job, unless the log has superseded its live row."""
@@ -383,8 +413,9 @@ class JobQueue(Generic[JobT]):
                 continue
             ensureDeferred(self._end(ended)).addErrback(self._log_crash)
 
-    def _start(self, row: JobT) -> None:
+    def _start(self, row: JobT, has_overtaken: bool) -> None:
         self.running = job = Job(replace(row, state=RUNNING, started=self._now()), self, self.seconds())
+        job.has_overtaken = has_overtaken
         self.documents.changed()
         ensureDeferred(self._run(job, self._outcome(job, row))).addErrback(self._log_crash)
 
@@ -447,7 +478,7 @@ class JobQueue(Generic[JobT]):
         """Commits an outcome and notifies its waiters. A `job` that ran here may have committed it already."""
         proposed = None if job is None else job.outcome
         may_retry = (row.error or "").startswith((INTERRUPTED, STEPPED_DOWN)) and (row.attempt or 1) < MAX_ATTEMPTS
-        if self._is_resumable and may_retry:
+        if row.error == POSTPONED or (self._is_resumable and may_retry):
             await self._requeue(row)
             return
 
@@ -491,16 +522,15 @@ class JobQueue(Generic[JobT]):
             yield self.collection.delete(old.id)
 
     async def _requeue(self, row: JobT) -> None:
-        """Queues a job again that a leader change interrupted, with the progress that it has committed."""
+        """Queues an interrupted or postponed job again, with the progress that it has committed."""
 
         def effects(catalog: Catalog) -> Iterator[Effect]:
             if not self.documents.is_leader():
                 raise NotLeader(STEPPED_DOWN)
             if (stored := self.collection.get(catalog, row.id)) is not None and self.has_row(row, catalog):
-                log.info("resuming %s: %s", row.name, row.error)
-                yield self.collection.put(
-                    catalog, row.id, replace(stored, state=QUEUED, attempt=(row.attempt or 1) + 1)
-                )
+                log.info("queuing %s again: %s", row.name, row.error)
+                attempt = row.attempt if row.error == POSTPONED else (row.attempt or 1) + 1
+                yield self.collection.put(catalog, row.id, replace(stored, state=QUEUED, attempt=attempt))
 
         try:
             await self.documents.change(effects)

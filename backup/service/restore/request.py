@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import product
 from typing import Any, Final, NamedTuple
 
 from msgspec import UNSET, UnsetType
@@ -100,6 +101,19 @@ class RestoreJob(JobDocument, frozen=True, kw_only=True, rename={"renames": "as"
     @property
     def affixes(self) -> Affixes:
         return Affixes(self.db_prefix, self.db_suffix, self.table_prefix, self.table_suffix)
+
+    def may_overtake(self, earlier: RestoreJob) -> bool:
+        """Restores that may write the same table keep their order."""
+        pairs = product(self._destinations(), earlier._destinations())
+        return not any(one.startswith(other) or other.startswith(one) for one, other in pairs)
+
+    def _destinations(self) -> list[str]:
+        """Prefixes of "DB.TABLE." that cover all tables which it may write."""
+        if self.dry_run:
+            return []
+        if any(self.affixes) or not (names := [*self.databases, *self.tables]):
+            return [""]
+        return [f"{name}." for name in (*self.renames.values(), *(set(names) - self.renames.keys()))]
 
 
 RESTORES: Final = Collection("restores", RestoreJob)

@@ -34,6 +34,7 @@ from rewinddb.server.jobs.queue import Job
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.storage.compactions import Compactions
 
+GIVE_WAY_S: Final = 2.0
 STALL_CHECK_S: Final = 1.0
 
 T = TypeVar("T")
@@ -108,6 +109,8 @@ class RowReceiver(Generic[ResultT]):
         worker.done.addBoth(self._on_end)
         if is_watched:
             self._ports.launcher.call_later(STALL_CHECK_S, self._check_stall)
+        if request.source.vault is not None:
+            self._give_way()
         event: FoundT = await self._found
         return event
 
@@ -156,6 +159,15 @@ class RowReceiver(Generic[ResultT]):
         if not self._is_writing or self._rows.is_awaited:
             kill_stalled([self._worker], launcher.seconds(), self._ports.stall_s)
         launcher.call_later(STALL_CHECK_S, self._check_stall)
+
+    def _give_way(self) -> None:
+        """Lets jobs that need no vault pass one whose vault is silent, as long as it has received nothing."""
+        if self._found.called:
+            return
+        launcher = self._ports.launcher
+        if self._job.has_overtaken or launcher.seconds() - self._worker.last_output_s >= GIVE_WAY_S:
+            self._job.postpone()
+        launcher.call_later(STALL_CHECK_S, self._give_way)
 
     def _acknowledge(self, count: int) -> None:
         self._worker.send(ChunksTaken(count))

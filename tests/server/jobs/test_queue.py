@@ -448,3 +448,22 @@ def test_resumable_job_waits_until_the_log_accepts_writes():
     server.tick()
     server.tick()
     assert [job.row.attempt for job, _ in server.started] == [2]
+
+
+def test_postponed_jobs_let_others_pass_and_keep_their_order(server):
+    server.add("a", at_ms=1)
+    server.wait_for("a")
+    server.queue.running.postpone()
+    assert not server.queue.running.cancelled  # no other job waits
+    server.add("b", at_ms=2)
+    server.add("c", at_ms=3)
+    for _ in "ab":
+        server.queue.running.postpone()
+        server.finish()
+    assert (server.states(), server.outcomes) == ({"a": QUEUED, "b": QUEUED, "c": RUNNING}, [])
+    for _ in "cab":
+        server.finish()
+    assert server.started_ids() == [*"abcab"]
+    assert [job.has_overtaken for job, _ in server.started] == [False, True, True, False, False]
+    assert (server.events(), server.outcomes) == ([SUCCESSFUL] * 3, [SUCCESSFUL])
+    assert not any(job.attempt for job in server.all(JOBS).values())

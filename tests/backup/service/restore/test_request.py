@@ -212,3 +212,22 @@ def test_existing_table_blocks_only_plain_table_restore() -> None:
             validate_tables(parse(to="latest", replace=True), [source("shop.a", **unfit)], catalog)
     with pytest.raises(BadSetting, match="cannot be renamed"):
         names(["shop.a"], db_suffix="$")
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_independent"),
+    [
+        ({}, False),
+        ({"dry_run": True}, True),
+        ({"table": "a.t"}, False),
+        ({"table": "a.t2"}, True),
+        ({"database": "a"}, False),
+        ({"database": "ab"}, True),
+        ({"table": "a.t", "as": {"a.t": "a.u"}}, True),
+        ({"table": "b.t", "as": {"b": "a"}}, False),
+        ({"database": "b", "db_prefix": "x"}, False),
+    ],
+)
+def test_restores_into_one_table_keep_their_order(fields, is_independent):
+    one, other = parse(to="latest", table="a.t"), parse(to="latest", **fields)
+    assert one.may_overtake(other) == other.may_overtake(one) == is_independent
