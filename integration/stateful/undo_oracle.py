@@ -73,9 +73,11 @@ class RowUndo:
     # -- histories with exactly one right result, apart from arrays
 
     def _merge_targets(self, writes):
-        """Consecutive targeted writes count as one."""
+        """Consecutive targeted writes count as one, except that of an undo."""
         merged = []
-        for is_target, group in groupby(writes, self._is_target):
+        for (is_target, _), group in groupby(
+            writes, lambda one: (self._is_target(one), one.query.targets and one.query)
+        ):
             run = list(group)
             if not is_target:
                 merged += run
