@@ -13,7 +13,8 @@ import click
 from rethinkdb import r
 
 from benchmarks import app_user, closed_loop
-from benchmarks.scale.serving import REWINDDB, Endpoint, in_turns, products, running
+from benchmarks.scale.serving import Endpoint, in_turns, products, running
+from benchmarks.tables import print_columns, print_row
 
 TABLE: Final = r.table("orders")
 CACHE_MB: Final = 512
@@ -25,17 +26,19 @@ STRIDE: Final = 7919  # a prime, which spreads the rows of one value over the ta
 CUSTOMER: Final = r.row["customer"]
 SERIAL: Final = r.row["serial"]
 PAGE: Final = 20
+BY_INDEX: Final = "explicit index"
+BY_SCAN: Final = "scan"
 NEWEST: Final = TABLE.order_by(index=r.desc("at"))
 NEWEST_PAID: Final = TABLE.between([1], [2], index="paid_at").order_by(index=r.desc("paid_at"))
 
 
 class Case(NamedTuple):
-    """Filters, the queries that they are compared with, and the highest acceptable ratio of their costs."""
+    """Filters, and the queries that they are compared with."""
 
     name: str
     filters: list[Any]
     references: list[Any]
-    target: float
+    reference_name: str
     skips_rethinkdb: bool = False  # which compares each row with each of many values
 
 
@@ -44,12 +47,12 @@ def _half(field: str) -> Any:
 
 
 def _shape(name: str, planned: Any, explicit: Any, skips_rethinkdb: bool = False) -> Case:
-    return Case(f"{name}, against an explicit index", [planned], [explicit], 2, skips_rethinkdb)
+    return Case(name, [planned], [explicit], BY_INDEX, skips_rethinkdb)
 
 
 def _unsuited(name: str, query: Callable[[str], Any], field: str) -> Case:
     """A query that an index on the field cannot speed up."""
-    return Case(f"{name}, against the scan", [query(field)], [query(f"{field}_copy")], 2)
+    return Case(name, [query(field)], [query(f"{field}_copy")], BY_SCAN)
 
 
 def _customer(*numbers: int) -> Any:
@@ -74,30 +77,30 @@ def _chain(count: int) -> Case:
 
 CASES: Final = (
     Case(
-        "5 rows by an object, against get_all",
+        "5 rows by an object",
         [TABLE.filter({"customer": one}) for one in CUSTOMERS],
         [TABLE.get_all(one, index="customer") for one in CUSTOMERS],
-        1.5,
+        BY_INDEX,
     ),
     Case(
-        "5 rows by a function, against get_all",
+        "5 rows by a function",
         [TABLE.filter(CUSTOMER.eq(one)) for one in CUSTOMERS],
         [TABLE.get_all(one, index="customer") for one in CUSTOMERS],
-        1.5,
+        BY_INDEX,
     ),
     Case(
-        "50 rows of a range, against between",
+        "50 rows of a range",
         [TABLE.filter(CUSTOMER.ge(one) & CUSTOMER.lt(one + 10)) for one in CUSTOMERS],
         [TABLE.between(one, one + 10, index="customer") for one in CUSTOMERS],
-        1.5,
+        BY_INDEX,
     ),
     Case(
-        "half by equality, against the scan",
+        "half by equality",
         [TABLE.filter({"paid": 1}).count()],
         [TABLE.filter({"paid_copy": 1}).count()],
-        1.2,
+        BY_SCAN,
     ),
-    Case("half by a range, against the scan", [_half("total")], [_half("total_copy")], 1.2),
+    Case("half by a range", [_half("total")], [_half("total_copy")], BY_SCAN),
     _shape("`default` of a field", TABLE.filter(CUSTOMER.default(None).eq(7)), _customer(7)),
     _shape("`default` of a condition", TABLE.filter(CUSTOMER.eq(7).default(False)), _customer(7)),
     _shape("count of an empty filter", TABLE.filter(lambda row: {}).count(), TABLE.count()),
@@ -169,32 +172,34 @@ def median_ms(server: Endpoint, queries: list[Any], seconds: float) -> tuple[flo
     return (closed_loop.run(server.port, server.pid, bodies, 1, seconds).p50_ms,)
 
 
+def measure(case: Case, servers: list[Endpoint], seconds: float, rounds: int) -> list[str | float]:
+    """Returns the time, its ratio to that of the reference, and RethinkDB's time. Its scans get only one round."""
+    sides = {"planned": case.filters, "reference": case.references}
+    measures = {name: partial(median_ms, servers[0], queries, seconds) for name, queries in sides.items()}
+    [planned_ms], [reference_ms] = in_turns(measures, rounds).values()
+    cells: list[str | float] = [planned_ms, f"{planned_ms / reference_ms:.1f}"]
+    cells += ["" if case.skips_rethinkdb else median_ms(other, case.filters, seconds)[0] for other in servers[1:]]
+    return cells
+
+
 @click.command(help=__doc__)
 @click.option("--rows", "sizes", type=click.IntRange(5000), multiple=True, default=(10_000, 100_000), show_default=True)
-@click.option("--seconds", default=0.2, show_default=True, help="The duration of one measurement.")
-@click.option("--rounds", default=3, show_default=True)
+@click.option("--seconds", default=0.03, show_default=True, help="The duration of one measurement.")
+@click.option("--rounds", default=15, show_default=True)
 def main(sizes: tuple[int, ...], seconds: float, rounds: int) -> None:
-    names = products()
-    columns = [f"{REWINDDB}, ms", "reference, ms", *(f"{name}, ms" for name in names[1:])]
-    click.echo("| rows | query | " + " | ".join(columns) + " | ratio to the reference | target |")
-    click.echo("| --- " * (len(columns) + 4) + "|")
+    names, columns = products(), ["query", "compared with"]
+    lines: list[list[str | float]] = [[case.name, case.reference_name] for case in CASES]
     for rows in sizes:
+        columns += [f"{rows:,} rows: ms", "ratio", *(f"{name}, ms" for name in names[1:])]
         with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
             servers = [stack.enter_context(running(name, Path(directory, name), CACHE_MB)) for name in names]
             for server in servers:
                 fill(server, rows)
-            for case in CASES:
-                sides = [(servers[0], case.filters), (servers[0], case.references)]
-                sides += [(server, case.filters) for server in servers[1:] if not case.skips_rethinkdb]
-                measures = {
-                    name: partial(median_ms, *side, seconds) for name, side in zip(columns, sides, strict=False)
-                }
-                times = [figures[0] for figures in in_turns(measures, rounds).values()]
-                shown = [f"{one:.3g}" if one < 100 else f"{one:,.0f}" for one in times] + [""] * (
-                    len(columns) - len(times)
-                )
-                cells = [f"{rows:,}", case.name, *shown, f"{times[0] / times[1]:.2f}"]
-                click.echo("| " + " | ".join(cells) + f" | {case.target} |")
+            for case, line in zip(CASES, lines, strict=True):
+                line.extend(measure(case, servers, seconds, rounds))
+    print_columns(*columns)
+    for line in lines:
+        print_row(*line)
 
 
 if __name__ == "__main__":

@@ -70,7 +70,7 @@ PARTS: Final = {
     "dump": Part(QUERIES, "throughput dump restore", "--rows 1000"),
     "bytecodes": Part(QUERIES, "bytecodes", ""),
     "large_query": Part(QUERIES, "scale large-query", "--terms 10000"),
-    "filters": Part(QUERIES, "filters --seconds 0.15 --rounds 9", "--rows 5000 --rounds 1"),
+    "filters": Part(QUERIES, "filters", "--rows 5000 --rounds 1"),
     "disk": Part(QUERIES, "scale disk --rounds 5 --seconds 1.5", f"--data-mb 80 --cache-mb 8 {BRIEFLY}"),
     "feeds": Part(QUERIES, "scale feeds --seconds 1", f"--feeds 100 --kind get_all {BRIEFLY}"),
     "live_queries": Part(QUERIES, "live_queries", "--rows 2000 --queries 200 --rounds 1 --seconds 1"),
