@@ -97,7 +97,7 @@ def test_readers_exit_with_their_server(start):
 
 
 def test_hung_reader_is_replaced(start):
-    server = start(*CACHE, **GIVEN_AWAY)
+    server = start(*CACHE, command=patched(BY_READERS, "jumping_supervisor"), cwd=ROOT)
     first, second = (row["pid"] for row in wait_for_readers(server, 2))
     with server.connect() as conn:
         r.table_create("rows").run(conn)
@@ -109,6 +109,7 @@ def test_hung_reader_is_replaced(start):
     os.kill(first, signal.SIGSTOP)
     with connect_until(server) as conn:
         assert ROWS.insert({"id": 1}).run(conn)["inserted"] == 1  # the hung reader's feeds cannot acknowledge it
+        os.kill(server.pid, signal.SIGUSR1)
         until = time.monotonic() + DEADLINE_S
         while first in {row["pid"] for row in PROCESSES.run(conn)}:
             assert time.monotonic() < until, server.output
