@@ -15,7 +15,7 @@ from contextlib import contextmanager
 import yaml
 from rethinkdb import errors, r
 
-from integration.cluster_kit import LONG_ELECTION_MS, Cluster, wait_until
+from integration.cluster_kit import LONG_ELECTION_MS, Cluster, free_port_range, wait_until
 from integration.patches import patched
 from integration.server_watch import expect_exit
 from rewinddb.app.server_process import COMMAND
@@ -191,7 +191,7 @@ class AgingCluster(Cluster):
     def __init__(self, folder, command=COMMAND, patches=(), **options):
         folder.mkdir(parents=True, exist_ok=True)
         settings = folder / "aging.yaml"
-        settings.write_text(yaml.safe_dump(SETTINGS))
+        settings.write_text(yaml.safe_dump({**SETTINGS, "branches": {"first_port": free_port_range()}}))
         flags = ("--config", str(settings), "--readers", "0")
         commands = [patched(command, "fast_aging", "small_caches", *patches)]
         super().__init__(folder, *flags, commands=commands, election_timeout_ms=LONG_ELECTION_MS, **options)

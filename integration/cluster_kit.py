@@ -175,6 +175,13 @@ def free_port_range():
     return next(_own_ports(PORT_RANGES))
 
 
+def branch_port_flags(folder):
+    """Returns the flags that give a server's branches ports of their own."""
+    file = folder / "branch-ports.yaml"
+    file.write_text(yaml.safe_dump({"branches": {"first_port": free_port_range()}}))
+    return "--config", str(file)
+
+
 class Member:
     """One server of a cluster across its restarts, optionally on its own `SmallDisk`."""
 

@@ -11,6 +11,7 @@ from rethinkdb import r
 
 from integration import DEADLINE_S
 from integration.aging import OLD_ROWS, OLD_TABLE, AgingCluster
+from integration.cluster_kit import branch_port_flags
 from integration.console_kit import browser, page, people  # noqa: F401  (fixtures
 from integration.readers_kit import BY_READERS
 from integration.replication_kit import impatient, source, there  # noqa: F401  (fixtures
@@ -122,7 +123,8 @@ def shared_servers():
 def server(shared_servers, tmp_path_factory):
     """The shared server, without its tables and users: for tests that neither stop it nor read its data directory."""
     if not shared_servers or not shared_servers[-1].is_running:
-        shared_servers.append(ServerProcess(tmp_path_factory.mktemp("lasting") / "data"))
+        folder = tmp_path_factory.mktemp("lasting")
+        shared_servers.append(ServerProcess(folder / "data", *branch_port_flags(folder)))
         return shared_servers[-1]
     with shared_servers[-1].connect() as conn:
         system = r.db("rethinkdb")

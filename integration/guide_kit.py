@@ -17,7 +17,7 @@ import requests
 from rethinkdb import r
 
 from integration import DEADLINE_S, ROOT
-from integration.cluster_kit import free_port, wait_until
+from integration.cluster_kit import branch_port_flags, free_port, wait_until
 from rewinddb.app.server_process import ServerProcess
 
 PROGRAMS = {"rewinddb", "cat", "chmod", "cp", "echo", "jq", "ls", "mkdir", "openssl"}
@@ -42,6 +42,7 @@ class Machine:
         self.stop()
         ports = ("--driver-port", str(self.port), "--cluster-port", str(self.cluster_port), "--http-port", "0")
         data_dir = self.directory / "rewinddb_data"
+        flags = (*branch_port_flags(self.directory), *flags)  # a page's own `--config` takes precedence
         self.server = ServerProcess(data_dir, *flags, *ports, cwd=self.directory, environment=self.environment)
         return self
 

@@ -9,6 +9,7 @@ import pytest
 from rethinkdb import r
 
 from integration.backup_kit import until
+from integration.cluster_kit import branch_port_flags
 from integration.console_kit import address, capture, violations
 from rewinddb.app.server_process import ServerProcess
 
@@ -21,7 +22,8 @@ HISTORY = r.db("rethinkdb").table("history")
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory):
     """A shop with normal traffic, in the middle of which anna's update matches 2,300 rows too many."""
-    server = ServerProcess(tmp_path_factory.mktemp("shop") / "data")
+    folder = tmp_path_factory.mktemp("shop")
+    server = ServerProcess(folder / "data", *branch_port_flags(folder))
     try:
         conn = server.connect()
         r.db_create("shop").run(conn)

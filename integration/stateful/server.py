@@ -15,7 +15,7 @@ from rethinkdb.errors import ReqlRuntimeError
 
 from integration import DEADLINE_S
 from integration.aging import AgingCluster
-from integration.cluster_kit import Cluster, wait_until
+from integration.cluster_kit import Cluster, branch_port_flags, wait_until
 from integration.patches import patched
 from integration.server_watch import tracebacks
 from integration.stateful.oracle import ADMIN, USERS, require
@@ -144,7 +144,8 @@ class Server:
             self.aging.age()
         else:
             commands = [patched(self.command, *self._patches)]
-            self._cluster = Cluster(self.directory, "--readers", "0", commands=commands, **options)
+            flags = ("--readers", "0", *branch_port_flags(self.directory))
+            self._cluster = Cluster(self.directory, *flags, commands=commands, **options)
             self._cluster.add()
         [self.member] = self._cluster.members
 

@@ -11,6 +11,7 @@ from twisted.internet import reactor
 from twisted.internet.defer import ensureDeferred, fail, succeed
 from twisted.internet.threads import deferToThread
 
+from integration.cluster_kit import free_port_range
 from rewinddb.backup.recovery.checkpoints import Checkpoint
 from rewinddb.branches.builder import BranchBuilder
 from rewinddb.branches.process import BranchEntryPoint
@@ -33,7 +34,7 @@ class World:
         AppliedLog(self.machine).add(NEW_DATABASE, new_table(1), put(1, b"a", v=1))
         self.now_ms = 1_000_000
         self.errors = []  # of the next links
-        self.settings = Settings(driver=Driver(port=0), branches=BranchSettings(limit=3, first_port=29100))
+        self.settings = Settings(driver=Driver(port=0), branches=BranchSettings(limit=3, first_port=free_port_range()))
         self.begin()
 
     def begin(self):
