@@ -43,6 +43,7 @@ from rewinddb.os_calls import boot_seconds, locked_directory, sync_path, wall_se
 from rewinddb.server.cluster.new_log import create_log
 from rewinddb.server.host.data_directory import STAGING, DataDirectory
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
+from rewinddb.server.host.heap import limit_malloc_arenas
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 LOCAL_POLL_S: Final = 0.5
@@ -247,6 +248,7 @@ class StandbyJob:
 
 
 def main() -> int:
+    limit_malloc_arenas()
     request, say = receive_request(), partial(print, flush=True)
     files = StandbyFiles(Path(request.staging).parent)
     sys.setrecursionlimit(RECURSION_LIMIT)

@@ -21,7 +21,7 @@ from rewinddb.backup.recovery.erased_rows import remove_erased
 from rewinddb.backup.recovery.image_rows import link_storage
 from rewinddb.backup.recovery.index_build import check_and_build_indexes, rebuild_with_indexes
 from rewinddb.backup.recovery.log_entries import LogEntry, rejecting_malformed_effects
-from rewinddb.backup.recovery.rebuild import FULL_SETTINGS, LogReplay
+from rewinddb.backup.recovery.rebuild import LogReplay
 from rewinddb.backup.recovery.sources import RestoreSource
 from rewinddb.backup.service.erasure.member import PURGES
 from rewinddb.model.effect import Effect
@@ -32,7 +32,9 @@ from rewinddb.os_calls import boot_seconds
 from rewinddb.reql.index_functions import index_function
 from rewinddb.storage.machine import Machine, MachineListeners
 from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks_options import RocksSettings
 
+ENGINE_SETTINGS: Final = RocksSettings(cache_bytes=128 << 20)  # a replay rarely reads a row twice
 CHECKPOINT_INTERVAL_S: Final = 60.0  # the work that a restart repeats
 
 
@@ -137,7 +139,7 @@ class ReplayedRows:
 
     def _open(self) -> Machine:
         if self._machine is None:
-            engine = RocksEngine(self._files.rows, FULL_SETTINGS)
+            engine = RocksEngine(self._files.rows, ENGINE_SETTINGS)
             self._machine = Machine(engine, index_function, listeners=MachineListeners(on_catalog=self._note_purge))
             self._machine.replaced.disable()
         return self._machine

@@ -21,8 +21,8 @@ from rewinddb.app.server_process import ServerProcess
 from rewinddb.app.standby.control import read_status
 from rewinddb.app.standby.files import StandbyFiles
 
-ROUNDS: Final = 4
-MAX_WRITES: Final = 100_000  # per round; each to another row, since a replay merges those to the same one
+ROUNDS: Final = 6
+MAX_WRITES: Final = 40_000  # per round; each to another row, since a replay merges those to the same one
 CONNECTIONS: Final = 64
 
 
@@ -66,7 +66,7 @@ def _measure_replay(loaded: LoadedServer, leader: LoadedServer, standby: ServerP
     for label, times in (("single updates by the leader", written), ("their replay by the standby", replayed)):
         rate, cpu_rate = (ROUNDS * len(keys) / sum(column) for column in zip(*times, strict=True))
         loaded.report(label, f"{rate:,.0f} per s ({cpu_rate:,.0f} per CPU second)")
-    loaded.report("memory after each quarter of them", f"{', '.join(memory)} MB")
+    loaded.report("memory after each sixth of them", f"{', '.join(memory)} MB")
 
 
 def _archived_index(leader: LoadedServer) -> int:
