@@ -62,8 +62,8 @@ def test_erasure_that_waits_for_a_restore_holds_up_no_undo(conn, tmp_path):
     erasure = begin(conn, "erasures", "waiting for restores and undos", table="test.items", key=1)
     undo_a_mistake(conn)
     assert restore["state"].run(conn) == "running"
+    restore.delete().run(conn)
     until(lambda: erasure["state"].run(conn) == "successful")
-    assert "the vault seems to hang" in restore["error"].run(conn)
     assert ITEMS.count().run(conn) == 0
 
 

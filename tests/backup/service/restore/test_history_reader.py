@@ -4,7 +4,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from twisted.internet.defer import DeferredLock, ensureDeferred, fail, succeed
+from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred, fail, succeed
+from twisted.internet.task import Clock
 
 from rewinddb.backup.recovery.checkpoints import Checkpoint
 from rewinddb.backup.recovery.restore_jobs import DiffTargets, FindVersions
@@ -117,6 +118,25 @@ def test_failed_vault_falls_back_to_next(server):
     server.answers["near"] = succeed({"rows": 2})
     assert server.diff().result == {"rows": 2}
     assert [name for name, _ in server.started] == ["far", "near"]
+
+
+def test_hanging_vault_is_given_up(server):
+    clock = Clock()
+
+    def start_silent(*arguments, **options):
+        done = Deferred()
+        return SimpleNamespace(
+            done=done, last_output_s=0, kill=lambda text, **how: done.errback(WorkerFailed(text, **how))
+        )
+
+    server.start, server.call_later = start_silent, clock.callLater
+    server.answers["near"] = succeed({"rows": 2})
+    diff = server.diff()
+    clock.pump([1] * 19)
+    assert not diff.called
+    del server.start
+    clock.advance(1)
+    assert diff.result == {"rows": 2}
 
 
 def test_request_error_is_not_retried(server):
