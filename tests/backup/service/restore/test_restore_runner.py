@@ -47,12 +47,16 @@ RESTORE = RestoreJob(
 class Job:
     cancelled = ""
     on_cancel = None
+    has_overtaken = False
 
     def __init__(self, **fields: Any) -> None:
         self.row = replace(RESTORE, **{"vault": {"name": "vault", "url": "file:///v"}, **fields})
 
     def progress(self, percent: float, rows: int, size: int) -> None:
         self.row = replace(self.row, percent=percent, rows=rows, bytes=size)
+
+    def postpone(self) -> None:
+        """No other job is queued."""
 
     wait_for = queue.Job.wait_for
 
