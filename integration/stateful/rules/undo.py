@@ -66,7 +66,7 @@ class UndoRules(ClientRules):
         self.write_for_several_tenants()
         self.undo_line()
 
-    @step(weight=3)
+    @step(weight=3, when=undoable)
     def undo_queries(self):
         undo = self.select_queries()
         undo.request |= self.choose([{}] * 6 + [{"overwrite": [FLAG]}])
@@ -105,7 +105,7 @@ class UndoRules(ClientRules):
             request["until"] = time_text(self.model.snapshots[-1].time_ms)
             self.run_undo(Undo(request, [query for query in targets if query.writes], user=self.choose_user(targets)))
 
-    @step()
+    @step(when=undoable)
     def cancel_undo(self):
         """A cancelled undo may have written any part of its rows. Running it again completes it."""
         undo = self.select_queries()
@@ -120,7 +120,7 @@ class UndoRules(ClientRules):
         self.server.job("undos", undo.request)
         self.record(Query(ADMIN, Origin.UNDO, is_single=False, targets=frozenset(undo.targets)), expected)
 
-    @step(weight=2)
+    @step(weight=2, when=undoable)
     def undo_into(self):
         """The rows as they would be go to a new or empty table. Nothing else changes."""
         undo = self.select_queries()
@@ -268,13 +268,13 @@ class UndoRules(ClientRules):
 class UndoOptionRules(UndoRules):
     """A group of its own, so that it can be left out for releases without these options."""
 
-    @step()
+    @step(when=undoable)
     def undo_counter_by_difference(self):
         undo = self.select_queries()
         undo.request |= {"delta": [COUNTER]}
         self.run_undo(undo)
 
-    @step()
+    @step(when=undoable)
     def undo_in_one_table(self):
         undo = self.select_queries()
         if undo.tables:
