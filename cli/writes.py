@@ -26,12 +26,13 @@ from rewinddb.model.catalog_changes import DATABASE, INDEX, TABLE, WRITE_HOOK
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import plural
 from rewinddb.model.selection import TableName, parse_name
+from rewinddb.model.table_definition import SCHEMA
 
 DEFAULT_LIMIT: Final = 40
 COLUMNS: Final = ("QUERY", "TIME (UTC)", "WHO", "ROWS", "WHAT")
 DROP_COLUMNS: Final = ("DROP", "TIME (UTC)", "WHO", "RESTORE WITH")
 EPOCH: Final = "1970-01-01T00:00:00Z"
-SCHEMA_OBJECTS: Final = (DATABASE, TABLE, INDEX, WRITE_HOOK)  # the most important first
+SCHEMA_OBJECTS: Final = (DATABASE, TABLE, INDEX, WRITE_HOOK, SCHEMA)  # the most important first
 MIN_QUERY_CHARACTERS: Final = 40  # shown however narrow the terminal is
 
 
