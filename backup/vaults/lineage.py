@@ -59,6 +59,10 @@ def base_url(url: str) -> str:
     return _LOCATION.sub("", url).rstrip("/")
 
 
+def is_successor_location(url: str) -> bool:
+    return bool((found := _LOCATION.search(url)) and found["predecessor"])
+
+
 def cluster_location(url: str, cluster_id: str, predecessor: str = "") -> str:
     """The location of a new cluster's backups in the vault of the cluster that it comes from."""
     succession = f"-after-{predecessor[:ID_DIGITS]}" if predecessor else ""

@@ -25,6 +25,7 @@ from rewinddb.backup.service.vault_probe import kill_if_vault_hangs
 from rewinddb.backup.vault_requests import ListVault
 from rewinddb.backup.vaults.access import VaultAccess, VaultRef
 from rewinddb.backup.vaults.inventory import VaultListing
+from rewinddb.backup.vaults.lineage import is_successor_location
 from rewinddb.backup.vaults.plan import LogEndsEarly, NoBaseImage
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.vault import NotInVault
@@ -45,6 +46,7 @@ ARCHIVE_WAIT_S: Final = 3.0
 POLL_S: Final = 0.05
 MAX_AHEAD_MS: Final = 4000  # more than the log's clock can lag the system clock, plus a second for rounding
 OUTSIDE_HISTORY: Final = ("NoBaseImage", "NotInLog", "OutsideHistory")  # as `WorkerFailed.kind`
+BEFORE_RECOVERY_HINT: Final = "States from before this cluster's recovery need `rewinddb restore --vault URL`."
 HISTORY_DELETED: Final = tuple(
     kind.__name__ for kind in (LogSegmentReleased, CheckpointDeleted, NotInVault, VanishedImage)
 )
@@ -178,7 +180,7 @@ class HistoryReader:
                     error.hint = ""  # the hint names the backup that is tried next
                     source = replace(source, without=(*source.without, error.image))
         assert first is not None
-        raise self._explain_in_branch(first) if self._is_branch else first
+        raise self._explain_in_branch(first) if self._is_branch else self._explain_in_successor(first)
 
     async def _retry_if_deleted(self, attempt: Callable[[HistorySource], Awaitable[T]], source: HistorySource) -> T:
         """Retries an attempt with the remaining history if some was deleted during the read.
@@ -207,6 +209,12 @@ class HistoryReader:
 
     def _is_stale(self, source: HistorySource) -> bool:
         return source.log is not None and source.log.generation != self._checkpoints.generation
+
+    def _explain_in_successor(self, error: WorkerFailed) -> WorkerFailed:
+        vaults = self._documents.all(VAULTS).values()
+        if error.kind in OUTSIDE_HISTORY and any(is_successor_location(one.url) for one in vaults):
+            error.hint = f"{error.hint} {BEFORE_RECOVERY_HINT}".lstrip()
+        return error
 
     def _explain_in_branch(self, error: WorkerFailed) -> WorkerFailed:
         """Replaces the advice to use a vault, which a branch cannot have."""

@@ -139,6 +139,14 @@ def test_hanging_vault_is_given_up(server):
     assert diff.result == {"rows": 2}
 
 
+@pytest.mark.parametrize("suffix", ["", "-after-bbbbbbbb"])
+def test_successor_says_how_to_reach_earlier_states(server, suffix):
+    vault = parse_vault("far", {"url": f"file:///far/clusters/aaaaaaaa{suffix}"}, 0)
+    server.catalog.apply(VAULTS.put(server.catalog, "far", vault))
+    server.answers = Answers(lambda name: fail(WorkerFailed("too old", kind="NoBaseImage", is_of_source=True)))
+    assert ["restore --vault URL" in text for text in ask_both(server)] == [bool(suffix)] * 2
+
+
 def test_request_error_is_not_retried(server):
     server.answers["far"] = fail(WorkerFailed("there was no such table"))
     assert ask_both(server) == ["there was no such table"] * 2
