@@ -20,8 +20,10 @@ import msgspec
 
 from rewinddb.backup.vaults.access import VaultAccess, access_for_url
 from rewinddb.backup.vaults.locations import directory_url
+from rewinddb.backup.vaults.url_resolution import CLUSTER_CHOICE
 from rewinddb.conf.settings import Bootstrap
 from rewinddb.model.backoff import Backoff
+from rewinddb.model.errors import BadSetting
 from rewinddb.server.host.data_directory import STAGING, DataDirectory
 
 WORKER_MODULE: Final = "rewinddb.app.new_cluster.bootstrap_job"
@@ -38,6 +40,8 @@ class BootstrapRequest(msgspec.Struct, frozen=True):
 
 def bootstrap_vault_access(settings: Bootstrap) -> VaultAccess:
     """Returns the settings for opening the bootstrap vault. Raises BadSetting."""
+    if choice := CLUSTER_CHOICE.search(settings.vault):
+        raise BadSetting(f"bootstrap.vault cannot end with {choice[0]}.", f"Use --bootstrap-cluster {choice[1]}.")
     url = settings.vault if "://" in settings.vault else directory_url(settings.vault)
     return access_for_url(url, settings.key_file, settings.passphrase_file, settings.options_file)
 

@@ -78,9 +78,11 @@ def _judge(files: StandbyFiles, job: JobStatus, lag_s: float) -> tuple[State, st
     if files.promoted.exists():
         return "promoted", ""
     if not is_locked(files.path):
-        if files.promotion.read() is not None and _is_running(files):
+        if files.promotion.read() is None:
+            return "stopped", "No process is following the vault."
+        if _is_running(files):
             return "promoting", "The server is starting."
-        return "stopped", "No process is following the vault."
+        return "stopped", "Its promotion was interrupted, and the next start completes it."
     if job.state != "following":
         return job.state, job.detail
     if (silent_s := boot_seconds() - job.reported_s) > MAX_SILENCE_S:
@@ -101,7 +103,7 @@ def promote(files: StandbyFiles, to: str | None, notify: Callable[[str], None]) 
             _check_request(files, request)
             status = read_status(files)
             current = (status.state, status.detail if status.state == "promoting" else "")
-            if current != shown and status.state != "following" and status.detail:
+            if current != shown and status.state not in ("following", "failing") and status.detail:
                 notify(status.detail)
             shown = current
             time.sleep(POLL_S)

@@ -7,6 +7,7 @@ Invariant: a promotion that is recorded is completed after a crash, unless its s
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import shlex
 import shutil
@@ -29,10 +30,12 @@ from rewinddb.app.standby.files import JobStatus, Promotion, Refusal, Request, S
 from rewinddb.app.standby.follower import Follower
 from rewinddb.app.standby.replayed_rows import ReplayedRows
 from rewinddb.app.standby.vault_watch import VaultWatch
-from rewinddb.backup.vaults.lineage import ID_DIGITS
+from rewinddb.backup.vaults.access import open_vault
+from rewinddb.backup.vaults.lineage import ID_DIGITS, cluster_location
 from rewinddb.backup.vaults.locations import local_directory
 from rewinddb.backup.vaults.plan import LATEST
 from rewinddb.backup.vaults.recovery_target import RecoveryTarget, parse_recovery_target
+from rewinddb.backup.vaults.writers import OfflineTool
 from rewinddb.conf.settings import Bootstrap
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.clocks import MonotonicClock, WallClock
@@ -212,6 +215,7 @@ class StandbyJob:
             effects = successor_effects(catalog, cluster_id, position.log_index, now_ms, position.cluster_id)
             create_log(directory.log, position.log_index, position.raft_term, effects, now_ms)
             sync_path(staging)
+        self._announce(cluster_id, position.cluster_id)
         warnings = [*(one.removeprefix("Warning: ") for one in warnings), *paused_notices(catalog)]
         self._files.promotion.write(replace(promotion, time_ms=position.time_ms, warnings=warnings))
         for warning in warnings:
@@ -220,6 +224,15 @@ class StandbyJob:
             f"Promoted at log index {position.log_index} ({format_time(position.time_ms)}). Later writes of the "
             f"cluster {position.cluster_id}, if any, are lost"
         )
+
+    def _announce(self, cluster_id: str, predecessor: str) -> None:
+        """Claims the successor's location, so that other standbys refuse their promotion from now on."""
+        access = self._watch.access
+        location = dataclasses.replace(access, url=cluster_location(access.url, cluster_id, predecessor))
+        try:
+            OfflineTool().attach(open_vault(location, retries=False)).claim(cluster_id, self._now_ms())
+        except RewindError as error:  # the standby's credentials may be read-only, unlike those of the cluster
+            self._say(f"Other standbys will not notice this promotion until the server archives: {error.message}")
 
     # -- status
 

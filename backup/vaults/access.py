@@ -105,7 +105,7 @@ def access_for_url(url: str, key_file: str = "", passphrase_file: str = "", opti
     return VaultAccess("vault", url, key_file=key_file, passphrase_file=passphrase_file, options_file=options_file)
 
 
-def open_vault(access: VaultAccess) -> Vault:
+def open_vault(access: VaultAccess, *, retries: bool = True) -> Vault:
     """Reads the key and option files and opens the vault. Raises BadSetting or VaultUnavailable.
 
     The options are read again on every reconnect.
@@ -114,7 +114,8 @@ def open_vault(access: VaultAccess) -> Vault:
     with _translate_file_errors(access):
         keyring = load_keyring({name: file for name, file in files.items() if file})
     options = partial(_client_options, access)
-    return Vault(access.url, options, keyring, access.level, RETRY_DELAYS_S, index_entries=access.index_entries)
+    delays_s = RETRY_DELAYS_S if retries else ()
+    return Vault(access.url, options, keyring, access.level, delays_s, index_entries=access.index_entries)
 
 
 def _client_options(access: VaultAccess) -> dict[str, Any]:

@@ -33,7 +33,7 @@ from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.formatting import format_time
 
 RUNNING_MS: Final = 30_000  # a running cluster writes into its vault more often than this
-_CHOICE: Final = re.compile(r"/cluster=([0-9A-Za-z-]+)/?\Z")
+CLUSTER_CHOICE: Final = re.compile(r"/cluster=([0-9A-Za-z-]+)/?\Z")
 
 
 class ResolvedUrl(NamedTuple):
@@ -55,7 +55,7 @@ def resolve_url(access: VaultAccess, target: RecoveryTarget, image: str | None, 
     def open_at(url: str) -> Vault:
         return open_vault(replace(access, url=url))
 
-    choice, url = _CHOICE.search(access.url), _CHOICE.sub("", access.url).rstrip("/")
+    choice, url = CLUSTER_CHOICE.search(access.url), CLUSTER_CHOICE.sub("", access.url).rstrip("/")
     if choice is None and not nested_locations(url, open_at):
         return ResolvedUrl(access)
     archives = list_cluster_archives(url, open_at)

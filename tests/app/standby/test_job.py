@@ -20,14 +20,17 @@ from rewinddb.backup.vaults.lineage import cluster_location
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment, merged_name
 from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.retention import RetentionPolicy
+from rewinddb.backup.vaults.vault import VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import list_segments, mark_name
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.conf.settings import Bootstrap
 from rewinddb.model.documents import put_effect
 from rewinddb.model.effect import encode
-from rewinddb.model.errors import DiskFull
+from rewinddb.model.errors import BadSetting, DiskFull
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.os_calls import locked_directory
+from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.rocks import RocksEngine
 from tests.backup.chain_history import BASE
@@ -297,6 +300,32 @@ def test_promotion_is_refused_beside_another_promoted_standby(site):
     site.vault.claim("a" * 8, 1)
     OfflineVault(cluster_location(site.vault.url, "b" * 8, "a" * 8)).claim("b" * 8, 1000 * site.seconds())
     assert "bbbbbbbb is still writing" in site.refusal().message
+
+
+def test_promotion_is_in_the_vault_before_the_server_starts(site):
+    site.start()
+    site.follow()
+    site.promote()
+    with closing(DataDirectory(site.folder / "data/staging")) as staged:
+        successor = staged.identity.cluster_id
+    assert OfflineVault(cluster_location(site.vault.url, successor, CLUSTER)).label()["cluster_id"] == successor
+    assert "the next start completes it" in control.read_status(site.files).detail
+
+
+def test_promotion_needs_no_write_access(site, monkeypatch):
+    def deny(*_):
+        raise VaultUnavailable("Access denied.")
+
+    site.start()
+    site.follow()
+    monkeypatch.setattr(WritableVault, "claim", deny)
+    site.promote()
+    assert any("Access denied" in line for line in site.lines)
+
+
+def test_cluster_in_the_url_is_refused(site):
+    with pytest.raises(BadSetting, match="--bootstrap-cluster ab12"):
+        StandbyJob(Bootstrap(f"{site.vault.url}/cluster=ab12", standby=True), site.files, print)
 
 
 def test_request_ends_with_its_sender(site):
