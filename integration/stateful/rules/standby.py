@@ -64,7 +64,8 @@ class StandbyRules(Machine):
             target = time_text(snapshot.time_ms) if self.steps_back % 2 else f"index:{snapshot.log_index}"
         else:
             snapshot, target = snapshots[-1], "latest"
-        target = "latest" if snapshot is snapshots[-1] else target  # the log may end before its time
+        if snapshot.log_index == snapshots[-1].log_index:  # the log may end before its time
+            target = "latest"
         self.log(f"promote the standby to {target}")
         promote(self.standby.files, target, self.log)
         with self.standby, self.standby.connect() as conn:
