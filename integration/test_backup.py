@@ -5,6 +5,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
@@ -415,13 +416,14 @@ def test_secrets_do_not_leak(start, tmp_path, monkeypatch):
     until(finished)
     shipped(conn)
     assert any(b"rewinddb.app.worker" in line for line in seen)
+    stored = []
+    for path in filter(Path.is_file, (tmp_path / "vault").rglob("*")):
+        with suppress(FileNotFoundError):  # the server replaces its lease and merges segments
+            stored.append(path.read_bytes())
     for text in (b"b2gsIHdoYX", b"oh, what a secret"):
-        assert not any(text in line for line in seen)
-        for path in (tmp_path / "vault").rglob("*"):
-            assert not path.is_file() or text not in path.read_bytes()
+        assert not any(text in content for content in (*seen, *stored))
         assert text.decode() not in server.output
-    for path in (tmp_path / "vault").rglob("*"):
-        assert not path.is_file() or b"nobody may read" not in path.read_bytes()
+    assert stored and not any(b"nobody may read" in content for content in stored)
     done(conn, "backup_tasks", task="verify", depth="rows")
     shutil.move(key, tmp_path / "lost")
     assert "cannot be read" in job(conn)[1]
