@@ -86,7 +86,7 @@ PARTS: Final = {
     "initial_copy": Part(QUERIES, "initial_copy", "--rows 5000"),
     "readers": Part(QUERIES, "readers", "--rows 2000 --seconds 0.5 --rounds 1"),
     "long_queries": Part(QUERIES, "long_queries", "--rows 2000 --rounds 1"),
-    "restore": Part(BACKUPS, "recovery --sizes 500 --only restore,requests,standby", "--sizes 10"),
+    "restore": Part(BACKUPS, "recovery --only restore,requests,standby", "--sizes 10"),
     "tools": Part(BACKUPS, "recovery --sizes 1000 --only tools", "--sizes 5"),
     "undo": Part(BACKUPS, "undo", "--rows 10000"),
     "branches": Part(BACKUPS, "branches", "--rows 10000 --changes 1000 --seconds 1"),

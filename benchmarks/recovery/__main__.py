@@ -35,7 +35,11 @@ DEFAULT_PARTS: Final = [name for name in PARTS if name != "tools"]  # RethinkDB'
 @click.option("--only", default=",".join(DEFAULT_PARTS), show_default=True, help=f"Parts of: {', '.join(PARTS)}.")
 @click.option("--folder", type=click.Path(path_type=Path), help="Working directory; 8 times the size. [temporary]")
 @click.option(
-    "--baseline", type=click.Path(exists=True), help="Another build's `rewinddb`, which `restore` also times."
+    "--baseline",
+    type=click.Path(exists=True),
+    envvar="REWINDDB_PREVIOUS",
+    show_envvar=True,
+    help="Another build's `rewinddb`, which `restore` also times.",
 )
 def main(sizes: str, only: str, folder: Path | None, baseline: str | None) -> None:
     selected = only.split(",")
