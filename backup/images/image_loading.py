@@ -20,6 +20,7 @@ from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
 from rewinddb.backup.vaults.prefetch import prefetching
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.control_groups import core_count
+from rewinddb.server.host.heap import reuse_large_blocks
 from rewinddb.server.jobs.process_pool import ProcessPool
 from rewinddb.storage.bulk_load import BulkLoad, SortedFile, write_sorted
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings
@@ -125,6 +126,7 @@ _VAULT: Vault | None = None  # set in worker processes
 def _init_worker(vault: Vault) -> None:
     global _VAULT
     _VAULT = vault
+    reuse_large_blocks()
 
 
 def _load_run(run: TablePart, table_id: int, path: Path, settings: RocksSettings, is_packed: bool) -> SortedFile | None:

@@ -22,6 +22,7 @@ from rewinddb.backup.recovery.entry_staging import StagedTable
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import NoSpace
 from rewinddb.model.packed_rows import decode_rows
+from rewinddb.server.host.heap import reuse_large_blocks
 from rewinddb.server.jobs.process_pool import ProcessPool
 from rewinddb.storage.bulk_load import write_entries
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -139,6 +140,7 @@ _CONVERTER: _Converter | None = None  # set in worker processes
 def _init_worker() -> None:
     global _CONVERTER
     _CONVERTER = _Converter()
+    reuse_large_blocks()
 
 
 def _convert_in_worker(block: _Block) -> bool | None:

@@ -23,7 +23,9 @@ PAUSE_FACTOR: Final = 20  # after a release, pause for N times its duration
 MIN_CPU_BETWEEN_S: Final = 0.2  # CPU time between releases while memory use is unchanged
 MAX_CPU_BETWEEN_S: Final = 60.0
 
-M_ARENA_MAX: Final = -8  # of glibc's malloc.h
+M_TRIM_THRESHOLD: Final = -1  # of glibc's malloc.h
+M_MMAP_THRESHOLD: Final = -3
+M_ARENA_MAX: Final = -8
 
 
 def limit_malloc_arenas() -> bool:
@@ -32,8 +34,18 @@ def limit_malloc_arenas() -> bool:
     Threads with their own arenas do not reuse memory freed by others. With RocksDB's flushes and compactions that
     wasted 60 MB of 946 for a million rows of 1 KB (mean of five loads). Sharing costs no measurable time.
     """
+    return _mallopt(M_ARENA_MAX, 1)
+
+
+def reuse_large_blocks() -> None:
+    """Keeps freed blocks of several MB in the heap. Mapping each afresh takes an eighth of a bulk load's time."""
+    _mallopt(M_MMAP_THRESHOLD, 32 << 20)
+    _mallopt(M_TRIM_THRESHOLD, 256 << 20)
+
+
+def _mallopt(parameter: int, value: int) -> bool:
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
-    return mallopt is not None and bool(mallopt(M_ARENA_MAX, 1))
+    return mallopt is not None and bool(mallopt(parameter, value))
 
 
 class HeapTrimmer:
