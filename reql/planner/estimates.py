@@ -65,4 +65,6 @@ class Estimates:
                 best, budget = plan, len(keys)
             elif is_one_key(plan) and keys[-1] > furthest:
                 self.sparsest, furthest = plan, keys[-1]
+        if best is None:  # the others may lower the next budget for a key that has proved frequent
+            self.plans = sorted(self.plans, key=is_one_key)
         return best
