@@ -34,7 +34,7 @@ from rewinddb.server.jobs.queue import Job
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.storage.compactions import Compactions
 
-GIVE_WAY_S: Final = 2.0
+POSTPONE_AFTER_S: Final = 2.0
 STALL_CHECK_S: Final = 1.0
 
 T = TypeVar("T")
@@ -110,7 +110,7 @@ class RowReceiver(Generic[ResultT]):
         if is_watched:
             self._ports.launcher.call_later(STALL_CHECK_S, self._check_stall)
         if request.source.vault is not None:
-            self._give_way()
+            self._postpone_if_blocked()
         event: FoundT = await self._found
         return event
 
@@ -160,14 +160,14 @@ class RowReceiver(Generic[ResultT]):
             kill_stalled([self._worker], launcher.seconds(), self._ports.stall_s)
         launcher.call_later(STALL_CHECK_S, self._check_stall)
 
-    def _give_way(self) -> None:
+    def _postpone_if_blocked(self) -> None:
         """Lets jobs that need no vault pass one whose vault is silent, as long as it has received nothing."""
         if self._found.called:
             return
         launcher = self._ports.launcher
-        if self._job.has_overtaken or launcher.seconds() - self._worker.last_output_s >= GIVE_WAY_S:
+        if self._job.has_overtaken or launcher.seconds() - self._worker.last_output_s >= POSTPONE_AFTER_S:
             self._job.postpone()
-        launcher.call_later(STALL_CHECK_S, self._give_way)
+        launcher.call_later(STALL_CHECK_S, self._postpone_if_blocked)
 
     def _acknowledge(self, count: int) -> None:
         self._worker.send(ChunksTaken(count))
