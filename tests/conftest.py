@@ -17,10 +17,12 @@ import math
 import os
 import random
 from collections import defaultdict
+from itertools import count
 
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
+from rewinddb.storage import rocks, tombstone_ranges
 from tests.example_counts import FULL_EXAMPLES
 
 QUICK_SHARE = 1 / 5
@@ -36,6 +38,15 @@ for name, options in {
     # The duration of an example depends on the machine's load, so it is never a failure.
     settings.register_profile(name, deadline=None, suppress_health_check=[HealthCheck.too_slow], **options)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE") or ("ci" if os.environ.get("CI") else "random"))
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _simulated_scan_times():
+    """The engine searches for tombstones after a slow scan. Here, a scan is slow only if its test makes it so."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(rocks, "perf_counter", count(0.0, 1e-6).__next__)
+        patch.setattr(tombstone_ranges, "thread_time", count(0.0, 1e-9).__next__)
+        yield
 
 
 @pytest.hookimpl(wrapper=True)

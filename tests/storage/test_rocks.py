@@ -311,8 +311,6 @@ def test_fast_scan_triggers_no_gap_search(engine: RocksEngine, monkeypatch: pyte
 def test_slow_scan_threshold_grows_with_rows(engine: RocksEngine, monkeypatch: pytest.MonkeyPatch) -> None:
     searches: list[object] = []
     monkeypatch.setattr(tombstone_ranges.TombstoneRanges, "find", lambda *given: searches.append(given))
-    # On a busy machine, a scan at the engine's start may have used up the budget for searches.
-    monkeypatch.setattr(tombstone_ranges.TombstoneRanges, "should_search", lambda *_: True)
     engine.write(rows_of(100), 1)
     for read, rows, slow_s in (
         (engine.scan_values, 10, rocks.SLOW_SCAN_S),
