@@ -27,6 +27,11 @@ M_TRIM_THRESHOLD: Final = -1  # of glibc's malloc.h
 M_MMAP_THRESHOLD: Final = -3
 M_ARENA_MAX: Final = -8
 
+MMAP_BYTES: Final = 32 << 20  # smaller blocks come from the heap
+TRIM_BYTES: Final = 256 << 20  # free space that the heap keeps
+MALLOC_ENVIRONMENT: Final = {"MALLOC_MMAP_THRESHOLD_": str(MMAP_BYTES), "MALLOC_TRIM_THRESHOLD_": str(TRIM_BYTES)}
+"""Has the effect of `reuse_large_blocks` on a new process and its children."""
+
 
 def limit_malloc_arenas() -> bool:
     """Limits malloc to one arena. Returns whether that is supported: only glibc has several.
@@ -39,8 +44,8 @@ def limit_malloc_arenas() -> bool:
 
 def reuse_large_blocks() -> None:
     """Keeps freed blocks of several MB in the heap. Mapping each afresh takes an eighth of a bulk load's time."""
-    _mallopt(M_MMAP_THRESHOLD, 32 << 20)
-    _mallopt(M_TRIM_THRESHOLD, 256 << 20)
+    _mallopt(M_MMAP_THRESHOLD, MMAP_BYTES)
+    _mallopt(M_TRIM_THRESHOLD, TRIM_BYTES)
 
 
 def _mallopt(parameter: int, value: int) -> bool:

@@ -19,6 +19,7 @@ from twisted.internet.defer import Deferred
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError
+from rewinddb.server.host.heap import MALLOC_ENVIRONMENT
 from rewinddb.server.jobs.fork_client import ForkClient
 from rewinddb.server.jobs.messages import (
     AnyRequest,
@@ -40,11 +41,6 @@ MAX_LINE_BYTES: Final = 64 << 20
 MAX_STDERR_BYTES: Final = 4096
 STALL_CHECK_INTERVAL_S: Final = 1.0
 KILL_TIMEOUT_S: Final = 10.0  # how long to wait for a killed process to exit
-MALLOC_ENVIRONMENT: Final = {"MALLOC_MMAP_THRESHOLD_": str(64 << 20), "MALLOC_TRIM_THRESHOLD_": str(256 << 20)}
-"""glibc malloc settings.
-
-A worker constantly allocates blocks of several MB, and mapping each one afresh would take a tenth of its time.
-"""
 
 
 class WorkerFailed(RewindError):
