@@ -111,7 +111,7 @@ dist: $(VENV)/.tools $(VENV)/.extra-release  ## an sdist and a wheel in dist/, e
 	$(BIN)/twine check --strict dist/*
 	$(BIN)/pytest integration/test_dist.py $(REAL) -n $(CORES) --dist load $(ARGS)
 
-bench: $(VENV)/.tools $(VENV)/.extra-plots $(VENV)/.compiled  ## measures and writes the README's figures, or ONLY="disk undo"; SHORT=1 for a trial
+bench: $(VENV)/.tools $(VENV)/.extra-plots $(VENV)/.compiled  ## measures and writes the manual's figures, or ONLY="filters undo"; SHORT=1 for a trial
 	$(BIN)/python -m benchmarks.report $(ONLY) $(if $(SHORT),--short)
 
 explore: $(VENV)/.tools  ## random tests with new examples, many more of them

@@ -119,8 +119,7 @@ def main(rows: int, changes: int, seconds: float, rate: int, keep: Path | None) 
         with ServerProcess(directory / "data", "--no-http", "--config", str(config)) as server:
             print_columns("operation", "cost")
             if is_new:
-                with measured(f"load {rows:,} rows", server):
-                    load(server, rows)
+                load(server, rows)
             measure(server, rows, changes, seconds, rate)
 
 
@@ -140,7 +139,7 @@ def measure(server: ServerProcess, rows: int, changes: int, seconds: float, rate
     with server.connect() as conn:
         BRANCHES.delete().run(conn)  # left over from an interrupted run
         before = r.now().run(conn)
-        for name in ("first", "second", "third"):
+        for name in ("first", "second"):
             with measured(f"{name} branch at the current time", server):
                 branch = create_branch(conn, name)
             with measured("connect to it, and get a row", server):
@@ -149,12 +148,11 @@ def measure(server: ServerProcess, rows: int, changes: int, seconds: float, rate
             if name != "first":
                 BRANCHES.get(name).delete().run(conn)
         measure_diffs(server, conn, rows, changes)
-        with measured(f"change {changes:,} rows", server):
-            update_rows(server.port, rows, changes)
+        update_rows(server.port, rows, changes)
         after = r.now().run(conn)
         update_rows(server.port, rows, 200)
         for name, target in (("before", before), ("after", after)):
-            with measured(f"branch as of {name} the changes", server):
+            with measured(f"branch as of {name} {changes:,} changes", server):
                 create_branch(conn, name, at=target)
         with measured("branch with all rows masked", server):
             masked = create_branch(conn, "masked", prepare=ReQLEncoder().encode([["", query] for query in MASK]))
@@ -162,7 +160,7 @@ def measure(server: ServerProcess, rows: int, changes: int, seconds: float, rate
             create_branch(conn, "more", **{"from": masked["name"]})
         with measured("diff of masked and unmasked", server):
             r.db("rethinkdb").table("branch_diffs").get(["first", "masked"]).run(conn)
-        for listed in BRANCHES.order_by("name").run(conn):
+        for listed in BRANCHES.get_all("first", "masked").order_by("name").run(conn):
             sizes = f"{listed['own_bytes'] / 1e6:.1f} MB exclusive, {listed['shared_bytes'] / 1e6:.1f} MB shared"
             print_row(f"disk space of the branch `{listed['name']}`", sizes)
         BRANCHES.delete().run(conn)
@@ -170,9 +168,7 @@ def measure(server: ServerProcess, rows: int, changes: int, seconds: float, rate
     gets.run(lambda elapsed_s: elapsed_s >= 2.0)
     measure_gets("gets alone", server, gets, seconds, None)
     measure_gets("gets during current branching", server, gets, seconds, {})
-    measure_gets("gets alone", server, gets, seconds, None)
     measure_gets("gets during historical branching", server, gets, seconds, {"at": after})
-    measure_gets("gets alone", server, gets, seconds, None)
 
 
 if __name__ == "__main__":

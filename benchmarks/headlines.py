@@ -34,7 +34,7 @@ def throughput(rows: Rows) -> str:
 
 def beyond_cache(rows: Rows) -> str:
     named = {"gets": rows["get"], "index lookups": rows["lookup"]}
-    return f"With compressible data of ten times the cache, it handles {_rates(named)}."
+    return f"With data of ten times the cache on a slow disk, it handles {_rates(named)}."
 
 
 def recovery(rows: Rows) -> str:

@@ -1,7 +1,7 @@
 """Measures the figures of the manual and writes them into its pages: `make bench`.
 
-Without NAMES, it runs the parts that the README quotes; `all` runs every part. Each part is written as soon as it has
-been measured, and leaves the others as they are. RethinkDB is measured too if RETHINKDB names its binary.
+Without NAMES, it runs every part. Each part is written as soon as it has been measured, and leaves the others as they
+are. RethinkDB is measured too if RETHINKDB names its binary.
 """
 
 from __future__ import annotations
@@ -54,42 +54,28 @@ class Part(NamedTuple):
 
 PARTS: Final = {
     "throughput": Part(QUERIES, "throughput --seconds 0.5", f"--rows 2000 {BRIEFLY}", headlines.throughput),
-    "recovery": Part(
-        BACKUPS,
-        "recovery --sizes 50,500 --only backups,past,online",
-        "--sizes 10",
-        headlines.recovery,
-    ),
     "beyond_cache": Part(
         QUERIES,
-        "scale disk --data-mb 640 --cache-mb 64 --compressible --latency-ms 0 "
-        "--workload get --workload lookup --seconds 1",
+        "scale disk --data-mb 640 --cache-mb 64 --latency-ms 2 --seconds 1",
         f"--data-mb 80 --cache-mb 8 {BRIEFLY}",
         headlines.beyond_cache,
     ),
-    "dump": Part(QUERIES, "throughput dump restore", "--rows 1000"),
-    "bytecodes": Part(QUERIES, "bytecodes", ""),
-    "large_query": Part(QUERIES, "scale large-query", "--terms 10000"),
-    "filters": Part(QUERIES, "filters", "--rows 5000 --rounds 1"),
-    "disk": Part(QUERIES, "scale disk --rounds 5 --seconds 1.5", f"--data-mb 80 --cache-mb 8 {BRIEFLY}"),
-    "feeds": Part(QUERIES, "scale feeds --seconds 1", f"--feeds 100 --kind get_all {BRIEFLY}"),
-    "live_queries": Part(QUERIES, "live_queries", "--rows 2000 --queries 200 --rounds 1 --seconds 1"),
+    "filters": Part(QUERIES, "filters --rounds 9", "--rows 5000 --rounds 1"),
     "schemas": Part(QUERIES, "schemas", "--rows 1000 --rounds 1"),
-    "followers": Part(QUERIES, "scale cluster --seconds 2 --clients 64", f"--rows 1000 {BRIEFLY}"),
-    "mixed_load": Part(QUERIES, "mixed_load", "--rows 2000 --seconds 0.5"),
-    "memory": Part(QUERIES, "start_and_memory", "--rows 10000"),
-    "growth": Part(
-        QUERIES,
-        "growth --most 10000000 --plot docs/growth.svg",
-        "--most 100000 --seconds 0.2 --plot build/bench/docs/growth.svg",
+    "live_queries": Part(QUERIES, "live_queries", "--rows 2000 --queries 200 --rounds 1 --seconds 1"),
+    "followers": Part(QUERIES, "scale cluster --seconds 1 --clients 64", f"--rows 1000 {BRIEFLY}"),
+    "readers": Part(QUERIES, "readers --seconds 1 --rounds 3", "--rows 2000 --seconds 0.5 --rounds 1"),
+    "mixed_load": Part(QUERIES, "mixed_load --rows 50000 --seconds 3", "--rows 2000 --seconds 0.5"),
+    "memory": Part(QUERIES, "start_and_memory --rows 300000 --cache-mb 256", "--rows 10000"),
+    "initial_copy": Part(QUERIES, "initial_copy --rows 30000", "--rows 5000"),
+    "recovery": Part(
+        BACKUPS,
+        "recovery --sizes 50,500 --only backups,past,restore,online,requests,standby",
+        "--sizes 10",
+        headlines.recovery,
     ),
-    "initial_copy": Part(QUERIES, "initial_copy", "--rows 5000"),
-    "readers": Part(QUERIES, "readers", "--rows 2000 --seconds 0.5 --rounds 1"),
-    "long_queries": Part(QUERIES, "long_queries", "--rows 2000 --rounds 1"),
-    "restore": Part(BACKUPS, "recovery --only restore,requests,standby", "--sizes 10"),
-    "tools": Part(BACKUPS, "recovery --sizes 1000 --only tools", "--sizes 5"),
-    "undo": Part(BACKUPS, "undo", "--rows 10000"),
-    "branches": Part(BACKUPS, "branches", "--rows 10000 --changes 1000 --seconds 1"),
+    "undo": Part(BACKUPS, "undo --rows 200000", "--rows 10000"),
+    "branches": Part(BACKUPS, "branches --rows 200000 --seconds 3", "--rows 10000 --changes 1000 --seconds 1"),
     "archiving": Part(BACKUPS, "archiving costs", "--scale 0.05"),
 }
 
@@ -132,7 +118,7 @@ def _measure(command: str, commit: str) -> str:
 
 
 @click.command(help=__doc__)
-@click.argument("names", nargs=-1, type=click.Choice(["all", *PARTS]))
+@click.argument("names", nargs=-1, type=click.Choice(list(PARTS)))
 @click.option(
     "--short", "is_short", is_flag=True, help="Use little data, and write copies of the pages to build/bench/."
 )
@@ -144,7 +130,7 @@ def main(names: Sequence[str], is_short: bool) -> None:
         (root / "docs").mkdir(parents=True, exist_ok=True)
         for page in (README, QUERIES, BACKUPS):
             shutil.copy(ROOT / page, root / page)
-    for name in PARTS if "all" in names else names or [name for name, part in PARTS.items() if part.headline]:
+    for name in names or PARTS:
         part, start_s = PARTS[name], time.monotonic()
         click.echo(f"\n== {name}\n")
         results = _measure(f"{part.command} {part.short}".strip() if is_short else part.command, commit)
