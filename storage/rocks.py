@@ -64,7 +64,7 @@ from rewinddb.storage.rocks_options import (
     RocksSettings,
     database_options,
 )
-from rewinddb.storage.tombstone_ranges import TombstoneRanges
+from rewinddb.storage.tombstone_ranges import TombstoneRanges, ViewGaps
 
 log = logging.getLogger("rewinddb.storage")
 
@@ -329,6 +329,7 @@ class RocksView:
 
     def __init__(self, cursor: RdictIter, applied_index: int) -> None:
         self._cursor: RdictIter | None = cursor
+        self._gaps: ViewGaps | None = None  # until the first miss
         self.applied_index = applied_index
 
     def _open_cursor(self) -> RdictIter:
@@ -338,14 +339,29 @@ class RocksView:
 
     def get(self, key: bytes) -> bytes | None:
         cursor = self._open_cursor()
+        if self._gaps is not None and self._gaps.covers(key, key + b"\0"):
+            return None
         cursor.seek(key)
-        if cursor.valid():
-            return cursor.value() if cursor.key() == key else None
+        if cursor.valid() and cursor.key() == key:
+            value: bytes = cursor.value()
+            return value
+        self._record_miss(key)
+        return None
+
+    def _rows(self, low: bytes, high: bytes, limit: int, reverse: bool) -> list[KeyValue]:
+        if low >= high or (self._gaps is not None and self._gaps.covers(low, high)):
+            return []
+        rows = _walk(self._open_cursor(), low, high, limit, reverse)
+        if not rows:
+            self._record_miss(low)
+        return rows
+
+    def _record_miss(self, key: bytes) -> None:
+        self._gaps = self._gaps or ViewGaps()
         try:
-            cursor.status()
+            self._gaps.record_miss(self._open_cursor(), key)
         except Exception as error:
             raise convert_error(error) from error
-        return None
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         return [self.get(key) for key in keys]
@@ -353,10 +369,10 @@ class RocksView:
     def scan_chunk(
         self, low: bytes, high: bytes, limit: int, reverse: bool = False, skip: int = 0
     ) -> tuple[list[bytes], list[bytes]]:
-        return _columns(_walk(self._open_cursor(), low, high, limit, reverse), skip) if low < high else ([], [])
+        return _columns(self._rows(low, high, limit, reverse), skip)
 
     def scan_values(self, low: bytes, high: bytes, limit: int, reverse: bool = False) -> tuple[list[bytes], bytes]:
-        rows = _walk(self._open_cursor(), low, high, limit, reverse) if low < high else []
+        rows = self._rows(low, high, limit, reverse)
         return [value for _, value in rows], _last_key(rows, limit) if rows else b""
 
     @property
@@ -364,7 +380,7 @@ class RocksView:
         return self._cursor is not None
 
     def close(self) -> None:
-        self._cursor = None
+        self._cursor = self._gaps = None
 
 
 class RocksEngine(RocksReader):

@@ -22,6 +22,9 @@ CONFIRMATIONS: Final = 2  # repeats that must also be slow, since any step may b
 SEARCH_BUDGET_FRACTION: Final = 0.03  # fraction of slow-scan time that may be spent on unsuccessful searches
 MAX_CREDIT_S: Final = 0.01  # cap on that accumulated budget
 MAX_GAPS: Final = 64  # per table or index; each gap costs a scan an extra seek
+MISSES_PER_SEARCH: Final = 8  # empty reads of a view that end at the same key, before their gap is measured
+MAX_COUNTED_GAPS: Final = 256
+_AFTER_ALL_KEYS: Final = b"\xff"
 _WITH_GAPS: Final = (b"r", b"i")  # first bytes of row and index entry keys
 
 
@@ -91,6 +94,44 @@ def _is_slow(move: Callable[[], None]) -> bool:
     return thread_time() - began_s > SLOW_STEP_S
 
 
+class ViewGaps:
+    """The gaps of a view, which never change.
+
+    A view's iterator has no bounds, so each read of a deleted key would skip all tombstones up to the next live key.
+    """
+
+    __slots__ = ("_gaps", "_misses")
+
+    def __init__(self) -> None:
+        self._gaps = _Gaps()
+        self._misses: dict[bytes, int] = {}
+
+    def covers(self, low: bytes, high: bytes) -> bool:
+        """Whether [low, high) is known to be empty."""
+        at = bisect_right(self._gaps.lows, low) - 1
+        return at >= 0 and high <= self._gaps.highs[at]
+
+    def record_miss(self, cursor: Cursor, key: bytes) -> None:
+        """Counts a read that has just found nothing at `key`. Moves the cursor, and raises its status error."""
+        if len(self._misses) >= MAX_COUNTED_GAPS:
+            self._misses.clear()
+        end = _position(cursor) or b""
+        self._misses[end] = misses = self._misses.get(end, 0) + 1
+        if misses % MISSES_PER_SEARCH == 0:
+            cursor.seek(key)
+            high = _position(cursor) or _AFTER_ALL_KEYS
+            cursor.seek_for_prev(key)
+            if (low := (_position(cursor) or b"") + b"\0") < high:
+                self._gaps.add(low, high)
+
+
+def _position(cursor: Cursor) -> bytes | None:
+    if cursor.valid():
+        return cursor.key()
+    cursor.status()  # a read error must not be taken for an empty range
+    return None
+
+
 class TombstoneRanges:
     """The known gaps of one engine."""
 
@@ -155,10 +196,8 @@ class TombstoneRanges:
         for at in range(rows + 1 if low < high else 0):
             arrive: Callable[[], None] = partial(_seek, cursor, edge, reverse)
             is_slow = _is_slow(step if at else arrive) and all(_is_slow(arrive) for _ in range(CONFIRMATIONS))
-            key = cursor.key() if cursor.valid() else None
-            if key is None:
-                cursor.status()  # a read error must not be taken for an empty range
-            elif not low <= key < high:
+            key = _position(cursor)
+            if key is not None and not low <= key < high:
                 key = None
             if is_slow and reverse:
                 self.add(low if key is None else key + b"\0", edge)

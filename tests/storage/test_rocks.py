@@ -358,6 +358,25 @@ def test_scan_cost_depends_on_rows_not_limit(
     )
 
 
+@pytest.mark.parametrize("order", [sorted, reversed, lambda keys: random.Random(0).sample(keys, len(keys))])
+@pytest.mark.parametrize("reverse", [None, False, True], ids=["get", "scan", "reverse scan"])
+def test_view_does_not_skip_tombstones_for_each_deleted_key(engine, order, reverse):
+    keys = list(rows_of(900).rows)
+    kept = {keys[300], keys[301], keys[600]}
+    engine.write(rows_of(900, b"v"), 1)
+    changes = WriteSet()
+    for key in set(keys) - kept:
+        changes.delete(key)
+    engine.write(changes, 2)
+    calls = []
+    view = rocks.RocksView(Counted(engine._db.iter(), calls), 2)
+    for key in [*order(keys), *kept]:
+        found = view.get(key) if reverse is None else view.scan_values(key, key + b"\0", 5, reverse)[0]
+        assert bool(found) == (key in kept)
+    assert sum(call.startswith("seek") for call in calls) < 40
+    assert view.scan_chunk(keys[1], keys[-1], 10, bool(reverse))[0] == sorted(kept, reverse=bool(reverse))
+
+
 def test_directory_has_one_writer(tmp_path: Path, engine: RocksEngine) -> None:
     with pytest.raises(FolderInUse):
         RocksEngine(tmp_path / "db", SMALL)
