@@ -138,7 +138,7 @@ def run_demanding_clients(server: ServerProcess, monitor: MemoryMonitor, rows: i
         driver.close()
     greedy = app_user.driver(server.port)
     greedy.ask(encode(TABLE.limit(100_000).coerce_to("array")))
-    monitor.report("an array of 100,000 rows")
+    monitor.report(f"an array of {min(rows, 100_000):,} rows")
     documents = [{"id": rows + number, "text": "x" * 1000} for number in range(60_000)]
     greedy.ask(INSERT % orjson.dumps(documents))
     monitor.report("an insert of 60,000 rows at once")
