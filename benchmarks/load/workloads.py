@@ -39,6 +39,7 @@ class Target:
     def __init__(self, server: Endpoint, data: Dataset, seconds: float) -> None:
         self.server, self.data, self.seconds = server, data, seconds
         self.checked: set[str] = set()
+        self._warm: set[str] = set()
         self._conn = app_user.connect(server.port)
 
     def run(self, query: Any) -> Any:
@@ -65,6 +66,12 @@ class Target:
     def replay(self, *files: str, **options: object) -> Result:
         duration = {} if "count" in options else {"seconds": self.seconds}
         return generate("replay", self.server, *files, **duration, **options)
+
+    def warm_up(self, file: str, count: int) -> None:
+        """Sends each query of a file once. Otherwise, a slower machine would be measured with colder caches."""
+        if file not in self._warm:
+            self.replay(file, count=count, connections=CLIENTS)
+            self._warm.add(file)
 
     def timed(self, work: Callable[[], object]) -> Result:
         """Measures work that processes each row once."""
@@ -116,6 +123,8 @@ def mix(target: Target, gets: int = 0, updates: int = 0, increments: int = 0, **
         for name, weight, make, field, value in kinds
         if weight
     ]
+    if gets:
+        target.warm_up(target.data.for_each_key("get", TABLE.get), target.data.count)
     return target.replay(*files, **{"connections": CLIENTS, "order": "zipfian", **options})
 
 
@@ -139,6 +148,7 @@ def hot_counter(target: Target) -> Result:
 def _index_reads(target: Target, name: str, make: Callable[[Any], Any], values: Sequence[Any], rows: int = 0) -> Result:
     sample = values[:: max(1, len(values) // INDEX_QUERIES)]
     file = target.data.queries(name, lambda: (encode(make(value)) for value in sample))
+    target.warm_up(file, len(sample))
     result = target.replay(file, connections=CLIENTS, order="random", rows=KEY_TEXT)
     if rows:
         _require(result.rows, result.units * rows, f"the rows of {name}")
