@@ -180,6 +180,12 @@ def of_a_server(main, folder):
         yield from run_command(main, line, (), folder=folder, port=port)
 
 
+def _is_backup_listed(vault):
+    """The server lists a vault in the background. Earlier releases may lack some of these fields."""
+    inventory = vault.get("inventory", {})
+    return inventory is not None and all(inventory.get(name, True) for name in ("images", "ranges", "reaches"))
+
+
 def _of_a_running_server(main, folder, conn, http_port):
     on = ("--json", "-c", f"127.0.0.1:{conn.port}")
     for name in ("t", "gone"):
@@ -194,6 +200,7 @@ def _of_a_running_server(main, folder, conn, http_port):
     with r.connect("127.0.0.1", conn.port, user="writer") as writer:
         r.table("t").insert({"id": 1}).run(writer)
     r.table_drop("gone").run(conn)
+    wait_until(lambda: _is_backup_listed(SYSTEM.table("vaults").nth(0).run(conn)))
     for line in SERVER_COMMANDS:
         wait_until(lambda: SYSTEM.table("vaults").nth(0)["gap"].eq(0).run(conn))
         yield from run_command(main, line, on, folder=folder, first=backup["log_index"])
