@@ -183,7 +183,7 @@ def measure(case: Case, servers: list[Endpoint], seconds: float, rounds: int) ->
 
 
 @click.command(help=__doc__)
-@click.option("--rows", "sizes", type=click.IntRange(5000), multiple=True, default=(5000, 50_000), show_default=True)
+@click.option("--rows", "sizes", type=click.IntRange(5000), multiple=True, default=(10_000, 100_000), show_default=True)
 @click.option("--seconds", default=0.03, show_default=True, help="The duration of one measurement.")
 @click.option("--rounds", default=15, show_default=True)
 def main(sizes: tuple[int, ...], seconds: float, rounds: int) -> None:

@@ -60,7 +60,7 @@ PARTS: Final = {
         f"--data-mb 80 --cache-mb 8 {BRIEFLY}",
         headlines.beyond_cache,
     ),
-    "filters": Part(QUERIES, "filters --rounds 9", "--rows 5000 --rounds 1"),
+    "filters": Part(QUERIES, "filters --rows 5000 --rows 50000 --rounds 9", "--rounds 1"),
     "schemas": Part(QUERIES, "schemas", "--rows 1000 --rounds 1"),
     "live_queries": Part(QUERIES, "live_queries", "--rows 2000 --queries 200 --rounds 1 --seconds 1"),
     "followers": Part(QUERIES, "scale cluster --seconds 1 --clients 64", f"--rows 1000 {BRIEFLY}"),
