@@ -360,7 +360,7 @@ def test_scan_cost_depends_on_rows_not_limit(
 
 @pytest.mark.parametrize("order", [sorted, reversed, lambda keys: random.Random(0).sample(keys, len(keys))])
 @pytest.mark.parametrize("reverse", [None, False, True], ids=["get", "scan", "reverse scan"])
-def test_view_does_not_skip_tombstones_for_each_deleted_key(engine, order, reverse):
+def test_view_does_not_seek_for_each_deleted_key(engine, order, reverse):
     keys = list(rows_of(900).rows)
     kept = {keys[300], keys[301], keys[600]}
     engine.write(rows_of(900, b"v"), 1)
