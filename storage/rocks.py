@@ -64,7 +64,7 @@ from rewinddb.storage.rocks_options import (
     RocksSettings,
     database_options,
 )
-from rewinddb.storage.tombstone_ranges import TombstoneRanges, ViewGaps
+from rewinddb.storage.tombstone_ranges import Cursor, TombstoneRanges, ViewGaps
 
 log = logging.getLogger("rewinddb.storage")
 
@@ -78,6 +78,7 @@ MULTI_GET_KEYS: Final = 32  # more in one call would hold the GIL too long where
 CHECKPOINT_WAIT_S: Final = 2.0  # how long a checkpoint waits for an entry to be written completely
 SLOW_SCAN_S: Final = 150e-6  # a slower scan may have skipped many tombstones
 SLOW_ROW_S: Final = 5e-6  # added to that threshold for each row
+GAP_SKIPS: Final = 100  # tombstones in one step, which cost more than the seek that avoids them
 MAX_REVERSE_SKIPS: Final = 100  # tombstones in one step, after which a reverse scan looks up where it must end
 INGEST_FILES: Final = SLOWDOWN_FILES // 2  # level 0 file count up to which a running engine ingests more
 PAUSES_S: Final = (0.001, 0.002, 0.004)  # how long a write waits for a stall to pass
@@ -131,6 +132,18 @@ def _open(
 
 
 KeyValue = tuple[bytes, bytes]
+
+
+def _skips_many(cursor: Cursor, key: bytes) -> bool:
+    """Whether a seek exceeds the cursor's limit of skipped tombstones. Raises any other status error."""
+    cursor.seek(key)
+    try:
+        cursor.status()
+    except Exception as error:
+        if isinstance(convert_error(error), _TooManySkips):
+            return True
+        raise
+    return False
 
 
 def _walk(cursor: RdictIter, low: bytes, high: bytes, limit: int, reverse: bool) -> list[KeyValue]:
@@ -473,7 +486,10 @@ class RocksEngine(RocksReader):
                 return
             low = first[0][0]
         try:
-            self._tombstones.find(self._db.iter(options), low, high, min(limit, STEPPED_ROWS), reverse)
+            cursor = self._db.iter(options)
+            options.set_max_skippable_internal_keys(GAP_SKIPS)
+            skips_many = partial(_skips_many, self._db.iter(options))
+            self._tombstones.find(cursor, skips_many, low, high, min(limit, STEPPED_ROWS), reverse)
         except Exception as error:  # rocksdict raises plain Exception
             raise convert_error(error) from error
 

@@ -11,14 +11,11 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Mapping
-from functools import partial
 from time import thread_time
 from typing import Final, Protocol
 
 from rewinddb.storage.layout import PREFIX_BYTES, prefix_end
 
-SLOW_STEP_S: Final = 30e-6  # a slower step has skipped many tombstones
-CONFIRMATIONS: Final = 2  # repeats that must also be slow, since any step may be slow once on a busy machine
 SEARCH_BUDGET_FRACTION: Final = 0.03  # fraction of slow-scan time that may be spent on unsuccessful searches
 MAX_CREDIT_S: Final = 0.01  # cap on that accumulated budget
 MAX_GAPS: Final = 64  # per table or index; each gap costs a scan an extra seek
@@ -26,6 +23,9 @@ MISSES_PER_SEARCH: Final = 8  # empty reads of a view that end at the same key, 
 MAX_COUNTED_GAPS: Final = 256
 _AFTER_ALL_KEYS: Final = b"\xff"
 _WITH_GAPS: Final = (b"r", b"i")  # first bytes of row and index entry keys
+
+SkipsMany = Callable[[bytes], bool]
+"""Whether many tombstones lie between a key and the next live one."""
 
 
 class Cursor(Protocol):
@@ -87,13 +87,6 @@ def _seek(cursor: Cursor, edge: bytes, reverse: bool) -> None:
         cursor.prev()
 
 
-def _is_slow(move: Callable[[], None]) -> bool:
-    """Whether a cursor move is slow, measured in this thread's CPU time."""
-    began_s = thread_time()
-    move()
-    return thread_time() - began_s > SLOW_STEP_S
-
-
 class ViewGaps:
     """The gaps of a view, which never change.
 
@@ -132,14 +125,33 @@ def _position(cursor: Cursor) -> bytes | None:
     return None
 
 
+def _empty_ranges(cursor: Cursor, low: bytes, high: bytes, rows: int, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
+    """The ranges before, between and after the first `rows` rows of [low, high)."""
+    step = cursor.prev if reverse else cursor.next
+    for at in range(rows + 1):
+        if low >= high:
+            return
+        if at:
+            step()
+        else:
+            _seek(cursor, high if reverse else low, reverse)
+        key = _position(cursor)
+        if key is None or not low <= key < high:
+            yield low, high
+            return
+        yield (key + b"\0", high) if reverse else (low, key)
+        low, high = (low, key) if reverse else (key + b"\0", high)
+
+
 class TombstoneRanges:
     """The known gaps of one engine."""
 
-    __slots__ = ("_by_prefix", "_credit_s")
+    __slots__ = ("_by_prefix", "_credit_s", "_credited_until_s")
 
     def __init__(self) -> None:
         self._by_prefix: dict[bytes, _Gaps] = {}
         self._credit_s = 0.0
+        self._credited_until_s = 0.0  # in the thread's CPU time
 
     def __bool__(self) -> bool:
         return bool(self._by_prefix)
@@ -174,40 +186,25 @@ class TombstoneRanges:
         """Whether to search for gaps after a scan that took `took_s`.
 
         On a slow machine every scan may look slow. Each therefore adds a fraction of its time to a budget, which
-        unsuccessful searches consume.
+        unsuccessful searches consume. On a busy machine most of that time is a wait for the CPU, so no more counts
+        than the thread has run.
         """
-        self._credit_s = min(self._credit_s + took_s * SEARCH_BUDGET_FRACTION, MAX_CREDIT_S)
-        return self._credit_s > 0
+        now_s = thread_time()
+        ran_s, self._credited_until_s = max(0.0, now_s - self._credited_until_s), now_s
+        self._credit_s = min(self._credit_s + min(took_s, ran_s) * SEARCH_BUDGET_FRACTION, MAX_CREDIT_S)
+        return self._credit_s >= 0
 
-    def find(self, cursor: Cursor, low: bytes, high: bytes, rows: int, reverse: bool) -> None:
-        """Steps through up to `rows` rows of [low, high) and records a gap wherever a step is slow.
+    def find(self, cursor: Cursor, skips_many: SkipsMany, low: bytes, high: bytes, rows: int, reverse: bool) -> None:
+        """Records the gaps around the first `rows` rows of [low, high). Raises the cursor's status error.
 
-        The preceding scan has cached the data, so disk reads do not count. Raises the cursor's status error.
+        Tombstones are counted, not timed: a needless gap would cost every later scan a seek.
         """
         began_s = thread_time()
-        if not self._find(cursor, low, high, rows, reverse):
+        gaps = [gap for gap in _empty_ranges(cursor, low, high, rows, reverse) if skips_many(gap[0])]
+        for gap in gaps:
+            self.add(*gap)
+        if not gaps:
             self._credit_s -= thread_time() - began_s
-
-    def _find(self, cursor: Cursor, low: bytes, high: bytes, rows: int, reverse: bool) -> bool:
-        """Returns whether a gap was found."""
-        step = cursor.prev if reverse else cursor.next
-        has_found = False
-        edge = high if reverse else low  # everything up to here is empty
-        for at in range(rows + 1 if low < high else 0):
-            arrive: Callable[[], None] = partial(_seek, cursor, edge, reverse)
-            is_slow = _is_slow(step if at else arrive) and all(_is_slow(arrive) for _ in range(CONFIRMATIONS))
-            key = _position(cursor)
-            if key is not None and not low <= key < high:
-                key = None
-            if is_slow and reverse:
-                self.add(low if key is None else key + b"\0", edge)
-            elif is_slow:
-                self.add(edge, high if key is None else key)
-            has_found = has_found or is_slow
-            if key is None or (reverse and key == low):
-                break
-            edge = key if reverse else key + b"\0"
-        return has_found
 
     def written(self, rows: Mapping[bytes, bytes | None]) -> None:
         """Updates the gaps after a write."""

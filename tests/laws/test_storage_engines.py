@@ -186,11 +186,11 @@ class EnginesWithBufferedRows(Engines):
 
 
 class EnginesThatRememberGaps(Engines):
-    """Every scan step counts as slow, so all empty ranges are recorded."""
+    """Every scan counts as slow, and all empty ranges are recorded."""
 
     def __init__(self) -> None:
         self._slowness = pytest.MonkeyPatch()
-        self._slowness.setattr(tombstone_ranges, "SLOW_STEP_S", -1.0)
+        self._slowness.setattr(rocks, "_skips_many", lambda cursor, key: True)
         self._slowness.setattr(tombstone_ranges, "SEARCH_BUDGET_FRACTION", 1e9)
         for name in ("SLOW_SCAN_S", "SLOW_ROW_S"):
             self._slowness.setattr(rocks, name, -1.0)

@@ -36,6 +36,11 @@ def rows_of(count: int, value: bytes = b"v" * 100) -> WriteSet:
     return changes
 
 
+def record_all_empty_ranges(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(rocks, "SLOW_SCAN_S", -1.0)
+    patch.setattr(rocks, "_skips_many", lambda cursor, key: True)
+
+
 @pytest.fixture
 def engine(tmp_path: Path) -> RocksEngine:
     return RocksEngine(tmp_path / "db", SMALL)
@@ -191,8 +196,7 @@ def test_cached_results_are_not_read_again(engine: RocksEngine, monkeypatch: pyt
         return [len(values) for values, _ in scans] + [row is not None for row in rows]
 
     with monkeypatch.context() as slow:
-        for module, name in ((tombstone_ranges, "SLOW_STEP_S"), (rocks, "SLOW_SCAN_S")):
-            slow.setattr(module, name, -1.0)
+        record_all_empty_ranges(slow)
         engine.scan_values(table, prefix_end(table), 1)
     monkeypatch.setattr(rocks, "SLOW_SCAN_S", 100.0)
     assert found() == [0] * 8
@@ -208,8 +212,7 @@ def test_cached_results_are_not_read_again(engine: RocksEngine, monkeypatch: pyt
 def test_scan_finds_rows_around_and_inside_former_gaps(
     engine: RocksEngine, monkeypatch: pytest.MonkeyPatch, reverse: bool
 ) -> None:
-    for module, name in ((tombstone_ranges, "SLOW_STEP_S"), (rocks, "SLOW_SCAN_S"), (rocks, "SLOW_ROW_S")):
-        monkeypatch.setattr(module, name, -1.0)  # each scan records empty ranges
+    record_all_empty_ranges(monkeypatch)
     low, written = table_prefix(1), []
     for index, keys in enumerate(([b"b", b"m", b"y"], [b"a", b"f", b"z"]), 1):
         changes = WriteSet()
@@ -257,9 +260,7 @@ def test_row_reader_does_not_fill_cache(engine: RocksEngine) -> None:
 
 
 def test_ingest_invalidates_negative_caches(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tombstone_ranges, "SLOW_STEP_S", -1.0)  # each scan records empty ranges
-    for name in ("SLOW_SCAN_S", "SLOW_ROW_S"):
-        monkeypatch.setattr(rocks, name, -1.0)
+    record_all_empty_ranges(monkeypatch)
     engine = RocksEngine(tmp_path / "db", SMALL)
     low, keys = table_prefix(1), [b"a", b"b", b"c"]
     assert engine.scan_chunk(low, prefix_end(low), 10) == ([], [])
@@ -273,12 +274,29 @@ def test_ingest_invalidates_negative_caches(tmp_path: Path, monkeypatch: pytest.
     engine.close()
 
 
+@pytest.mark.parametrize("reverse", [False, True])
+@pytest.mark.parametrize("is_flushed", [False, True])
+def test_only_long_runs_of_tombstones_become_gaps_on_a_slow_machine(engine, monkeypatch, reverse, is_flushed):
+    low, live = table_prefix(1), [200, 201, 210, 500, 501]
+    keys = [low + b"%03d" % number for number in range(700)]
+    changes = WriteSet()
+    changes.rows = {key: b"v" if number in live else None for number, key in enumerate(keys)}
+    engine.write(changes, 1)
+    if is_flushed:
+        engine.flush()
+    monkeypatch.setattr(rocks, "perf_counter", count().__next__)
+    monkeypatch.setattr(tombstone_ranges, "thread_time", count(1).__next__)
+    assert sorted(engine.scan_chunk(low, prefix_end(low), 10, reverse)[0]) == [keys[number] for number in live]
+    left = list(engine._tombstones.subranges(low, prefix_end(low)))
+    assert left == [(keys[200], keys[210] + b"\0"), (keys[500], keys[501] + b"\0")]
+
+
 def test_fast_scan_triggers_no_gap_search(engine: RocksEngine, monkeypatch: pytest.MonkeyPatch) -> None:
     """A gap search takes as long as the scan and covers the same range."""
     searches: list[tuple[bytes, bytes, int, bool]] = []
     monkeypatch.setattr(rocks, "SLOW_SCAN_S", 100.0)
 
-    def find(gaps: object, cursor: tombstone_ranges.Cursor, *where: Any) -> None:
+    def find(gaps: object, cursor: tombstone_ranges.Cursor, skips_many: object, *where: Any) -> None:
         cursor.seek(low + b"b")
         assert not cursor.valid()
         searches.append(where)

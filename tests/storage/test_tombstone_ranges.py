@@ -76,7 +76,7 @@ def test_gap_spanning_tables_is_ignored() -> None:
 
 
 class Unreadable:
-    """A slow cursor that fails with a read error."""
+    """A cursor that fails with a read error."""
 
     def valid(self) -> bool:
         return False
@@ -99,28 +99,24 @@ class Unreadable:
 
 
 @pytest.mark.parametrize("reverse", [False, True])
-def test_read_error_is_not_a_gap(reverse: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gaps_module, "SLOW_STEP_S", -1.0)
+def test_read_error_is_not_a_gap(reverse: bool) -> None:
     gaps = TombstoneRanges()
     with pytest.raises(OSError, match="Input"):
-        gaps.find(Unreadable(), PREFIX + b"a", PREFIX + b"z", 9, reverse)
+        gaps.find(Unreadable(), lambda key: True, PREFIX + b"a", PREFIX + b"z", 9, reverse)
     assert not gaps
 
 
 class Clock:
-    """A cursor with a fake clock. The given moves take a second, and others no time."""
+    """A cursor with a fake clock. Each move takes a quarter of a second, and so a whole search one second."""
 
-    def __init__(self, slow_moves: set[int]) -> None:
+    def __init__(self) -> None:
         self.keys = [PREFIX + b"a", PREFIX + b"b", PREFIX + b"c"]
         self.at = 0
-        self.moves = 0
         self.now_s = 0.0
-        self.slow_moves = slow_moves
 
     def _move(self, at: int) -> None:
         self.at = at
-        self.now_s += self.moves in self.slow_moves
-        self.moves += 1
+        self.now_s += 0.25
 
     def valid(self) -> bool:
         return 0 <= self.at < len(self.keys)
@@ -144,61 +140,43 @@ class Clock:
         """All is well."""
 
 
-@pytest.mark.parametrize(
-    ("slow_moves", "expected"),
-    [
-        (set(), False),
-        ({0}, False),  # to the first key
-        ({0, 1}, False),
-        ({0, 1, 2}, True),
-        ({1}, False),  # from the first key to the second
-        ({1, 2, 3}, True),
-        ({1, 3}, False),
-        ({2, 3, 4}, True),  # from the second key to the third
-    ],
-)
-def test_gap_needs_repeatedly_slow_step(slow_moves: set[int], expected: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    cursor, gaps = Clock(slow_moves), TombstoneRanges()
+@pytest.fixture
+def cursor(monkeypatch: pytest.MonkeyPatch) -> Clock:
+    cursor = Clock()
     monkeypatch.setattr(gaps_module, "thread_time", lambda: cursor.now_s)
-    gaps.find(cursor, PREFIX, PREFIX + b"z", 9, reverse=False)
-    assert bool(gaps) is expected
+    return cursor
 
 
 @given(STEPS.filter(bool), st.tuples(KEYS, KEYS), st.booleans())
-def test_all_slow_steps_record_all_gaps(
+def test_search_can_record_every_empty_range(
     steps: list[tuple[bytes, ...]], bounds: tuple[bytes, bytes], reverse: bool
 ) -> None:
     """This includes a key at the exclusive end of the range."""
     low, high = sorted(bounds)
-    cursor, gaps = Clock(set()), TombstoneRanges()
+    cursor, gaps = Clock(), TombstoneRanges()
     cursor.keys = sorted({key for _, *keys in steps for key in keys})
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(gaps_module, "SLOW_STEP_S", -1.0)
-        gaps.find(cursor, low, high, len(cursor.keys), reverse)
+    gaps.find(cursor, lambda key: True, low, high, len(cursor.keys), reverse)
     left = [*gaps.subranges(PREFIX, PREFIX + b"z")]
     assert all(inside(left, key) for key in cursor.keys)
     assert [*gaps.subranges(low, high)] == [(key, key + b"\0") for key in cursor.keys if low <= key < high]
 
 
-def test_failed_search_consumes_budget(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gaps_module, "MAX_CREDIT_S", 1e9)
+@pytest.mark.parametrize("preempted_s", [0, 10])
+def test_failed_searches_get_a_share_of_the_cpu_time(cursor: Clock, preempted_s: int) -> None:
     gaps, searches = TombstoneRanges(), 0
-    for _ in range(1000):  # scans of a second each
-        if gaps.should_search(1.0):
+    for _ in range(1000):
+        cursor.now_s += 1
+        if gaps.should_search(1 + preempted_s):
             searches += 1
-            cursor = Clock({0})  # a failed search of one second
-            monkeypatch.setattr(gaps_module, "thread_time", lambda cursor=cursor: cursor.now_s)
-            gaps.find(cursor, PREFIX, PREFIX + b"z", 9, reverse=False)
-    assert searches == pytest.approx(1000 * gaps_module.SEARCH_BUDGET_FRACTION, abs=1)
+            gaps.find(cursor, lambda key: False, PREFIX, PREFIX + b"z", 9, reverse=False)
+    assert searches == pytest.approx(1000 * gaps_module.SEARCH_BUDGET_FRACTION, abs=2)
 
 
-def test_a_search_that_found_a_gap_is_free(monkeypatch: pytest.MonkeyPatch) -> None:
-    gaps = TombstoneRanges()
+def test_a_search_that_found_a_gap_is_free(cursor: Clock) -> None:
+    gaps, cursor.now_s = TombstoneRanges(), 1
     for _ in range(10):
         assert gaps.should_search(0.001)
-        cursor = Clock({0, 1, 2})
-        monkeypatch.setattr(gaps_module, "thread_time", lambda cursor=cursor: cursor.now_s)
-        gaps.find(cursor, PREFIX, PREFIX + b"z", 9, reverse=False)
+        gaps.find(cursor, lambda key: True, PREFIX, PREFIX + b"z", 9, reverse=False)
 
 
 @pytest.mark.parametrize("order", [1, -1])
@@ -242,19 +220,18 @@ def test_only_unwritten_empty_ranges_are_skipped(seed: int) -> None:
 
 
 @pytest.mark.parametrize("reverse", [False, True])
-def test_search_covers_scan_plus_one_step(reverse: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gaps_module, "SLOW_STEP_S", -1.0)
-    cursor, gaps = Clock(set()), TombstoneRanges()
+def test_search_covers_scan_plus_one_step(reverse: bool) -> None:
+    cursor, gaps = Clock(), TombstoneRanges()
     a, b, c = cursor.keys
-    gaps.find(cursor, PREFIX, PREFIX + b"z", 1, reverse)
+    gaps.find(cursor, lambda key: True, PREFIX, PREFIX + b"z", 1, reverse)
     expected = [(PREFIX, b + b"\0"), (c, c + b"\0")] if reverse else [(a, a + b"\0"), (b, PREFIX + b"z")]
     assert [*gaps.subranges(PREFIX, PREFIX + b"z")] == expected
 
 
-def test_search_budget_is_capped(monkeypatch: pytest.MonkeyPatch) -> None:
-    gaps, cursor = TombstoneRanges(), Clock({0})
-    cursor.now_s = 100.0
-    monkeypatch.setattr(gaps_module, "thread_time", lambda: cursor.now_s)
+def test_search_budget_is_capped(cursor: Clock) -> None:
+    gaps, cursor.now_s = TombstoneRanges(), 1e6
     assert gaps.should_search(1e6)
-    gaps.find(cursor, PREFIX, PREFIX + b"z", 9, reverse=False)  # a second
-    assert [gaps.should_search(0.6 / gaps_module.SEARCH_BUDGET_FRACTION) for _ in range(2)] == [False, True]
+    gaps.find(cursor, lambda key: False, PREFIX, PREFIX + b"z", 9, reverse=False)
+    for expected in (False, True):
+        cursor.now_s += 1e6
+        assert gaps.should_search(0.6 / gaps_module.SEARCH_BUDGET_FRACTION) == expected
