@@ -195,7 +195,7 @@ class Compiler:
         if self.is_atomic and (has_trait(id, ADMINISTERS) or id in (Term.CHANGES, Term.HTTP)):
             raise ReqlCompileError(f"`{spec.name}` cannot be part of an atomic query.", path)
         if self.is_live:
-            self.check_live(spec.name, spec.traits, path)
+            self.check_live(id.name.lower(), spec.traits, path)
         if has_trait(id, WRITES_ROWS | ADMINISTERS):
             if not self._writes_legal:
                 text = "Cannot nest writes or meta ops in stream operations.  Use FOR_EACH instead."

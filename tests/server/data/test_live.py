@@ -215,6 +215,7 @@ def test_options_and_the_form_of_groups(server):
         (T.delete(), "executed again"),
         (r.js("1"), "rows alone"),
         (r.table_list(), "rows alone"),
+        (T.index_list(), "`index_list` cannot"),
         (T.changes().limit(1), "never ends"),
         (r.db(r.expr("rethink") + "db").table("users").count(), "system table"),
         (r.range(), "infinite"),
