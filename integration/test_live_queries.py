@@ -73,3 +73,23 @@ def test_feed_through_a_follower_ends_with_a_failover(tmp_path):
             next_result(feed)
         cluster.leader()
         assert next_result(TOTAL.run(conn)) == 4
+
+
+def test_sorted_page_on_an_aged_cluster_before_and_after_a_crash(aged_cluster):
+    member = aged_cluster.leader()
+    with member.connect() as conn:
+        create_orders(conn)
+        r.expr([ORDERS.index_create("price"), ORDERS.index_wait()]).run(conn)
+    cheapest = ORDERS.order_by("price").limit(2)["id"].changes(live=True, include_initial=True)
+    for has_crashed in (False, True):
+        if has_crashed:
+            member.kill()
+            member.start()
+        with aged_cluster.leader().connect() as conn:
+            feed = cheapest.run(conn)
+            assert next_result(feed) == [1, 2]
+            aged_cluster.aging.trim_log()
+            ORDERS.insert({"id": "no price"}).run(conn)  # the index omits it
+            assert next_result(feed) == ["no price", 1]
+            ORDERS.get("no price").delete().run(conn)
+            assert next_result(feed) == [1, 2]
