@@ -16,6 +16,7 @@ import gc
 import math
 import os
 import random
+import tempfile
 from collections import defaultdict
 from itertools import count
 
@@ -27,6 +28,8 @@ from tests.example_counts import FULL_EXAMPLES
 
 QUICK_SHARE = 1 / 5
 QUICK_EXAMPLES = round(FULL_EXAMPLES * QUICK_SHARE)
+MEMORY_DISK = "/dev/shm"
+MEMORY_DISK_BYTES = 2 << 30
 
 for name, options in {
     "quick": {"max_examples": QUICK_EXAMPLES, "derandomize": True},
@@ -38,6 +41,18 @@ for name, options in {
     # The duration of an example depends on the machine's load, so it is never a failure.
     settings.register_profile(name, deadline=None, suppress_health_check=[HealthCheck.too_slow], **options)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE") or ("ci" if os.environ.get("CI") else "random"))
+
+
+@pytest.hookimpl(tryfirst=True)  # before pytest chooses the directory
+def pytest_configure(config):
+    """`make test` keeps its files in memory if there is room. All other runs wait for a real disk, and keep them."""
+    if os.environ.get("HYPOTHESIS_PROFILE") != "quick" or config.option.basetemp or not os.access(MEMORY_DISK, os.W_OK):
+        return
+    disk = os.statvfs(MEMORY_DISK)
+    if disk.f_bavail * disk.f_frsize >= MEMORY_DISK_BYTES and not disk.f_flag & os.ST_NOEXEC:
+        directory = tempfile.TemporaryDirectory(prefix="rewinddb-tests-", dir=MEMORY_DISK)
+        config.option.basetemp = directory.name
+        config.add_cleanup(directory.cleanup)
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -141,7 +141,7 @@ def test_damaged_backup_that_is_the_target_is_reported_with_a_way_to_its_state(o
         restore(vault, f"image:{image.image}")
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("harm", HARMS)
 @pytest.mark.parametrize("kind", KINDS)
 def test_commands_agree_on_what_is_left(original, kind, harm):

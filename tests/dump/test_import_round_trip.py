@@ -56,6 +56,7 @@ def test_western_text_from_excel_is_rarely_refused():
     assert outcomes[False] < outcomes.total() / 10
 
 
+@pytest.mark.slow
 def test_refusals_are_rare(tmp_path):
     rng, outcomes = Random(1), Counter()
     for table in (saved_table(rng) for _ in range(300)):

@@ -336,6 +336,7 @@ def test_request_ends_with_its_sender(site):
     assert site.follow().state == "following" and site.files.promotion.read() is None
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("step", ["replayed_rows.LogReplay", "job.create_log", "job.paused_notices"])
 def test_promotion_is_completed_after_a_crash(site, monkeypatch, step):
     def crash(*_):

@@ -100,6 +100,7 @@ def test_worker_processes_convert_the_blocks(history, monkeypatch):
     assert restore(history, vault).reused == ALL
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("how", ["consolidate", "make_full", "synthesise"])
 @pytest.mark.parametrize("is_on", [True, False])
 def test_backups_that_are_built_in_the_vault_follow_its_setting(history, how, is_on):
