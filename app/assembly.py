@@ -57,9 +57,9 @@ from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.listener import DriverListener
 from rewinddb.proxy.query_guard import MemoryUsage as QueryMemory
 from rewinddb.proxy.server_state import ServerState
-from rewinddb.reql.evaluator import ReqlEvaluator
+from rewinddb.reql.context.query_stats import QueryStats
+from rewinddb.reql.execution.evaluator import ReqlEvaluator
 from rewinddb.reql.feeds.hub import FeedHub
-from rewinddb.reql.query_stats import QueryStats
 from rewinddb.server import VERSION
 from rewinddb.server.alerts.startup import start_alerting
 from rewinddb.server.cluster.catalog_confirmation import LeaderConfirmation

@@ -22,9 +22,9 @@ from rewinddb.app.new_cluster.separation import separation_effects
 from rewinddb.app.storage_files import close_storage
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlError
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.reql.ids import Term
-from rewinddb.reql.permissions import ADMIN, SYSTEM_DB
-from rewinddb.reql.responses import Evaluator, QueryContext
+from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB
+from rewinddb.reql.context.responses import Evaluator, QueryContext
+from rewinddb.reql.syntax.ids import Term
 from rewinddb.server.cluster.discovery_state import read_discovery_state
 from rewinddb.server.host.cpu import stop_cpu_timer
 from rewinddb.server.host.ports import cannot_listen

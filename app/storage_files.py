@@ -12,8 +12,8 @@ from typing import Final
 
 import msgspec
 
-from rewinddb.backup.recovery.checkpoints import CHECKPOINTS_DIR as CHECKPOINTS
-from rewinddb.reql.index_functions import index_function
+from rewinddb.backup.recovery.reading.checkpoints import CHECKPOINTS_DIR as CHECKPOINTS
+from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.data.disk_space import disk_usage, memtable_bytes, reserved_bytes
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.machine import Machine, MachineListeners

@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import IO, Any, Final
 
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.definitions import check_definitions
-from rewinddb.backup.recovery.gap_report import format_gaps, resolve_target_time
-from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
-from rewinddb.backup.recovery.restore_plan import RestorePlan
-from rewinddb.backup.recovery.target_scan import PastTable, scan_to_target, select_tables
-from rewinddb.backup.vaults.replication_gaps import GapReport
+from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
+from rewinddb.backup.recovery.reading.target_scan import PastTable, scan_to_target, select_tables
+from rewinddb.backup.recovery.restore.definitions import check_definitions
+from rewinddb.backup.recovery.restore.gap_report import format_gaps, resolve_target_time
+from rewinddb.backup.recovery.restore.rebuild import TableSubset, rebuild
+from rewinddb.backup.vaults.planning.replication_gaps import GapReport
 from rewinddb.dump.archive_format import CONTENTS, MANIFEST, DumpContents, DumpManifest, encode_info, encode_member
 from rewinddb.dump.codec import get_codec
 from rewinddb.dump.dump import DumpSummary, default_top_directory, now_iso, open_destination, write_rows

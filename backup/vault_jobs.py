@@ -16,9 +16,9 @@ from rewinddb.backup.images.expire import delete_image
 from rewinddb.backup.images.expire import expire as apply_retention
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.images.named_deletion import delete_images
-from rewinddb.backup.recovery.incremental import capture_incremental
-from rewinddb.backup.recovery.synthesis import synthesise as synthesise_image
-from rewinddb.backup.recovery.verify import verify as verify_vault
+from rewinddb.backup.recovery.backups.incremental import capture_incremental
+from rewinddb.backup.recovery.backups.synthesis import synthesise as synthesise_image
+from rewinddb.backup.recovery.checks.verify import verify as verify_vault
 from rewinddb.backup.vault_requests import (
     CapturedImage,
     CaptureImage,
@@ -45,21 +45,21 @@ from rewinddb.backup.vault_requests import (
     VerifyVault,
     WriteImage,
 )
-from rewinddb.backup.vaults import holds
-from rewinddb.backup.vaults.access import claim_if_new, open_vault
-from rewinddb.backup.vaults.concurrent_deletion import repeat_after_deletions
-from rewinddb.backup.vaults.copying import copy_vault
-from rewinddb.backup.vaults.erasure_list import read_erasures
-from rewinddb.backup.vaults.inventory import VaultListing, list_vault
-from rewinddb.backup.vaults.locations import local_directory
-from rewinddb.backup.vaults.manifest import ImageSummary, image_name, summarize_image
-from rewinddb.backup.vaults.restorable import confirm_written
-from rewinddb.backup.vaults.sealing import digest
-from rewinddb.backup.vaults.tombstones import deleted_images
-from rewinddb.backup.vaults.vault import Label, Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import IMAGES, finished_name, list_contents, manifest_name
-from rewinddb.backup.vaults.writable import WritableVault
-from rewinddb.backup.vaults.writers import writing_to
+from rewinddb.backup.vaults.archiving.writers import writing_to
+from rewinddb.backup.vaults.format.access import claim_if_new, open_vault
+from rewinddb.backup.vaults.format.erasure_list import read_erasures
+from rewinddb.backup.vaults.format.locations import local_directory
+from rewinddb.backup.vaults.format.manifest import ImageSummary, image_name, summarize_image
+from rewinddb.backup.vaults.format.sealing import digest
+from rewinddb.backup.vaults.format.vault import Label, Vault, VaultUnavailable
+from rewinddb.backup.vaults.format.vault_contents import IMAGES, finished_name, list_contents, manifest_name
+from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.lifecycle import holds
+from rewinddb.backup.vaults.lifecycle.concurrent_deletion import repeat_after_deletions
+from rewinddb.backup.vaults.lifecycle.copying import copy_vault
+from rewinddb.backup.vaults.lifecycle.tombstones import deleted_images
+from rewinddb.backup.vaults.planning.inventory import VaultListing, list_vault
+from rewinddb.backup.vaults.planning.restorable import confirm_written
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -183,7 +183,7 @@ def verify(request: VerifyVault, pipe: SimplePipe) -> VerifySummary:
 
 
 def drill(request: RunDrill, pipe: SimplePipe) -> DrillReport:
-    from rewinddb.backup.recovery.drill import drill as run_drill  # loads all ReQL terms, which takes 0.3 s
+    from rewinddb.backup.recovery.checks.drill import drill as run_drill  # loads all ReQL terms, which takes 0.3 s
 
     vault = request.writer.attach(request.vault.open())
     work = partial(run_drill, vault, request.scratch, progress_reporter(pipe))

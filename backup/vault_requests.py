@@ -1,4 +1,4 @@
-"""The requests, events and results of the workers that operate on a vault (`vault_jobs`, `vaults/archive_job`).
+"""The requests, events and results of the workers that operate on a vault (`vault_jobs`, `archive_job`).
 
 The results of tasks are stored in `rethinkdb.backup_tasks` and printed by `--json`, so their field names are public.
 """
@@ -9,13 +9,13 @@ from pathlib import Path
 
 from msgspec import UNSET, Struct, UnsetType
 
-from rewinddb.backup.vaults.access import VaultRef
-from rewinddb.backup.vaults.inventory import VaultListing
-from rewinddb.backup.vaults.manifest import CaptureRequest, ImageSummary
-from rewinddb.backup.vaults.replication_gaps import GapReport
-from rewinddb.backup.vaults.retention import RetentionPolicy
-from rewinddb.backup.vaults.vault import Label
-from rewinddb.backup.vaults.writers import ServerJob, Writer
+from rewinddb.backup.vaults.archiving.writers import ServerJob, Writer
+from rewinddb.backup.vaults.format.access import VaultRef
+from rewinddb.backup.vaults.format.manifest import CaptureRequest, ImageSummary
+from rewinddb.backup.vaults.format.vault import Label
+from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
+from rewinddb.backup.vaults.planning.inventory import VaultListing
+from rewinddb.backup.vaults.planning.replication_gaps import GapReport
 from rewinddb.server.jobs.messages import Command, Event, ResultT, SimpleRequest, WorkerRequest
 from rewinddb.wal.log_tail import Known
 

@@ -23,10 +23,10 @@ import psutil
 from rethinkdb import r
 
 from rewinddb.app.server_process import COMMAND, ServerProcess
-from rewinddb.backup.recovery.checkpoints import list_checkpoints
-from rewinddb.backup.recovery.history_source import HistorySource
-from rewinddb.backup.recovery.local_log import LocalLogInfo
-from rewinddb.backup.recovery.rebuild import rebuild
+from rewinddb.backup.recovery.reading.checkpoints import list_checkpoints
+from rewinddb.backup.recovery.reading.history_source import HistorySource
+from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
+from rewinddb.backup.recovery.restore.rebuild import rebuild
 
 FREQUENT_CHECKPOINTS = (sys.executable, "-m", "integration.altered_server", "hasty")
 ROUND_S = 8.0

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from twisted.internet.defer import Deferred, TimeoutError, ensureDeferred
 
-from rewinddb.backup.recovery.checkpoints import Checkpoint
+from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.time_travel.rebuild_jobs import RebuildAll

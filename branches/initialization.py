@@ -12,7 +12,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.users import USERS, StoredCredential, with_credential
-from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.cluster.new_log import copy_effects, create_log
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.catalog_documents import load_catalog

@@ -12,8 +12,8 @@ from typing import Final
 
 import msgspec
 
-from rewinddb.backup.recovery.checkpoints import CHECKPOINTS_DIR, Checkpoint
-from rewinddb.backup.recovery.image_rows import CheckpointRows
+from rewinddb.backup.recovery.reading.checkpoints import CHECKPOINTS_DIR, Checkpoint
+from rewinddb.backup.recovery.reading.image_rows import CheckpointRows
 from rewinddb.model.errors import Corrupt
 from rewinddb.os_calls import sync_path, write_atomically
 from rewinddb.storage.checkpoint_reader import CheckpointReader

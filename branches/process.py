@@ -23,7 +23,7 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
 
-from rewinddb.backup.recovery.checkpoints import Checkpoint
+from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.conf.settings import Settings
 from rewinddb.model.erasure import Erasure
 from rewinddb.model.errors import Overloaded, RewindError

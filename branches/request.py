@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from rewinddb.backup.service.restore.request import target_text
-from rewinddb.backup.vaults.access import NAME
+from rewinddb.backup.vaults.format.access import NAME
 from rewinddb.branches.prepare.statements import read_statements
 from rewinddb.branches.record import BranchRequest
 from rewinddb.branches.settings import OPTIONAL_FEATURES

@@ -24,10 +24,10 @@ from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred
 from twisted.internet.task import deferLater
 from twisted.internet.threads import deferToThread
 
-from rewinddb.backup.recovery.checkpoints import CHECKPOINTS_DIR, Checkpoint
+from rewinddb.backup.recovery.reading.checkpoints import CHECKPOINTS_DIR, Checkpoint
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.restore.history_reader import HistoryReader
-from rewinddb.backup.vaults.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.branches.branch import FAILED, PORT_TAKEN, Branch
 from rewinddb.branches.builder import BranchBuilder, BuiltBranch, LiveRows, RowsSource
 from rewinddb.branches.disk import disk_for_branch, disk_limit, measure_branches

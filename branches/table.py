@@ -20,8 +20,8 @@ from rewinddb.branches.request import BRANCHES, EXPIRES, lifetime_ms, parse_requ
 from rewinddb.branches.service import BranchService
 from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
-from rewinddb.reql.env import Env
-from rewinddb.reql.responses import DoneCallback, Interrupted
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.responses import DoneCallback, Interrupted
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.system_tables import Row, RowChange, SystemTable

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.core import ParameterSource
 
-from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.replication_gaps import format_gap_lines, gaps_field
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.cli.branch_run import local_client, renew_until, temporary_branch
 from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.options import DIRECTORY, RECOVERY_TARGETS, connection_options, output_options, pop_connection_params
@@ -27,8 +27,8 @@ from rewinddb.model.formatting import format_time, parse_duration_ms, plural
 
 if TYPE_CHECKING:
     from rewinddb.app.new_cluster.restore_directory import NewCluster
-    from rewinddb.backup.recovery.partial_restore import PartialRestorePlan
-    from rewinddb.backup.recovery.restore_plan import RestorePlan
+    from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
+    from rewinddb.backup.recovery.restore.partial_restore import PartialRestorePlan
 
 DEFAULT_PORT: Final = 28016
 VAULT_ONLY_OPTIONS: Final = ("image", "driver_port", "bind", "temp_dir", "dry_run")
@@ -105,9 +105,9 @@ def _serve_from_vault(
 ) -> int:
     """Restores the state and serves it in this process. Returns the exit code."""
     from rewinddb.app.point_in_time_server import PointInTimeOptions, serve_point_in_time
-    from rewinddb.backup.recovery.gap_report import gaps_at_restore
-    from rewinddb.backup.recovery.partial_restore import plan_full_restore
-    from rewinddb.backup.recovery.restore_plan import retry_with_older_image
+    from rewinddb.backup.recovery.reading.restore_plan import retry_with_older_image
+    from rewinddb.backup.recovery.restore.gap_report import gaps_at_restore
+    from rewinddb.backup.recovery.restore.partial_restore import plan_full_restore
 
     vault = vault_args.open(target_text, image).vault
     target = parse_target_in_vault(vault, target_text)

@@ -15,9 +15,9 @@ from typing import Any, Final, NoReturn
 import click
 from msgspec import to_builtins
 
-from rewinddb.backup.vaults.access import VaultRef
-from rewinddb.backup.vaults.replication_gaps import format_gap_lines, gaps_field
-from rewinddb.backup.vaults.writers import OfflineTool
+from rewinddb.backup.vaults.archiving.writers import OfflineTool
+from rewinddb.backup.vaults.format.access import VaultRef
+from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.cli.admin_client import AdminClient, JobFailed, Row, without_none
 from rewinddb.cli.click_classes import SectionedCommand, SectionedGroup
 from rewinddb.cli.options import (
@@ -104,7 +104,7 @@ def backups(**flags: Any) -> None:
     output, vault_args = Output(flags), VaultArguments.pop_from(flags)
     with output.errors():
         if vault_args.is_url:
-            from rewinddb.backup.vaults.inventory import list_vault
+            from rewinddb.backup.vaults.planning.inventory import list_vault
 
             vaults = [summarize_vault(to_builtins(list_vault(vault_args.open().vault)), None, ())]
         else:
@@ -142,9 +142,9 @@ def export_archive(to: str, image: str | None, file: str | None, selected: tuple
     A full archive includes users and permissions. `rewinddb restore FILE` restores them; RethinkDB's tool does not.
     """
     from rewinddb.backup.dump_export import DumpExportOptions, export
-    from rewinddb.backup.recovery.partial_restore import plan_partial_restore
-    from rewinddb.backup.recovery.restore_plan import RestorePlan, plan_from_vault, retry_with_older_image
-    from rewinddb.backup.vaults.plan import NoBaseImage
+    from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_vault, retry_with_older_image
+    from rewinddb.backup.recovery.restore.partial_restore import plan_partial_restore
+    from rewinddb.backup.vaults.format.plan import NoBaseImage
     from rewinddb.dump.codec import codec_for_file, get_codec
     from rewinddb.dump.dump import default_top_directory
     from rewinddb.publishing import check_file
@@ -376,7 +376,7 @@ def expire(images: tuple[str, ...], dry_run: bool, **flags: Any) -> None:
     def run_locally(opened: OpenedVault, progress: RestoreProgressBar) -> object:
         from rewinddb.backup import vault_jobs
         from rewinddb.backup.vault_requests import DeleteImages, ExpireImages
-        from rewinddb.backup.vaults.retention import parse_policy
+        from rewinddb.backup.vaults.lifecycle.retention import parse_policy
 
         ref, policy = VaultRef(opened.access), parse_policy(retention)
         pipe = _ProgressPipe(progress)
@@ -421,7 +421,7 @@ def hold(image: str, release: bool, **flags: Any) -> None:
     """Exempt a base backup from retention."""
 
     def run_locally(opened: OpenedVault, progress: RestoreProgressBar) -> Row:
-        from rewinddb.backup.vaults import holds
+        from rewinddb.backup.vaults.lifecycle import holds
 
         (holds.release if release else holds.hold)(OfflineTool().attach(opened.vault), image)
         return {"images": [image], "held": not release}

@@ -11,8 +11,8 @@ from typing import Final
 import click
 
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the terms)
-from rewinddb.reql.ids import Term
-from rewinddb.reql.registry import ALWAYS, TERMS, TermSpec
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.registry import ALWAYS, TERMS, TermSpec
 from rewinddb.server.monitoring.listed_tables import listed_system_tables
 
 NOT_TERMS: Final = frozenset({Term.DATUM})  # how literals are written, not something a driver calls

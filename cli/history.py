@@ -9,8 +9,8 @@ from typing import Any, Final
 
 import click
 
-from rewinddb.backup.vaults.access import VaultRef
-from rewinddb.backup.vaults.replication_gaps import format_gap_lines
+from rewinddb.backup.vaults.format.access import VaultRef
+from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines
 from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.options import DIRECTORY, RECOVERY_TARGETS, client_options, pop_connection_params
@@ -61,9 +61,9 @@ def history(table: str, key: str, limit: int | None, data_dir: Path | None, **fl
 def _read_history_locally(
     opened: OpenedVault | None, data_dir: Path | None, table: str, key: Any, limit: int | None
 ) -> Row:
-    from rewinddb.backup.recovery.history_source import HistorySource
-    from rewinddb.backup.recovery.local_log import LocalLogInfo
-    from rewinddb.backup.recovery.restore_jobs import FindVersions, find_versions
+    from rewinddb.backup.recovery.queries.restore_jobs import FindVersions, find_versions
+    from rewinddb.backup.recovery.reading.history_source import HistorySource
+    from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
 
     vault = None if opened is None else VaultRef(opened.access)
     log = None if data_dir is None else LocalLogInfo.scan(data_dir / "log", now_ms())
@@ -100,7 +100,7 @@ def format_field_path(path: Sequence[str]) -> str:
 
 
 def format_changed_fields(old: Row, new: Row) -> list[str]:
-    from rewinddb.backup.recovery.diff import changed_fields
+    from rewinddb.backup.recovery.queries.diff import changed_fields
 
     def value(row: Any, path: tuple[str, ...]) -> str:
         for name in path:
@@ -141,9 +141,9 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
                 table["more_keys"] += max(len(table["keys"]) - max_keys, 0)
                 del table["keys"][max_keys:]
         else:
-            from rewinddb.backup.recovery.diff import DiffPage
-            from rewinddb.backup.recovery.history_source import HistorySource
-            from rewinddb.backup.recovery.restore_jobs import DiffTargets, diff_targets
+            from rewinddb.backup.recovery.queries.diff import DiffPage
+            from rewinddb.backup.recovery.queries.restore_jobs import DiffTargets, diff_targets
+            from rewinddb.backup.recovery.reading.history_source import HistorySource
 
             start, end = (parse_target_in_vault(opened.vault, text).absolute_text for text in (start, end))
             source = HistorySource(vault=VaultRef(opened.access), now_ms=now_ms())

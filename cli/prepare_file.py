@@ -26,8 +26,8 @@ from rethinkdb.net import Connection
 
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
+from rewinddb.reql.syntax.traits import ADMINISTERS, WRITES_ROWS
 from rewinddb.reql.terms import has_trait
-from rewinddb.reql.traits import ADMINISTERS, WRITES_ROWS
 
 COLLECT: Final = "_collect_queries"
 THREAD_TIMEOUT_S: Final = 10.0

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import click
 
-from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.replication_gaps import format_gap_lines, gaps_field
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.cli.admin_client import AdminClient, Row, without_none
 from rewinddb.cli.click_classes import PathArgument, SectionedCommand
 from rewinddb.cli.dump import restore as restore_archive
@@ -45,8 +45,8 @@ from rewinddb.model.table_definition import paused_notices
 
 if TYPE_CHECKING:
     from rewinddb.app.new_cluster.restore_directory import NewCluster
-    from rewinddb.backup.recovery.partial_restore import PartialRestorePlan
-    from rewinddb.backup.recovery.restore_plan import RestorePlan
+    from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
+    from rewinddb.backup.recovery.restore.partial_restore import PartialRestorePlan
 
 FILE: Final = PathArgument(exists=True, dir_okay=False)
 MAX_LISTED_KEYS: Final = 10
@@ -197,8 +197,8 @@ def _restore_into_directory(
 ) -> NoReturn:
     """Restores in this process. `server` is contacted only to look up a vault that is given by name."""
     from rewinddb.app.new_cluster.restore_directory import check_destination, check_space, restore_to_directory
-    from rewinddb.backup.recovery.partial_restore import plan_full_restore
-    from rewinddb.backup.recovery.restore_plan import retry_with_older_image
+    from rewinddb.backup.recovery.reading.restore_plan import retry_with_older_image
+    from rewinddb.backup.recovery.restore.partial_restore import plan_full_restore
 
     parse_recovery_target(target_text, now_ms())  # only to validate it
     check_destination(data_dir)
@@ -237,8 +237,8 @@ def _report_new_cluster(
     *,
     vault_notes: tuple[str, ...],
 ) -> NoReturn:
-    from rewinddb.backup.recovery.gap_report import gaps_at_restore
-    from rewinddb.backup.vaults.lineage import cluster_location
+    from rewinddb.backup.recovery.restore.gap_report import gaps_at_restore
+    from rewinddb.backup.vaults.planning.lineage import cluster_location
 
     state, built, base = cluster.rebuilt, cluster.indexes, planned.base
     gaps = gaps_field(gaps_at_restore(state, base.source, base.contents.segments))

@@ -10,10 +10,10 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from typing import NoReturn
 
-from rewinddb.backup.recovery.restore_plan import plan_from_vault, retry_with_older_image
+from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault, retry_with_older_image
 from rewinddb.backup.service.restore.request import Affixes, rename_tables
-from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.replication_gaps import format_gap_lines, gaps_field
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.cli.admin_client import AdminClient, Row, system_table
 from rewinddb.cli.output import Output, RestoreProgressBar, format_missing_keys
 from rewinddb.cli.vault_arguments import VaultArguments, now_ms, parse_target_in_vault

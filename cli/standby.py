@@ -61,7 +61,7 @@ def promote(data_dir: Path, to: str | None, **flags: Any) -> None:
     output = Output(flags)
     with output.errors(name_options=False), control.open_standby(data_dir) as files:
         if to is not None:
-            from rewinddb.backup.vaults.recovery_target import parse_recovery_target
+            from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 
             to = parse_recovery_target(to, int(1000 * wall_seconds())).absolute_text
         try:

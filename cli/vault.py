@@ -14,7 +14,7 @@ from uuid import uuid4
 import click
 from msgspec import to_builtins
 
-from rewinddb.backup.vaults.locations import directory_url
+from rewinddb.backup.vaults.format.locations import directory_url
 from rewinddb.cli.admin_client import POLL_INTERVAL_S, AdminClient, Row, without_none
 from rewinddb.cli.backup import DEPTHS
 from rewinddb.cli.click_classes import PathArgument, SectionedGroup
@@ -148,7 +148,7 @@ def check(name: str | None, **flags: Any) -> None:
     output, vault_args = Output(flags), VaultArguments.pop_from(flags)
     with output.errors():
         if vault_args.is_url:
-            from rewinddb.backup.vaults.inventory import list_vault
+            from rewinddb.backup.vaults.planning.inventory import list_vault
 
             checks = _check_contents(str(vault_args.vault), to_builtins(list_vault(vault_args.open().vault)))
         else:
@@ -216,7 +216,7 @@ def key(file: Path, is_rotation: bool, **flags: Any) -> None:
 
     New objects are encrypted with the last key in the file. Earlier keys decrypt existing objects.
     """
-    from rewinddb.backup.vaults.sealing import key_id, new_key, read_key_file
+    from rewinddb.backup.vaults.format.sealing import key_id, new_key, read_key_file
 
     output = Output(flags)
     with output.errors():

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
-from rewinddb.backup.vaults.locations import directory_url
-from rewinddb.backup.vaults.plan import LATEST
-from rewinddb.backup.vaults.recovery_target import RecoveryTarget, parse_recovery_target
-from rewinddb.backup.vaults.vault import LABEL, DamagedLabel, Vault
-from rewinddb.backup.vaults.vault_contents import IMAGES
-from rewinddb.backup.vaults.vault_time import log_end_ms
+from rewinddb.backup.vaults.format.locations import directory_url
+from rewinddb.backup.vaults.format.plan import LATEST
+from rewinddb.backup.vaults.format.vault import LABEL, DamagedLabel, Vault
+from rewinddb.backup.vaults.format.vault_contents import IMAGES
+from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, parse_recovery_target
+from rewinddb.backup.vaults.planning.vault_time import log_end_ms
 from rewinddb.cli.admin_client import POLL_INTERVAL_S, AdminClient, Row
 from rewinddb.cli.click_classes import VAULT, PathArgument, SectionOption
 from rewinddb.cli.options import combine
@@ -28,7 +28,7 @@ from rewinddb.model.escaping import escape_line
 from rewinddb.model.selection import parse_name
 
 if TYPE_CHECKING:
-    from rewinddb.backup.vaults.access import VaultAccess
+    from rewinddb.backup.vaults.format.access import VaultAccess
 
 ARCHIVING_STATES: Final = ("ok", "starting")  # a vault in these states will soon have the latest changes
 ARCHIVE_TIMEOUT_S: Final = 10.0
@@ -97,7 +97,7 @@ class VaultArguments:
 
     def access(self) -> VaultAccess:
         """Returns the settings of a vault given by URL. Raises BadSetting for a name."""
-        from rewinddb.backup.vaults.access import access_for_url
+        from rewinddb.backup.vaults.format.access import access_for_url
 
         if self.vault is None or not self.is_url:
             raise BadSetting(
@@ -113,7 +113,7 @@ class VaultArguments:
 
         Raises BadSetting, VaultUnavailable, AmbiguousLineage, or UnfitArchive if there is no vault.
         """
-        from rewinddb.backup.vaults.url_resolution import resolve_url
+        from rewinddb.backup.vaults.planning.url_resolution import resolve_url
 
         access, notes, passed = resolve_url(self.access(), parse_recovery_target(target, now_ms()), image, now_ms())
         for note in notes:
@@ -126,7 +126,7 @@ class VaultArguments:
         A vault of `server` may be given by name, and is then opened once it has reached the recovery target. The files
         and environment variables that its settings name must exist on this machine too.
         """
-        from rewinddb.backup.vaults.access import stored_access
+        from rewinddb.backup.vaults.format.access import stored_access
 
         if self.vault is None:
             return None
@@ -138,7 +138,7 @@ class VaultArguments:
 
 
 def _open(access: VaultAccess) -> Vault:
-    from rewinddb.backup.vaults.access import open_vault
+    from rewinddb.backup.vaults.format.access import open_vault
 
     vault = open_vault(access)
     try:

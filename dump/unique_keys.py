@@ -41,7 +41,7 @@ class TargetTable:
     def unique_indexes(self) -> dict[str, IndexFunction]:
         """Returns their functions by name."""
         from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms, which most loads do not need)
-        from rewinddb.reql.index_functions import index_function
+        from rewinddb.reql.compilation.index_functions import index_function
 
         functions = {}
         for status in self._session.run(f"indexes of {self.name}", self._table.index_status(), **RAW_FORMATS):

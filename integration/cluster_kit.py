@@ -28,7 +28,7 @@ from integration import DEADLINE_S
 from integration.server_watch import expect_exit, expect_traceback, poll_pause
 from integration.small_disk import SmallDisk
 from rewinddb.app.server_process import COMMAND, ServerProcess, StartupFailed
-from rewinddb.backup.recovery.checkpoints import CHECKPOINTS_DIR, list_checkpoints
+from rewinddb.backup.recovery.reading.checkpoints import CHECKPOINTS_DIR, list_checkpoints
 from rewinddb.server.cluster.join_protocol import SECRET_BYTES, Invitation, encode_token, invitation_key
 
 READER = "rewinddb.app.reader"

@@ -7,7 +7,7 @@ from pathlib import Path
 import zstandard
 
 from rewinddb.backup.stores.store import PARTIAL_MARKER
-from rewinddb.backup.vaults.sealing import MAGIC, Keyring, unseal
+from rewinddb.backup.vaults.format.sealing import MAGIC, Keyring, unseal
 from rewinddb.model.errors import UnfitArchive
 
 ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"

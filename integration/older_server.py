@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 
 VERSION = "2.3.6"
 UNKNOWN_TERMS = range(189, 197)  # SET_WRITE_HOOK, GET_WRITE_HOOK, and the bitwise ones
@@ -19,8 +19,8 @@ CLUSTER_VERSION, REQL_VERSION = 8, 6
 
 def forget_terms() -> None:
     from rewinddb.model.errors import ReqlCompileError
-    from rewinddb.reql.compiler import Compiler
-    from rewinddb.reql.registry import TERMS
+    from rewinddb.reql.compilation.compiler import Compiler
+    from rewinddb.reql.syntax.registry import TERMS
 
     def refuse(compiler: Compiler, number: int, path: Any) -> None:
         raise ReqlCompileError(f"Unrecognized TermType: {number}.", path)

@@ -21,8 +21,8 @@ from rethinkdb import errors, r
 from integration.backup_kit import SYSTEM, add_vault, done
 from integration.raw_driver import CONTINUE, RawDriver, encode
 from rewinddb.app.server_process import ServerProcess
-from rewinddb.reql.evaluator import MAX_CACHED_QUERIES
-from rewinddb.reql.shapes import MAX_SHAPES
+from rewinddb.reql.execution.evaluator import MAX_CACHED_QUERIES
+from rewinddb.reql.syntax.shapes import MAX_SHAPES
 
 ROWS: Final = r.table("rows")
 COUNT: Final = 2000

@@ -9,9 +9,9 @@ from rethinkdb import r
 from integration.backup_kit import SYSTEM, add_vault, done, shipped, until, vault
 from integration.store_kit import BUCKET, s3, sftp, use_a_vault  # noqa: F401
 from rewinddb.app.new_cluster.bootstrap_job import restore_newest
-from rewinddb.backup.vaults.access import access_for_url
-from rewinddb.backup.vaults.sealing import key_id, new_key
-from rewinddb.backup.vaults.vault import VaultUnavailable
+from rewinddb.backup.vaults.format.access import access_for_url
+from rewinddb.backup.vaults.format.sealing import key_id, new_key
+from rewinddb.backup.vaults.format.vault import VaultUnavailable
 from tests.backup.sftp_server import PASSWORD
 
 pytestmark = pytest.mark.timeout(400)  # each child process imports the store's client again

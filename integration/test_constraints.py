@@ -17,7 +17,7 @@ from integration.cutover_kit import Front, compare, cut_over, make_shop, prepare
 from integration.replication_kit import SHOP, source  # noqa: F401 - a fixture
 from integration.test_atomic import clients, fail_over_twice, run
 from rewinddb.app.server_process import StartupFailed
-from rewinddb.backup.recovery.undo_targets import MAX_LISTED
+from rewinddb.backup.recovery.queries.undo_targets import MAX_LISTED
 
 T, CLOCK = r.table("t"), r.table("clock")
 PAST, FUTURE = r.epoch_time(1), r.epoch_time(1 << 33)

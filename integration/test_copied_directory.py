@@ -14,7 +14,7 @@ from integration.backup_kit import SYSTEM, add_vault, done, job, shipped, until,
 from integration.cli import run_cli
 from integration.cluster_kit import LONG_ELECTION_MS, Cluster, wait_until
 from rewinddb.app.server_process import ServerProcess
-from rewinddb.backup.vaults.lease import LEASE_TIMEOUT_S
+from rewinddb.backup.vaults.archiving.lease import LEASE_TIMEOUT_S
 
 ROWS = r.table("t")
 

@@ -14,7 +14,7 @@ from integration.cli import run_cli
 from integration.cluster_kit import Cluster, free_port_range
 from integration.erasure_kit import files_with
 from integration.small_disk import SmallDisk
-from rewinddb.backup.vaults.sealing import read_key_file
+from rewinddb.backup.vaults.format.sealing import read_key_file
 from rewinddb.model.keys import primary_key_bytes
 
 PEOPLE = r.table("people")

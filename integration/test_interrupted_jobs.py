@@ -20,8 +20,8 @@ from integration.cutover_kit import CUT_OVERS, Front, compare, prepared
 from integration.erasure_kit import files_with
 from integration.replication_kit import SHOP, Rewind
 from rewinddb.backup.images.expire import retire_images
-from rewinddb.backup.vaults.access import VaultAccess, open_vault
-from rewinddb.backup.vaults.writers import OfflineTool
+from rewinddb.backup.vaults.archiving.writers import OfflineTool
+from rewinddb.backup.vaults.format.access import VaultAccess, open_vault
 
 TABLE = r.table("t")
 ROWS = 20

@@ -30,7 +30,7 @@ from rewinddb.proxy.query_log import QueryLog
 from rewinddb.proxy.scan_throttle import ScanThrottle
 from rewinddb.proxy.session import KILLED, MAX_RUNNING, Query, Session
 from rewinddb.proxy.user_connections import ABORT_AFTER_S, UserConnections, UserLimitsLookup, no_limits
-from rewinddb.reql.responses import Evaluator
+from rewinddb.reql.context.responses import Evaluator
 
 log = logging.getLogger("rewinddb.proxy")
 

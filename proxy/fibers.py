@@ -31,7 +31,14 @@ from rewinddb.model.errors import (
     RewindError,
 )
 from rewinddb.os_calls import monotonic_seconds
-from rewinddb.reql.responses import DeferredResponse, DoneCallback, Interrupted, QueryAborted, Response, WaitTimeout
+from rewinddb.reql.context.responses import (
+    DeferredResponse,
+    DoneCallback,
+    Interrupted,
+    QueryAborted,
+    Response,
+    WaitTimeout,
+)
 
 log = logging.getLogger("rewinddb.proxy")
 

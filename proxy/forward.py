@@ -47,7 +47,7 @@ from rewinddb.proxy.logins import login_revoked
 from rewinddb.proxy.query_analysis import is_emergency_repair, may_write, rewrite_for_any_member
 from rewinddb.proxy.query_start import QueryEntryPoint
 from rewinddb.proxy.session import KILLED
-from rewinddb.reql.responses import (
+from rewinddb.reql.context.responses import (
     ATOM,
     Cursor,
     DeferredResponse,

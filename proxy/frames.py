@@ -21,8 +21,8 @@ import orjson
 
 from rewinddb.model.errors import MAX_MESSAGE, ReqlClientError, ReqlError, ReqlResourceLimitError
 from rewinddb.model.undecodable import UNDECODABLE
-from rewinddb.reql.query_parser import CONTINUE, NOREPLY_WAIT, SERVER_INFO, START, STOP, parse_query
-from rewinddb.reql.responses import ARRAY, ATOM, PARTIAL, SEQUENCE, Response
+from rewinddb.reql.context.responses import ARRAY, ATOM, PARTIAL, SEQUENCE, Response
+from rewinddb.reql.syntax.query_parser import CONTINUE, NOREPLY_WAIT, SERVER_INFO, START, STOP, parse_query
 
 MAX_QUERY_BYTES: Final = 128 << 20  # a query of this size is refused
 DRAIN_LIMIT_BYTES: Final = 1 << 30  # a query of this size is refused without being drained

@@ -47,7 +47,7 @@ from rewinddb.proxy.probes import STARTING, answer_probe, is_probe
 from rewinddb.proxy.request_origin import RequestOrigin, header, is_loopback
 from rewinddb.proxy.server_state import ServerState
 from rewinddb.proxy.web_login import HttpError, RequestCredentials, WebLogin
-from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.reql.planner.text_advice import suggest_index
 
 log = logging.getLogger("rewinddb.proxy")

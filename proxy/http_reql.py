@@ -21,7 +21,7 @@ from rewinddb.proxy.session import Query
 from rewinddb.proxy.session_runner import SessionRunner
 from rewinddb.proxy.user_connections import RESERVED_FOR_ADMIN
 from rewinddb.proxy.user_slots import UserSlots
-from rewinddb.reql.responses import ATOM, Interrupted, Response
+from rewinddb.reql.context.responses import ATOM, Interrupted, Response
 
 TIMEOUT_S: Final = 300
 MAX_CONNECTIONS: Final = 1000

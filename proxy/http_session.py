@@ -20,7 +20,7 @@ from twisted.web import server
 from rewinddb.proxy.http_responses import fail_request, finish_request
 from rewinddb.proxy.request_origin import RequestOrigin, header
 from rewinddb.proxy.web_login import SESSION_IDLE_TIMEOUT_S, HttpError, RequestCredentials, WebLogin
-from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.context.permissions import ADMIN
 
 SESSION_PATH: Final = b"/session"
 TOKEN_HEADER: Final = "x-csrf-token"

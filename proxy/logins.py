@@ -15,7 +15,7 @@ from typing import Final, Protocol
 from weakref import WeakValueDictionary
 
 from rewinddb.model.users import Login, User
-from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.context.permissions import ADMIN
 
 OnConfirmed = Callable[[bool], object]
 """Called once, with whether the catalog has every change that was acknowledged before the request."""

@@ -20,9 +20,9 @@ from prometheus_client import CollectorRegistry, Metric
 from rewinddb.proxy.http_reql import ConnectToBranch
 from rewinddb.proxy.server_state import ServerState
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the term registry)
-from rewinddb.reql.ids import Term
-from rewinddb.reql.permissions import ADMIN, SYSTEM_DB
-from rewinddb.reql.registry import TERMS
+from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.registry import TERMS
 from rewinddb.reql.terms.help import HELP
 
 MayRead = Callable[[str, str, str], bool]

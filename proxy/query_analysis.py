@@ -11,11 +11,11 @@ from typing import Any, Final
 
 from rewinddb.model.datum import dumps
 from rewinddb.model.errors import ReqlError
-from rewinddb.reql.ids import Term
-from rewinddb.reql.permissions import SYSTEM_DB
-from rewinddb.reql.query_parser import parse_query
+from rewinddb.reql.context.permissions import SYSTEM_DB
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.query_parser import parse_query
+from rewinddb.reql.syntax.traits import ADMINISTERS, NEEDS_LEADER, NEEDS_MAIN_PROCESS, READS_NO_ROWS, WRITES_ROWS
 from rewinddb.reql.terms import has_trait
-from rewinddb.reql.traits import ADMINISTERS, NEEDS_LEADER, NEEDS_MAIN_PROCESS, READS_NO_ROWS, WRITES_ROWS
 
 CHANGES_MARKER: Final = b"[%d," % Term.CHANGES  # occurs in the text of every query that opens a changefeed
 _MAY_WRITE: Final = WRITES_ROWS | ADMINISTERS | NEEDS_LEADER

@@ -21,9 +21,10 @@ from rewinddb.model.errors import ReqlOpIndeterminateError, ReqlResourceLimitErr
 from rewinddb.model.formatting import format_size
 from rewinddb.proxy import clients, session
 from rewinddb.proxy.fibers import Fiber, FiberPool
-from rewinddb.reql import evaluator, feeds
+from rewinddb.reql import feeds
+from rewinddb.reql.context.responses import QueryAborted
+from rewinddb.reql.execution import evaluator
 from rewinddb.reql.feeds import cursor
-from rewinddb.reql.responses import QueryAborted
 from rewinddb.reql.terms import live
 
 log = logging.getLogger("rewinddb.proxy")

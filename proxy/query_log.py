@@ -15,13 +15,14 @@ from typing import Any, Final
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlError
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the term registry)
-from rewinddb.reql.ids import Term
-from rewinddb.reql.permissions import SYSTEM_DB
-from rewinddb.reql.planner.suggestion import IndexSuggestion, python_string
+from rewinddb.reql.context.index_suggestion import IndexSuggestion, python_string
+from rewinddb.reql.context.permissions import SYSTEM_DB
+from rewinddb.reql.context.responses import Response
+from rewinddb.reql.planner.table_indexes import index_on_field
 from rewinddb.reql.planner.text_advice import suggest_index
-from rewinddb.reql.query_parser import parse_query
-from rewinddb.reql.query_text import query_text, redact
-from rewinddb.reql.responses import Response
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.query_parser import parse_query
+from rewinddb.reql.syntax.query_text import query_text, redact
 
 log = logging.getLogger("rewinddb.queries")
 
@@ -100,7 +101,7 @@ class QueryLog:
         table = found.find_table(self._catalog)
         if table is None:
             return ""
-        source, index, create = found.table_text, found.existing_index(table), ""
+        source, index, create = found.table_text, index_on_field(table, found.path), ""
         if index is None:
             index = found.unused_name(table)
             create = f"run {found.creation_text(index)} and {source}.index_wait({python_string(index)}), and "

@@ -16,7 +16,7 @@ from typing import Any
 
 from rewinddb.model.errors import ReqlError
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.reql.responses import (
+from rewinddb.reql.context.responses import (
     DeferredRead,
     DeferredResponse,
     Evaluator,

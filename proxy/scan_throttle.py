@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Final
 
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.reql.responses import PARTIAL, Cursor, Response
+from rewinddb.reql.context.responses import PARTIAL, Cursor, Response
 
 LONG_READ_RESPONSES: Final = 4  # a read counts as long after this many responses (a few megabytes)
 CLIENT_WORK_S: Final = 0.0006  # a throttled batch holds as many rows as the client processes in this time

@@ -42,8 +42,8 @@ from rewinddb.proxy.frames import (
     unpack_header,
     wait_complete_frame,
 )
-from rewinddb.reql.query_parser import CONTINUE, NOREPLY_WAIT, START, STOP
-from rewinddb.reql.responses import Cursor, Interrupted, QueryContext, Response
+from rewinddb.reql.context.responses import Cursor, Interrupted, QueryContext, Response
+from rewinddb.reql.syntax.query_parser import CONTINUE, NOREPLY_WAIT, START, STOP
 
 MAX_RUNNING: Final = 1024
 KILLED: Final = "Query terminated by the `rethinkdb.jobs` table."

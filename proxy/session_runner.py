@@ -31,7 +31,7 @@ from rewinddb.proxy.session import (
     Start,
     no_upstream_streams,
 )
-from rewinddb.reql.responses import (
+from rewinddb.reql.context.responses import (
     NEEDS_FIBER,
     PARTIAL,
     ChangefeedCursor,

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
-from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.context.permissions import ADMIN
 
 NO_USERS: Final[Mapping[str, int]] = {}
 

@@ -23,7 +23,7 @@ from rewinddb.model.clocks import MonotonicClock
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.handshake import MAX_LOGIN_DELAY_S
 from rewinddb.proxy.request_origin import BadHost, CrossSiteRequest, RequestOrigin, request_origin
-from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.context.permissions import ADMIN
 
 SESSION_IDLE_TIMEOUT_S: Final = 12 * 3600.0  # session idle timeout
 MAX_SESSIONS: Final = 1000

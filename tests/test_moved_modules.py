@@ -29,7 +29,7 @@ def test_former_path_gives_the_current_module(former):
 def test_module_can_be_imported_from_its_former_package():
     from rewinddb.proxy.reql import compiler
 
-    assert compiler is import_module("rewinddb.reql.compiler")
+    assert compiler is import_module("rewinddb.reql.compilation.compiler")
 
 
 @pytest.mark.slow

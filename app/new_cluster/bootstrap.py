@@ -18,9 +18,9 @@ from typing import Final
 
 import msgspec
 
-from rewinddb.backup.vaults.access import VaultAccess, access_for_url
-from rewinddb.backup.vaults.locations import directory_url
-from rewinddb.backup.vaults.url_resolution import CLUSTER_CHOICE
+from rewinddb.backup.vaults.format.access import VaultAccess, access_for_url
+from rewinddb.backup.vaults.format.locations import directory_url
+from rewinddb.backup.vaults.planning.url_resolution import CLUSTER_CHOICE
 from rewinddb.conf.settings import Bootstrap
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import BadSetting

@@ -24,10 +24,12 @@ from rewinddb.app.new_cluster.bootstrap import BootstrapRequest, bootstrap_vault
 from rewinddb.app.new_cluster.restore_directory import NewCluster, restore_to_directory
 from rewinddb.app.new_cluster.separation import successor_effects
 from rewinddb.app.new_cluster.successor_vault import adopt_vault
-from rewinddb.backup.recovery.restore_plan import RestorePlan, plan_from_vault, retry_with_older_image
-from rewinddb.backup.vaults.access import VaultAccess, open_vault
-from rewinddb.backup.vaults.archive_job import MARK_INTERVAL_S
-from rewinddb.backup.vaults.lineage import (
+from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_vault, retry_with_older_image
+from rewinddb.backup.vaults.archiving.archive_job import MARK_INTERVAL_S
+from rewinddb.backup.vaults.format.access import VaultAccess, open_vault
+from rewinddb.backup.vaults.format.vault import LABEL, Vault, VaultUnavailable
+from rewinddb.backup.vaults.format.vault_contents import IMAGES, list_segments
+from rewinddb.backup.vaults.planning.lineage import (
     AmbiguousLineage,
     ClusterArchive,
     base_url,
@@ -35,10 +37,8 @@ from rewinddb.backup.vaults.lineage import (
     later_writers,
     list_cluster_archives,
 )
-from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.vault import LABEL, Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import IMAGES, list_segments
-from rewinddb.backup.vaults.vault_time import log_end_ms
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.planning.vault_time import log_end_ms
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import WallClock
 from rewinddb.model.effect import Effect

@@ -16,10 +16,14 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.index_build import BuiltIndexes, check_and_build_indexes, rebuild_with_indexes
-from rewinddb.backup.recovery.partial_restore import MissingData, PartialRestorePlan, rebuild_from_partial_backups
-from rewinddb.backup.recovery.rebuild import RebuildResult
-from rewinddb.backup.recovery.restore_plan import RestorePlan, suggesting_workarounds
+from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, suggesting_workarounds
+from rewinddb.backup.recovery.restore.index_build import BuiltIndexes, check_and_build_indexes, rebuild_with_indexes
+from rewinddb.backup.recovery.restore.partial_restore import (
+    MissingData,
+    PartialRestorePlan,
+    rebuild_from_partial_backups,
+)
+from rewinddb.backup.recovery.restore.rebuild import RebuildResult
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import DiskFull

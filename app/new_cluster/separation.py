@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, parse_backup
-from rewinddb.backup.vaults.lineage import ID_DIGITS, cluster_location
+from rewinddb.backup.vaults.planning.lineage import ID_DIGITS, cluster_location
 from rewinddb.consensus.confchange import state_after
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import (

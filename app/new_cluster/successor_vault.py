@@ -12,9 +12,9 @@ from typing import Final
 from uuid import uuid4
 
 from rewinddb.backup.service.documents import VAULTS, VaultDocument
-from rewinddb.backup.vaults.access import VaultAccess
-from rewinddb.backup.vaults.lineage import base_url
-from rewinddb.backup.vaults.vault import Label
+from rewinddb.backup.vaults.format.access import VaultAccess
+from rewinddb.backup.vaults.format.vault import Label
+from rewinddb.backup.vaults.planning.lineage import base_url
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 

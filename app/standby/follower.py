@@ -15,14 +15,14 @@ from rewinddb.app.standby.files import Position
 from rewinddb.app.standby.replayed_rows import ReplayedRows
 from rewinddb.app.standby.vault_watch import VaultWatch
 from rewinddb.backup.images.integrity import damaged_ancestor
-from rewinddb.backup.recovery.sources import vault_history
-from rewinddb.backup.vaults.history_choice import select_history
-from rewinddb.backup.vaults.manifest import ImageManifest
-from rewinddb.backup.vaults.plan import LogGap, NoBaseImage, ReplayPlan, plan_restore
-from rewinddb.backup.vaults.recovery_target import RecoveryTarget, plan_contiguous_replay, resolve_stop
-from rewinddb.backup.vaults.sealing import UnknownKey
-from rewinddb.backup.vaults.vault import NotInVault
-from rewinddb.backup.vaults.vault_contents import VaultContents, list_contents
+from rewinddb.backup.recovery.reading.sources import vault_history
+from rewinddb.backup.vaults.format.manifest import ImageManifest
+from rewinddb.backup.vaults.format.plan import LogGap, NoBaseImage, ReplayPlan, plan_restore
+from rewinddb.backup.vaults.format.sealing import UnknownKey
+from rewinddb.backup.vaults.format.vault import NotInVault
+from rewinddb.backup.vaults.format.vault_contents import VaultContents, list_contents
+from rewinddb.backup.vaults.planning.history_choice import select_history
+from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, plan_contiguous_replay, resolve_stop
 from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.formatting import format_size, format_time

@@ -30,12 +30,12 @@ from rewinddb.app.standby.files import JobStatus, Promotion, Refusal, Request, S
 from rewinddb.app.standby.follower import Follower
 from rewinddb.app.standby.replayed_rows import ReplayedRows
 from rewinddb.app.standby.vault_watch import VaultWatch
-from rewinddb.backup.vaults.access import open_vault
-from rewinddb.backup.vaults.lineage import ID_DIGITS, cluster_location
-from rewinddb.backup.vaults.locations import local_directory
-from rewinddb.backup.vaults.plan import LATEST
-from rewinddb.backup.vaults.recovery_target import RecoveryTarget, parse_recovery_target
-from rewinddb.backup.vaults.writers import OfflineTool
+from rewinddb.backup.vaults.archiving.writers import OfflineTool
+from rewinddb.backup.vaults.format.access import open_vault
+from rewinddb.backup.vaults.format.locations import local_directory
+from rewinddb.backup.vaults.format.plan import LATEST
+from rewinddb.backup.vaults.planning.lineage import ID_DIGITS, cluster_location
+from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, parse_recovery_target
 from rewinddb.conf.settings import Bootstrap
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.clocks import MonotonicClock, WallClock

@@ -17,19 +17,19 @@ from msgspec.structs import replace
 from rewinddb.app.new_cluster.restore_directory import check_space
 from rewinddb.app.standby.files import Checkpoint, Position, StandbyFiles
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.erased_rows import remove_erased
-from rewinddb.backup.recovery.image_rows import link_storage
-from rewinddb.backup.recovery.index_build import check_and_build_indexes, rebuild_with_indexes
-from rewinddb.backup.recovery.log_entries import LogEntry, rejecting_malformed_effects
-from rewinddb.backup.recovery.rebuild import LogReplay
-from rewinddb.backup.recovery.sources import RestoreSource
+from rewinddb.backup.recovery.reading.erased_rows import remove_erased
+from rewinddb.backup.recovery.reading.image_rows import link_storage
+from rewinddb.backup.recovery.reading.log_entries import LogEntry, rejecting_malformed_effects
+from rewinddb.backup.recovery.reading.sources import RestoreSource
+from rewinddb.backup.recovery.restore.index_build import check_and_build_indexes, rebuild_with_indexes
+from rewinddb.backup.recovery.restore.rebuild import LogReplay
 from rewinddb.backup.service.erasure.member import PURGES
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import PutSystem, named
 from rewinddb.model.erasure import ErasureList
 from rewinddb.model.errors import DiskFull, RewindError
 from rewinddb.os_calls import boot_seconds
-from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.storage.machine import Machine, MachineListeners
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings

@@ -14,18 +14,18 @@ from typing import Final
 
 from rewinddb.app.new_cluster.bootstrap_job import QUIET_S
 from rewinddb.app.standby.files import Position
-from rewinddb.backup.recovery.erased_rows import hide_in_entries
-from rewinddb.backup.recovery.log_entries import LogEntry, read_entries
-from rewinddb.backup.vaults.access import VaultAccess, file_fingerprints, open_vault
-from rewinddb.backup.vaults.erasure_list import ERASURES, read_erasures
-from rewinddb.backup.vaults.histories import find_histories
-from rewinddb.backup.vaults.history_choice import AmbiguousHistory, describe_fork
-from rewinddb.backup.vaults.lease import list_tokens
-from rewinddb.backup.vaults.lineage import ClusterArchive, current_archive, list_cluster_archives
-from rewinddb.backup.vaults.manifest import SliceName
-from rewinddb.backup.vaults.plan import IdleMark, NoBaseImage, ReplayPlan
-from rewinddb.backup.vaults.vault import LABEL, Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import is_truncated, list_marks, list_segments, read_segment
+from rewinddb.backup.recovery.reading.erased_rows import hide_in_entries
+from rewinddb.backup.recovery.reading.log_entries import LogEntry, read_entries
+from rewinddb.backup.vaults.archiving.lease import list_tokens
+from rewinddb.backup.vaults.format.access import VaultAccess, file_fingerprints, open_vault
+from rewinddb.backup.vaults.format.erasure_list import ERASURES, read_erasures
+from rewinddb.backup.vaults.format.histories import find_histories
+from rewinddb.backup.vaults.format.manifest import SliceName
+from rewinddb.backup.vaults.format.plan import IdleMark, NoBaseImage, ReplayPlan
+from rewinddb.backup.vaults.format.vault import LABEL, Vault, VaultUnavailable
+from rewinddb.backup.vaults.format.vault_contents import is_truncated, list_marks, list_segments, read_segment
+from rewinddb.backup.vaults.planning.history_choice import AmbiguousHistory, describe_fork
+from rewinddb.backup.vaults.planning.lineage import ClusterArchive, current_archive, list_cluster_archives
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.erasure import ErasureList
 from rewinddb.model.errors import UnfitArchive

@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from rewinddb.backup.vaults.manifest import ImageBlock
-from rewinddb.backup.vaults.sealing import content_hash, seal
-from rewinddb.backup.vaults.writable import WritableVault
+from rewinddb.backup.vaults.format.manifest import ImageBlock
+from rewinddb.backup.vaults.format.sealing import content_hash, seal
+from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.control_groups import core_count
 
 MAX_CONCURRENT_UPLOADS: Final = 4  # concurrent uploads per process

@@ -11,9 +11,9 @@ from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from typing import Final, NamedTuple, TypeVar
 
-from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
-from rewinddb.backup.vaults.sealing import content_hash, decompress, open_sealed
-from rewinddb.backup.vaults.vault import Vault, reading
+from rewinddb.backup.vaults.format.manifest import ImageBlock, TableImage
+from rewinddb.backup.vaults.format.sealing import content_hash, decompress, open_sealed
+from rewinddb.backup.vaults.format.vault import Vault, reading
 from rewinddb.model.errors import Corrupt, UnfitArchive
 from rewinddb.model.packed_rows import decode_rows
 

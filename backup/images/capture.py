@@ -17,12 +17,12 @@ from rewinddb.backup.images.capture_tables import Progress, capture_tables
 from rewinddb.backup.images.expire import delete_image
 from rewinddb.backup.images.index_entries import capture_entries
 from rewinddb.backup.images.rate_limit import RateLimit
-from rewinddb.backup.vaults.manifest import FORMAT, INCREMENTAL_FORMAT, CaptureRequest, ImageManifest, encode
-from rewinddb.backup.vaults.restorable import (
+from rewinddb.backup.vaults.format.manifest import FORMAT, INCREMENTAL_FORMAT, CaptureRequest, ImageManifest, encode
+from rewinddb.backup.vaults.format.vault_contents import IMAGES, finished_name, manifest_name
+from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.planning.restorable import (
     confirm_written,
 )
-from rewinddb.backup.vaults.vault_contents import IMAGES, finished_name, manifest_name
-from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import DatabaseEffect, TableEffect, named

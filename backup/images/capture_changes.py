@@ -17,8 +17,8 @@ from typing import Final, NamedTuple
 from rewinddb.backup.images.block_writer import BlockWriter, StoredBlock
 from rewinddb.backup.images.capture_tables import Progress
 from rewinddb.backup.images.rate_limit import RateLimit
-from rewinddb.backup.vaults.manifest import DELETED, ImageBlock, ImageManifest, TableImage
-from rewinddb.backup.vaults.writable import WritableVault
+from rewinddb.backup.vaults.format.manifest import DELETED, ImageBlock, ImageManifest, TableImage
+from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 BLOCK_BYTES: Final = 1 << 20  # small, because a reader holds a block of every backup in the chain

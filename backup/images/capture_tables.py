@@ -15,8 +15,8 @@ from typing import Final, NamedTuple
 from rewinddb.backup.images.block_writer import BlockWriter, StoredBlock, spare_worker_count
 from rewinddb.backup.images.key_ranges import KeyRange, KeyRangeQueue
 from rewinddb.backup.images.rate_limit import RateLimit
-from rewinddb.backup.vaults.manifest import TableImage
-from rewinddb.backup.vaults.writable import WritableVault
+from rewinddb.backup.vaults.format.manifest import TableImage
+from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.model.catalog import Table
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.server.jobs.process_pool import ProcessPool

@@ -18,14 +18,20 @@ from rewinddb.backup.images.capture_tables import BLOCK_BYTES
 from rewinddb.backup.images.entry_merging import merge_entries
 from rewinddb.backup.images.integrity import Progress, clear_checks, recording_damage
 from rewinddb.backup.images.table_reader import read_rows, regroup, whole_table
-from rewinddb.backup.vaults.erasure_list import read_erasures
-from rewinddb.backup.vaults.history_choice import select_history
-from rewinddb.backup.vaults.manifest import FORMAT, ImageManifest, encode, image_name
-from rewinddb.backup.vaults.restorable import (
+from rewinddb.backup.vaults.format.erasure_list import read_erasures
+from rewinddb.backup.vaults.format.manifest import FORMAT, ImageManifest, encode, image_name
+from rewinddb.backup.vaults.format.vault_contents import (
+    IMAGES,
+    list_contents,
+    manifest_name,
+    noting_start,
+    wrong_row_images,
+)
+from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.planning.history_choice import select_history
+from rewinddb.backup.vaults.planning.restorable import (
     confirm_written,
 )
-from rewinddb.backup.vaults.vault_contents import IMAGES, list_contents, manifest_name, noting_start, wrong_row_images
-from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import RewindError, UnfitArchive
 
 

@@ -10,9 +10,9 @@ from typing import Final
 from rewinddb.backup.images.blocks import BlockContent, read_ahead, read_block
 from rewinddb.backup.images.index_entries import keeps_entries, read_entries, store_entries
 from rewinddb.backup.images.table_reader import Rows, overlay, regroup
-from rewinddb.backup.vaults.manifest import DELETED, ImageManifest, IndexImage, TableImage
-from rewinddb.backup.vaults.vault import NotInVault, Vault
-from rewinddb.backup.vaults.writable import WritableVault
+from rewinddb.backup.vaults.format.manifest import DELETED, ImageManifest, IndexImage, TableImage
+from rewinddb.backup.vaults.format.vault import NotInVault, Vault
+from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.errors import ReqlError, UnfitArchive
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
@@ -51,7 +51,7 @@ def merge_entries(
 
 def compile_index(table: Table, index: Index) -> Sindex:
     from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms, which takes 0.3 s)
-    from rewinddb.reql.index_functions import index_function
+    from rewinddb.reql.compilation.index_functions import index_function
 
     sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
     sindex = Sindex(table.table_id, index.index_id)

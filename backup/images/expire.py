@@ -17,24 +17,11 @@ from functools import partial
 from typing import Final
 
 from rewinddb.backup.images.integrity import CHECKS, Progress, find_damaged
-from rewinddb.backup.vaults.access import VaultMissing
-from rewinddb.backup.vaults.chains import dependants
-from rewinddb.backup.vaults.history_choice import select_history
-from rewinddb.backup.vaults.manifest import ImageManifest, SliceName
-from rewinddb.backup.vaults.restorable import (
-    Restorable,
-    survey,
-)
-from rewinddb.backup.vaults.retention import (
-    DAY_MS,
-    ExpiryPlan,
-    RetentionPolicy,
-    plan_expiry,
-    qualifying_images,
-)
-from rewinddb.backup.vaults.tombstones import recording_deletion, trim_tombstones
-from rewinddb.backup.vaults.vault import NotInVault, Vault, is_object_name
-from rewinddb.backup.vaults.vault_contents import (
+from rewinddb.backup.vaults.format.access import VaultMissing
+from rewinddb.backup.vaults.format.chains import dependants
+from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
+from rewinddb.backup.vaults.format.vault import NotInVault, Vault, is_object_name
+from rewinddb.backup.vaults.format.vault_contents import (
     HOLDS,
     IMAGES,
     VaultContents,
@@ -50,8 +37,21 @@ from rewinddb.backup.vaults.vault_contents import (
     with_dependants,
     wrong_row_images,
 )
-from rewinddb.backup.vaults.vault_time import listing_end_ms, with_corrected_times
-from rewinddb.backup.vaults.writable import WritableVault
+from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.lifecycle.retention import (
+    DAY_MS,
+    ExpiryPlan,
+    RetentionPolicy,
+    plan_expiry,
+    qualifying_images,
+)
+from rewinddb.backup.vaults.lifecycle.tombstones import recording_deletion, trim_tombstones
+from rewinddb.backup.vaults.planning.history_choice import select_history
+from rewinddb.backup.vaults.planning.restorable import (
+    Restorable,
+    survey,
+)
+from rewinddb.backup.vaults.planning.vault_time import listing_end_ms, with_corrected_times
 from rewinddb.model.errors import UnfitArchive
 
 ABANDONED_AFTER_MS: Final = 2 * DAY_MS  # age at which a backup without a manifest counts as abandoned

@@ -2,7 +2,7 @@
 
 A table counts as loaded only if every block, in order, matches its hash in the manifest and the row count is right.
 Checking the hash over all rows would prove no more and take a fifth of the time; verification and restore drills check
-it (`backup/recovery/verify`).
+it (`backup/recovery/checks/verify`).
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from typing import Final
 
 from rewinddb.backup.images.blocks import check_count
 from rewinddb.backup.images.table_reader import TablePart, read_rows, reading_order, split_table, whole_table
-from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
-from rewinddb.backup.vaults.prefetch import prefetching
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.format.manifest import ImageBlock, TableImage
+from rewinddb.backup.vaults.format.prefetch import prefetching
+from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.control_groups import core_count
 from rewinddb.server.host.heap import reuse_large_blocks
 from rewinddb.server.jobs.process_pool import ProcessPool

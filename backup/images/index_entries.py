@@ -16,10 +16,10 @@ from typing import Final
 from rewinddb.backup.images.block_writer import BlockWriter, StoredBlock
 from rewinddb.backup.images.blocks import BlockContent, read_ahead, read_content
 from rewinddb.backup.images.rate_limit import RateLimit
-from rewinddb.backup.vaults.manifest import ImageManifest, IndexImage, TableImage
-from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import wrong_entries_name
-from rewinddb.backup.vaults.writable import WritableVault
+from rewinddb.backup.vaults.format.manifest import ImageManifest, IndexImage, TableImage
+from rewinddb.backup.vaults.format.vault import Vault
+from rewinddb.backup.vaults.format.vault_contents import wrong_entries_name
+from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.entry_blocks import ENCODING, Columns, entry_blocks, is_reusable

@@ -14,10 +14,10 @@ from contextlib import contextmanager, suppress
 from typing import Final
 
 from rewinddb.backup.images.blocks import read_ahead, read_block
-from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest
-from rewinddb.backup.vaults.sealing import UnknownKey
-from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import (
+from rewinddb.backup.vaults.format.manifest import ImageBlock, ImageManifest
+from rewinddb.backup.vaults.format.sealing import UnknownKey
+from rewinddb.backup.vaults.format.vault import NotInVault, Vault, VaultUnavailable
+from rewinddb.backup.vaults.format.vault_contents import (
     DAMAGED,
     DAMAGED_FILES,
     IMAGES,
@@ -25,7 +25,7 @@ from rewinddb.backup.vaults.vault_contents import (
     manifest_name,
     with_dependants,
 )
-from rewinddb.backup.vaults.writable import WritableVault
+from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.model.errors import RewindError, UnfitArchive
 
 CHECKS: Final = "checks"

@@ -14,18 +14,18 @@ from rewinddb.backup.images.expire import (
     unlisted_images,
 )
 from rewinddb.backup.images.integrity import Progress, find_damaged
-from rewinddb.backup.vaults.manifest import ImageManifest
-from rewinddb.backup.vaults.retention import (
+from rewinddb.backup.vaults.format.manifest import ImageManifest
+from rewinddb.backup.vaults.format.sealing import UnknownKey
+from rewinddb.backup.vaults.format.vault import NotInVault, Vault
+from rewinddb.backup.vaults.format.vault_contents import VaultContents, read_manifest
+from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.lifecycle.retention import (
     RetentionPolicy,
     StillRequired,
     check_deletion,
     check_no_dependants,
     protected_images,
 )
-from rewinddb.backup.vaults.sealing import UnknownKey
-from rewinddb.backup.vaults.vault import NotInVault, Vault
-from rewinddb.backup.vaults.vault_contents import VaultContents, read_manifest
-from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import UnfitArchive
 
 

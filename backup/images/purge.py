@@ -11,12 +11,12 @@ from typing import Final
 
 from rewinddb.backup.images.expire import retire_images
 from rewinddb.backup.images.integrity import Progress, find_damaged
-from rewinddb.backup.vaults.key_filters import FILTERS
-from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment, parse_segment_name
-from rewinddb.backup.vaults.retention import StillRequired
-from rewinddb.backup.vaults.vault import NotInVault, Vault
-from rewinddb.backup.vaults.vault_contents import HOLDS, IMAGES, LOG, list_segments, read_manifest, read_segment
-from rewinddb.backup.vaults.writable import WritableVault
+from rewinddb.backup.vaults.format.key_filters import FILTERS
+from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment, parse_segment_name
+from rewinddb.backup.vaults.format.vault import NotInVault, Vault
+from rewinddb.backup.vaults.format.vault_contents import HOLDS, IMAGES, LOG, list_segments, read_manifest, read_segment
+from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.lifecycle.retention import StillRequired
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.model.effect import time_of
 from rewinddb.model.errors import RewindError, UnfitArchive

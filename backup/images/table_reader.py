@@ -16,8 +16,8 @@ from itertools import groupby
 from typing import NamedTuple
 
 from rewinddb.backup.images.blocks import BlockContent, read_ahead, read_block, read_content
-from rewinddb.backup.vaults.manifest import DELETED, ImageBlock, TableImage
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.format.manifest import DELETED, ImageBlock, TableImage
+from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.model.packed_rows import encode_rows
 
 Rows = tuple[list[bytes], list[bytes]]

@@ -34,7 +34,7 @@ from rewinddb.backup.vault_requests import (
     MaintenanceFailed,
     SegmentArchived,
 )
-from rewinddb.backup.vaults.vault import Label
+from rewinddb.backup.vaults.format.vault import Label
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.consensus.node import Node
@@ -142,7 +142,7 @@ class ArchiveStatus:
         self.behind_since_s: float | None = None
         self.is_log_released = False  # the log that it needed was released
         self.is_fetching = False
-        self.lease_token = ""  # this server's newest (`backup.vaults.lease`)
+        self.lease_token = ""  # this server's newest (`backup.vaults.archiving.lease`)
         self.is_leased_elsewhere = False  # another server holds the lease, or may hold it
 
     @property

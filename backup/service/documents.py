@@ -13,11 +13,11 @@ from uuid import uuid4
 from msgspec import UNSET, UnsetType, structs
 
 from rewinddb.backup.service.cron import check_cron
-from rewinddb.backup.vaults.access import ACCESS_FIELDS, NAME, VaultAccess, VaultRef, parse_access, stored_access
-from rewinddb.backup.vaults.manifest import FULL
-from rewinddb.backup.vaults.retention import POLICY_FIELDS, parse_policy
-from rewinddb.backup.vaults.sealing import DEFAULT_LEVEL
-from rewinddb.backup.vaults.vault import Label, check_new_url
+from rewinddb.backup.vaults.format.access import ACCESS_FIELDS, NAME, VaultAccess, VaultRef, parse_access, stored_access
+from rewinddb.backup.vaults.format.manifest import FULL
+from rewinddb.backup.vaults.format.sealing import DEFAULT_LEVEL
+from rewinddb.backup.vaults.format.vault import Label, check_new_url
+from rewinddb.backup.vaults.lifecycle.retention import POLICY_FIELDS, parse_policy
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.model.errors import RewindError

@@ -23,14 +23,20 @@ from typing import Any, Final
 
 from msgspec import UNSET
 
-from rewinddb.backup.recovery.activity import MAX_STEPS, FindActivity
-from rewinddb.backup.recovery.diff import DiffPage
-from rewinddb.backup.recovery.restore_jobs import DiffTargets, FindVersions
-from rewinddb.backup.recovery.write_search import ChangeRow, FindWrites, WritesFilter, WritesReport, describe_name
+from rewinddb.backup.recovery.queries.activity import MAX_STEPS, FindActivity
+from rewinddb.backup.recovery.queries.diff import DiffPage
+from rewinddb.backup.recovery.queries.restore_jobs import DiffTargets, FindVersions
+from rewinddb.backup.recovery.queries.write_search import (
+    ChangeRow,
+    FindWrites,
+    WritesFilter,
+    WritesReport,
+    describe_name,
+)
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import time_to_text
 from rewinddb.backup.service.table_successors import readable_uuids, uuids_named
-from rewinddb.backup.vaults.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, TABLE
 from rewinddb.model.documents import Row, replace, to_datum
@@ -40,8 +46,8 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import EXPIRY_USER
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.users import USERS
-from rewinddb.reql.driver_syntax import JAVASCRIPT, PYTHON
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.syntax.driver_syntax import JAVASCRIPT, PYTHON
 from rewinddb.server.system_tables import SystemTable
 from rewinddb.server.system_tables.row_parser import RowParser
 

@@ -11,8 +11,8 @@ from typing import Final
 from rewinddb.backup.service.archiver import REFUSED, UNAVAILABLE, Archiver, ArchiveStatus
 from rewinddb.backup.service.documents import BACKUPS, SCHEDULES, TASKS, VAULTS, TaskJob, VaultDocument
 from rewinddb.backup.service.vault_inventory import MAX_AHEAD_S, VaultInventory
-from rewinddb.backup.vaults.access import find_secret
-from rewinddb.backup.vaults.vault import parse_other_owner
+from rewinddb.backup.vaults.format.access import find_secret
+from rewinddb.backup.vaults.format.vault import parse_other_owner
 from rewinddb.model.documents import Row
 from rewinddb.model.formatting import format_duration, format_size
 from rewinddb.model.issue import Issue

@@ -14,7 +14,7 @@ from typing import Annotated, Final
 import msgspec
 
 from rewinddb.backup.service.summary import BackupSummary, decode_summary, encode_summary
-from rewinddb.backup.vaults.lease_tokens import TokenRecord, merge_token_records, save_token, token_records
+from rewinddb.backup.vaults.archiving.lease_tokens import TokenRecord, merge_token_records, save_token, token_records
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.member_status import CONTROL_PREFIX
 from rewinddb.server.cluster.members import role_of
@@ -74,7 +74,7 @@ class BackupPeers:
         return found
 
     def broadcast_token(self, key: str, token: str) -> None:
-        """Sends this server's new lease token (`backup.vaults.lease`) to the other members."""
+        """Sends this server's new lease token (`backup.vaults.archiving.lease`) to the other members."""
         if self._cluster is None:
             return
         for member_id in self._cluster.members:

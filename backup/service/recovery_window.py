@@ -10,11 +10,11 @@ from typing import Any, Final
 
 import msgspec
 
-from rewinddb.backup.vaults.inventory import VaultListing
+from rewinddb.backup.vaults.planning.inventory import VaultListing
 from rewinddb.model.formatting import format_duration
 from rewinddb.model.issue import Issue
 from rewinddb.model.pseudo_time import make_time
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.server.system_tables import Row, SystemTable
 
 TOLERANCE_MS: Final = 2 * 3_600_000  # tolerance: checkpoints are up to an hour apart, and the first follows startup

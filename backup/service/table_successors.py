@@ -8,7 +8,7 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
 from rewinddb.model.users import HISTORY, current_grants
-from rewinddb.reql.historical_permissions import DROPPED_GRANTS, latest_successor
+from rewinddb.reql.context.historical_permissions import DROPPED_GRANTS, latest_successor
 
 
 def successor_of(catalog: Catalog, uuid: str) -> Table | None:

@@ -31,11 +31,11 @@ from rewinddb.backup.service.recovery_window import restorable_table
 from rewinddb.backup.service.restore.request import restores_table
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.undo.request import undos_table
-from rewinddb.backup.vaults.access import ACCESS_FIELDS, FILE_FIELDS, check_no_secrets
-from rewinddb.backup.vaults.locations import directory_creation_error, location_conflict
+from rewinddb.backup.vaults.format.access import ACCESS_FIELDS, FILE_FIELDS, check_no_secrets
+from rewinddb.backup.vaults.format.locations import directory_creation_error, location_conflict
 from rewinddb.model.documents import Row, replace, to_datum
-from rewinddb.reql.env import Env
-from rewinddb.reql.responses import WaitTimeout
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.responses import WaitTimeout
 from rewinddb.server.jobs.documents import EVENT_LOG, Timestamp
 from rewinddb.server.jobs.table import job_table
 from rewinddb.server.system_tables import RowChange, SystemTable
@@ -141,7 +141,7 @@ def _write_vault(service: BackupService, change: RowChange) -> Row | None:
 def _check_location(service: BackupService, change: RowChange, url: str, must_be_creatable: bool) -> None:
     """Rejects a location that overlaps another vault or the data directory.
 
-    One that does not respond in time is accepted, since `backup.vaults.archive_job` checks it before writing.
+    One that does not respond in time is accepted, since `backup.vaults.archiving.archive_job` checks it before writing.
     """
 
     def check(find_error: Callable[..., str], *arguments: object) -> None:

@@ -14,7 +14,7 @@ from twisted.python.failure import Failure
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.service.summary import VaultSummary
 from rewinddb.backup.vault_requests import CheckAccess
-from rewinddb.backup.vaults.access import VaultRef
+from rewinddb.backup.vaults.format.access import VaultRef
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import Worker, WorkerLauncher
 

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from msgspec import Struct, structs
 
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, VaultDocument
-from rewinddb.backup.vaults.inventory import VaultListing
+from rewinddb.backup.vaults.planning.inventory import VaultListing
 from rewinddb.model.documents import Row
 from rewinddb.server.host.disks import disks_of
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp

@@ -11,7 +11,7 @@ from typing import Any, Final, Never
 
 from rewinddb.backup.stores.deadlines import PROBE_AFTER_S, PROBE_TIMEOUT_S
 from rewinddb.backup.vault_requests import ProbeVault
-from rewinddb.backup.vaults.access import VaultRef
+from rewinddb.backup.vaults.format.access import VaultRef
 from rewinddb.server.jobs.launcher import Worker, WorkerLauncher
 
 CHECK_INTERVAL_S: Final = 1.0

@@ -38,12 +38,12 @@ from rewinddb.backup.vault_requests import (
     VerifySummary,
     VerifyVault,
 )
-from rewinddb.backup.vaults.access import VaultMissing, VaultRef
-from rewinddb.backup.vaults.inventory import VaultListing
-from rewinddb.backup.vaults.manifest import ImageSummary
-from rewinddb.backup.vaults.retention import parse_policy
-from rewinddb.backup.vaults.vault_contents import manifest_name
-from rewinddb.backup.vaults.writers import ServerJob
+from rewinddb.backup.vaults.archiving.writers import ServerJob
+from rewinddb.backup.vaults.format.access import VaultMissing, VaultRef
+from rewinddb.backup.vaults.format.manifest import ImageSummary
+from rewinddb.backup.vaults.format.vault_contents import manifest_name
+from rewinddb.backup.vaults.lifecycle.retention import parse_policy
+from rewinddb.backup.vaults.planning.inventory import VaultListing
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.effect import Effect

@@ -18,17 +18,17 @@ from benchmarks.archiving.simulated_s3 import BUCKET, SimulatedS3
 from rewinddb.backup.service.vault_inventory import listing_interval_s
 from rewinddb.backup.stores.s3 import S3Store
 from rewinddb.backup.vault_requests import ArchiveLog, LeaseRenewed, LogEnd, SegmentArchived
-from rewinddb.backup.vaults.access import VaultAccess, VaultRef
-from rewinddb.backup.vaults.archive_job import ArchiveHost, ArchiveLoop
-from rewinddb.backup.vaults.compaction import REMOVAL_DELAY_S
-from rewinddb.backup.vaults.compaction_plan import LARGE_BYTES, MERGED_BYTES
-from rewinddb.backup.vaults.inventory import list_vault
-from rewinddb.backup.vaults.key_filters import filter_name
-from rewinddb.backup.vaults.manifest import SliceName
-from rewinddb.backup.vaults.sealing import Keyring
-from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.writable import WritableVault
-from rewinddb.backup.vaults.writers import OfflineTool
+from rewinddb.backup.vaults.archiving.archive_job import ArchiveHost, ArchiveLoop
+from rewinddb.backup.vaults.archiving.compaction import REMOVAL_DELAY_S
+from rewinddb.backup.vaults.archiving.compaction_plan import LARGE_BYTES, MERGED_BYTES
+from rewinddb.backup.vaults.archiving.writers import OfflineTool
+from rewinddb.backup.vaults.format.access import VaultAccess, VaultRef
+from rewinddb.backup.vaults.format.key_filters import filter_name
+from rewinddb.backup.vaults.format.manifest import SliceName
+from rewinddb.backup.vaults.format.sealing import Keyring
+from rewinddb.backup.vaults.format.vault import Vault
+from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.planning.inventory import list_vault
 from rewinddb.model.effect import PUT_ROW, encode
 from rewinddb.wal.log_tail import Known
 from rewinddb.wal.record import FIRST_ENTRY_KIND, Record

@@ -11,11 +11,11 @@ from rethinkdb import r
 
 from benchmarks.recovery.loaded_server import LoadedServer
 from rewinddb.app.server_process import ServerProcess
-from rewinddb.backup.recovery.index_build import rebuild_with_indexes
-from rewinddb.backup.recovery.restore_plan import plan_from_vault
+from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault
+from rewinddb.backup.recovery.restore.index_build import rebuild_with_indexes
 from rewinddb.backup.stores.store import ObjectStore
-from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.format.vault import Vault
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 
 TABLES: Final = 100
 LATENCY_S: Final = 0.15

@@ -15,7 +15,7 @@ from rethinkdb import r
 from benchmarks import app_user
 from benchmarks.closed_loop import encode, run
 from benchmarks.scale.serving import REWINDDB, Endpoint, running
-from rewinddb.reql.compiler import MAX_TERMS
+from rewinddb.reql.compilation.compiler import MAX_TERMS
 
 CACHE_MB: Final = 512
 FREEING_S: Final = 3.0  # the query's tree is freed after its response

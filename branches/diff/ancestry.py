@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from rewinddb.backup.recovery.checkpoints import Checkpoint
+from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.branches.lineage import Lineage
 
 

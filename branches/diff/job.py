@@ -9,12 +9,12 @@ from itertools import groupby, islice
 from operator import itemgetter
 from pathlib import Path
 
-from rewinddb.backup.recovery.erased_rows import count_visible
-from rewinddb.backup.recovery.image_rows import CheckpointRows, ImageRows
-from rewinddb.backup.recovery.key_sorter import KeySorter
-from rewinddb.backup.recovery.local_log import LocalLogInfo, LocalSegment, local_history
-from rewinddb.backup.vaults.manifest import TableImage
-from rewinddb.backup.vaults.plan import ReplayPlan, ReplayStep
+from rewinddb.backup.recovery.reading.erased_rows import count_visible
+from rewinddb.backup.recovery.reading.image_rows import CheckpointRows, ImageRows
+from rewinddb.backup.recovery.reading.key_sorter import KeySorter
+from rewinddb.backup.recovery.reading.local_log import LocalLogInfo, LocalSegment, local_history
+from rewinddb.backup.vaults.format.manifest import TableImage
+from rewinddb.backup.vaults.format.plan import ReplayPlan, ReplayStep
 from rewinddb.branches.diff.report import DiffBranches, Differences, LogRange, TableChanges
 from rewinddb.branches.diff.rows import RowComparer, TableRows
 from rewinddb.branches.diff.schema import database_changes, pair_tables, schema_changes

@@ -7,8 +7,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from rewinddb.backup.recovery.diff import KeyChange
-from rewinddb.backup.recovery.local_log import LocalLogInfo
+from rewinddb.backup.recovery.queries.diff import KeyChange
+from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
 from rewinddb.server.jobs.messages import SimpleRequest
 
 

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final
 
-from rewinddb.backup.recovery.diff import CHANGED, DELETED, INSERTED, KeyChange, changed_fields
-from rewinddb.backup.recovery.image_rows import ImageRows
-from rewinddb.backup.vaults.manifest import TableImage
+from rewinddb.backup.recovery.queries.diff import CHANGED, DELETED, INSERTED, KeyChange, changed_fields
+from rewinddb.backup.recovery.reading.image_rows import ImageRows
+from rewinddb.backup.vaults.format.manifest import TableImage
 from rewinddb.branches.diff.report import FieldCounts, TableChanges
 from rewinddb.model import datum as d
 from rewinddb.model.keys import key_from_bytes

@@ -18,8 +18,8 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
 
-from rewinddb.backup.recovery.checkpoints import Checkpoint
-from rewinddb.backup.recovery.local_log import LocalLog, LocalLogInfo
+from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
+from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalLogInfo
 from rewinddb.backup.service.history_tables import computed_table
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.branches.diff.ancestry import Position, spans_between
@@ -28,7 +28,7 @@ from rewinddb.branches.lineage import SERVER, Lineage, read_lineage
 from rewinddb.branches.process import DESCRIBE_LOG
 from rewinddb.branches.service import BranchService
 from rewinddb.model.errors import RewindError
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.server.jobs.launcher import WorkerLauncher
 from rewinddb.server.system_tables import SystemTable
 from rewinddb.server.system_tables.row_parser import RowParser, refuse

@@ -12,13 +12,13 @@ from typing import Any, Final
 
 from rewinddb.branches.prepare.statements import table_of_write
 from rewinddb.model.errors import Path
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node
-from rewinddb.reql.stored_values import Grouped
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.stored_values import Grouped
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node
+from rewinddb.reql.syntax.traits import WRITES_ROWS
 from rewinddb.reql.terms import has_trait
-from rewinddb.reql.traits import WRITES_ROWS
 
 CHANGED: Final = ("inserted", "replaced", "deleted")
 UNCHANGED: Final = "unchanged"

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.index_build import build_indexes
+from rewinddb.backup.recovery.restore.index_build import build_indexes
 from rewinddb.branches.initialization import detach_effects
 from rewinddb.branches.prepare.audit import WriteAudit, no_change_warning
 from rewinddb.branches.prepare.masking import rewrite_table
@@ -31,8 +31,8 @@ from rewinddb.model.errors import FolderInUse, ReqlError
 from rewinddb.model.lineage import forget_keys_effects
 from rewinddb.model.row_schema import compile_schema
 from rewinddb.model.table_definition import TableDefinition
-from rewinddb.reql.ids import Term
-from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.compilation.index_functions import index_function
+from rewinddb.reql.syntax.ids import Term
 from rewinddb.server.data.disk_space import spare_bytes
 from rewinddb.server.data.schemas import find_mismatches, mismatches_text
 from rewinddb.server.data.unique_builds import duplicates_message, find_duplicates

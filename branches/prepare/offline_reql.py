@@ -17,17 +17,17 @@ import orjson
 from rewinddb.branches.prepare.audit import WriteAudit
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.os_calls import monotonic_seconds, wall_seconds
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.disk import NO_DISK
-from rewinddb.reql.env import Data, Env
-from rewinddb.reql.evaluator import ReqlEvaluator
-from rewinddb.reql.ids import Term
-from rewinddb.reql.no_fibers import NoFiber
-from rewinddb.reql.permissions import ADMIN, PermissionsCache
-from rewinddb.reql.query_stats import NO_STATS
-from rewinddb.reql.responses import ATOM, DoneCallback, QueryContext, Response
-from rewinddb.reql.traffic import TableCounters
-from rewinddb.reql.values import Func
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.disk import NO_DISK
+from rewinddb.reql.context.env import Data, Env
+from rewinddb.reql.context.no_fibers import NoFiber
+from rewinddb.reql.context.permissions import ADMIN, PermissionsCache
+from rewinddb.reql.context.query_stats import NO_STATS
+from rewinddb.reql.context.responses import ATOM, DoneCallback, QueryContext, Response
+from rewinddb.reql.context.traffic import TableCounters
+from rewinddb.reql.execution.evaluator import ReqlEvaluator
+from rewinddb.reql.runtime.values import Func
+from rewinddb.reql.syntax.ids import Term
 from rewinddb.server import VERSION
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.data.unique_builds import unfinished_builds

@@ -18,8 +18,8 @@ from msgspec import Struct
 from rewinddb.model.errors import BadSetting, Path
 from rewinddb.model.users import StoredCredential
 from rewinddb.proxy.query_analysis import iter_terms
-from rewinddb.reql.ids import Term
-from rewinddb.reql.permissions import SYSTEM_DB
+from rewinddb.reql.context.permissions import SYSTEM_DB
+from rewinddb.reql.syntax.ids import Term
 from rewinddb.server.jobs.messages import SimpleRequest
 
 DEFAULT_DATABASE: Final = "test"

@@ -15,9 +15,9 @@ from rewinddb.branches.prepare.statements import TableChange
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.printing import print_datum
-from rewinddb.reql.ids import Term
-from rewinddb.reql.row_writer import check_row, is_changed, stored_text
-from rewinddb.reql.values import Func
+from rewinddb.reql.runtime.values import Func
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.tables.row_writer import check_row, is_changed, stored_text
 
 ROW_VARIABLE: Final = -1  # the number of the variable; drivers use positive ones
 

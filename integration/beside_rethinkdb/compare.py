@@ -15,7 +15,7 @@ from rethinkdb import r
 
 from integration.beside_rethinkdb.queries import DATABASE, WRITTEN, WRITTEN_ROWS, Queries, array, term
 from integration.raw_driver import CONTINUE, SERVER_INFO, RawDriver
-from rewinddb.reql.ids import Term
+from rewinddb.reql.syntax.ids import Term
 
 PARTIAL: Final = 3
 INTERNAL_ERROR: Final = 1_000_000

@@ -17,7 +17,7 @@ import orjson
 from integration.beside_rethinkdb.compare import DEFAULT_DATABASE, RESET_QUERY, plain
 from integration.beside_rethinkdb.queries import KEYS, WRITTEN, Queries, array, term
 from integration.raw_driver import CONTINUE, RawDriver
-from rewinddb.reql.ids import Term
+from rewinddb.reql.syntax.ids import Term
 
 FEEDS: Final = 3
 CHANGES: Final = 6

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from integration.beside_rethinkdb.signatures import BY_RESULT, OPTARGS_OF, WRITES_BY_RESULT, Signature
-from rewinddb.reql.ids import Term
+from rewinddb.reql.syntax.ids import Term
 
 DATABASE: Final = "beside"
 FIELDS: Final = ("id", "n", "s", "b", "a", "o", "t", "p", "k", "m", "bin", "absent")

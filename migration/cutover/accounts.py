@@ -19,7 +19,7 @@ from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.users import USERS, User, UserGrants, with_credential
 from rewinddb.proxy.auth import Credential, make_credential
-from rewinddb.reql.permissions import ADMIN, LOCAL, SYSTEM_DB
+from rewinddb.reql.context.permissions import ADMIN, LOCAL, SYSTEM_DB
 from rewinddb.server.system_tables.table import system_table_uuid
 
 

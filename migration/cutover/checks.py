@@ -16,7 +16,7 @@ from rewinddb.migration.replication.status import IN_SYNC, SourceStatus
 from rewinddb.migration.replication.worker.address import parse_address
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Document
-from rewinddb.reql.permissions import ADMIN, LOCAL, SYSTEM_DB
+from rewinddb.reql.context.permissions import ADMIN, LOCAL, SYSTEM_DB
 from rewinddb.server.cluster import members
 
 DAY_S: Final = 86_400

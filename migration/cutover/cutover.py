@@ -37,7 +37,7 @@ from rewinddb.migration.replication.replicator import Replicator
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
-from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.jobs.queue import Job
 
 CATCH_UP_TIMEOUT_S: Final = 10.0  # a table whose changes take longer is not in sync

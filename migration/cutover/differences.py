@@ -16,7 +16,7 @@ from rewinddb.migration.cutover.inventory import SHARED_SYSTEM_NAMES
 from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Inventory, TableEntry, UserEntry, is_granted
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.rethinkdb.function_blob import decode_write_hook
-from rewinddb.reql.permissions import ADMIN, GLOBAL, LOCAL
+from rewinddb.reql.context.permissions import ADMIN, GLOBAL, LOCAL
 
 ROW_COUNT: Final = "row count"  # the key of a fatal difference in the number of rows
 DEFAULT_DATABASE: Final = "test"  # every new server has it

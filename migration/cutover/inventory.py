@@ -11,7 +11,7 @@ from rewinddb.migration.upstream.local_queries import RETHINKDB_SYSTEM_TABLES
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.table_definition import TableDefinition
 from rewinddb.model.users import SYSTEM_DB_UUID, User, UserGrants
-from rewinddb.reql.permissions import SYSTEM_DB
+from rewinddb.reql.context.permissions import SYSTEM_DB
 from rewinddb.server.system_tables.table import system_table_uuid
 
 SHARED_SYSTEM_NAMES: Final = {

@@ -54,7 +54,7 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.users import USERS
-from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.jobs.queue import Job
 
 MAX_LAG_ENTRIES: Final = 20_000  # a few seconds of work

@@ -48,7 +48,7 @@ from rewinddb.model.documents import replace
 from rewinddb.model.errors import RewindError
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.connection import Connection
-from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.cluster.members import Member
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.documents import LogEvent, Timestamp

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from msgspec import UNSET, UnsetType
 
-from rewinddb.backup.vaults.replication_gaps import COPY_STATES
+from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Collection, Document, Number
 from rewinddb.model.effect import Effect
@@ -74,7 +74,7 @@ class ReplicatedUser(Document, frozen=True, kw_only=True):
 
 
 class SyncState(Document, frozen=True, kw_only=True):
-    """See `backup.vaults.replication_gaps`."""
+    """See `backup.vaults.planning.replication_gaps`."""
 
     in_step: bool
     since_ms: Number

@@ -14,7 +14,7 @@ from rewinddb.migration.replication.worker.merge import RowWrites, is_between
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.origin import Origin, WritingQuery
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.reql.responses import Fibers
+from rewinddb.reql.context.responses import Fibers
 from rewinddb.server.data.commit import GatedBatch
 
 BATCH_ROWS: Final = 250  # a larger entry would block other queries for more than 2 ms

@@ -18,7 +18,7 @@ from rewinddb.model.errors import RewindError
 from rewinddb.model.user_paths import expand_home
 from rewinddb.model.users import USERS
 from rewinddb.proxy.delegated_login import AuthLink
-from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.context.permissions import ADMIN
 
 
 def delegated_users(catalog: Catalog) -> list[str]:

@@ -38,7 +38,7 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.model.packed_rows import unpack_rows
 from rewinddb.model.row_digests import row_digest
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.reql.responses import Interrupted
+from rewinddb.reql.context.responses import Interrupted
 from rewinddb.server.data.replica import WriteRestrictions
 from rewinddb.server.jobs.supervisor import Supervisor
 

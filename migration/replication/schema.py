@@ -42,7 +42,7 @@ from rewinddb.model.expected_constraints import NOTHING, expect_effects
 from rewinddb.model.rethinkdb import function_blob
 from rewinddb.model.selection import NAME
 from rewinddb.model.table_definition import TableDefinition, lift_effects
-from rewinddb.reql.index_functions import compile_function
+from rewinddb.reql.compilation.index_functions import compile_function
 
 log = logging.getLogger("rewinddb.server")
 

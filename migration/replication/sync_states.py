@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator
 from functools import partial
 from typing import Final
 
-from rewinddb.backup.vaults.replication_gaps import HEARTBEAT_KEY
+from rewinddb.backup.vaults.planning.replication_gaps import HEARTBEAT_KEY
 from rewinddb.migration.replication.documents import (
     HEARTBEATS,
     NEVER_IN_SYNC,

@@ -19,7 +19,7 @@ from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.users import USERS, Scope, User, UserGrants, with_credential
 from rewinddb.proxy.auth import DEFAULT_ITERATIONS, Credential
-from rewinddb.reql.permissions import ADMIN, LOCAL
+from rewinddb.reql.context.permissions import ADMIN, LOCAL
 
 
 def user_effects(catalog: Catalog, source_id: str, source: SourceCatalog) -> list[Effect]:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from rewinddb.backup.vaults.replication_gaps import GapReport
+from rewinddb.backup.vaults.planning.replication_gaps import GapReport
 from rewinddb.dump.archive_format import TableInfo, encode_info, parse_info
 from rewinddb.dump.driver_client import ConnectionParams, DriverSession, r
 from rewinddb.migration.restore_into.remote_table import RemoteTable

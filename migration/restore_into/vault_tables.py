@@ -14,11 +14,11 @@ from pathlib import Path
 
 from rewinddb.backup.dump_export import RebuiltTable, encode_table_info
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.definitions import check_definitions
-from rewinddb.backup.recovery.gap_report import format_gaps, resolve_target_time
-from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
-from rewinddb.backup.recovery.restore_plan import RestorePlan
-from rewinddb.backup.recovery.target_scan import PastTable, scan_to_target, select_tables
+from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
+from rewinddb.backup.recovery.reading.target_scan import PastTable, scan_to_target, select_tables
+from rewinddb.backup.recovery.restore.definitions import check_definitions
+from rewinddb.backup.recovery.restore.gap_report import format_gaps, resolve_target_time
+from rewinddb.backup.recovery.restore.rebuild import TableSubset, rebuild
 from rewinddb.dump.archive_format import parse_info
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
 from rewinddb.model.row_digests import KeyDigests, row_digest

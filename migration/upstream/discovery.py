@@ -13,10 +13,10 @@ from typing import Any, Final, NamedTuple
 from rewinddb.migration.upstream.local_queries import system_table_name
 from rewinddb.model.datum import dumps
 from rewinddb.model.errors import ReqlError
-from rewinddb.reql.ids import Term
-from rewinddb.reql.query_parser import parse_query
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.query_parser import parse_query
+from rewinddb.reql.syntax.traits import ADMINISTERS, NEEDS_LEADER, READS_NO_ROWS, WRITES_ROWS
 from rewinddb.reql.terms import has_trait
-from rewinddb.reql.traits import ADMINISTERS, NEEDS_LEADER, READS_NO_ROWS, WRITES_ROWS
 
 SERVER_STATUS: Final = "server_status"
 _VARIABLE: Final = 1 << 40  # drivers count their variables from 1

@@ -27,7 +27,7 @@ from rewinddb.proxy.delegated_login import DelegatedLogin
 from rewinddb.proxy.frames import end_frame, error_frame, frame, unpack_header
 from rewinddb.proxy.handshake import MAGIC_V1_0, Handshake, HandshakeDone
 from rewinddb.proxy.session import Query, Session
-from rewinddb.reql.query_parser import CONTINUE, NOREPLY_WAIT, START, STOP
+from rewinddb.reql.syntax.query_parser import CONTINUE, NOREPLY_WAIT, START, STOP
 
 log = logging.getLogger("rewinddb.proxy")
 

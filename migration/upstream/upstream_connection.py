@@ -14,8 +14,8 @@ from rewinddb.model.errors import ReqlError
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.proxy.frames import frame, is_noreply, query_type
 from rewinddb.proxy.query_analysis import iter_terms, may_write
-from rewinddb.reql.ids import Term
-from rewinddb.reql.query_parser import CONTINUE, NOREPLY_WAIT, START, STOP, parse_query
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.query_parser import CONTINUE, NOREPLY_WAIT, START, STOP, parse_query
 
 _MAY_BE_CHANGES: Final = re.compile(rb"\[\s*%d\b" % Term.CHANGES)
 _STOP: Final = b"[%d]" % STOP

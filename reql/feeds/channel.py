@@ -16,9 +16,9 @@ from collections.abc import Callable, Hashable
 from typing import Any, Final, Protocol
 
 from rewinddb.model.errors import ReqlError
+from rewinddb.reql.context.responses import IsBusy, WakeCallback
 from rewinddb.reql.feeds.backlog import Backlog
 from rewinddb.reql.feeds.shared_change import SharedChange
-from rewinddb.reql.responses import IsBusy, WakeCallback
 
 MAX_QUEUED_BYTES: Final = 256 << 20  # row bytes buffered for one feed; exceeding it counts as an overflow
 CHECKS_PER_QUEUE: Final = 4  # how often the sizes of a channel's queues are checked per MAX_QUEUED_BYTES

@@ -13,14 +13,14 @@ from __future__ import annotations
 from typing import Any
 
 from rewinddb.model.json_size import CHECK_JSON_SIZE
-from rewinddb.reql.batches import batch_limits, split_batch
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.responses import NEEDS_FIBER, PARTIAL, SEQUENCE, Response, WaitTimeout, WakeCallback
 from rewinddb.reql.feeds.limit import LimitFeed
 from rewinddb.reql.feeds.live import LiveFeed
 from rewinddb.reql.feeds.row_feeds import RowChangeFeed
 from rewinddb.reql.feeds.streams import FeedStream
-from rewinddb.reql.responses import NEEDS_FIBER, PARTIAL, SEQUENCE, Response, WaitTimeout, WakeCallback
-from rewinddb.reql.row_sources import Stream
+from rewinddb.reql.streams.batches import batch_limits, split_batch
+from rewinddb.reql.streams.row_sources import Stream
 
 
 class FeedCursor:

@@ -25,10 +25,10 @@ from typing import Any, Final, Protocol
 
 from rewinddb.model.clocks import MonotonicClock, MonotonicSeconds
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.reql.context.responses import IsBusy
 from rewinddb.reql.feeds.channel import FeedChannel, Subscription
 from rewinddb.reql.feeds.routing import KeySpace, Route, Router
 from rewinddb.reql.feeds.shared_change import RowChange, SharedChange
-from rewinddb.reql.responses import IsBusy
 
 UNAVAILABLE: Final = "Changefeed aborted (unavailable)."
 

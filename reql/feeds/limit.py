@@ -19,16 +19,16 @@ from typing import Any, Final, NamedTuple
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.keys import key_range, primary_key_bytes
-from rewinddb.reql.env import Env
+from rewinddb.reql.compilation.index_functions import index_function
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.responses import ORDER_BY_LIMIT_FEED, partial_body
 from rewinddb.reql.feeds.channel import ChangeLink, Subscription
 from rewinddb.reql.feeds.row_feeds import squashed
 from rewinddb.reql.feeds.shared_change import SharedChange
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, apply_to_row
-from rewinddb.reql.index_functions import index_function
-from rewinddb.reql.responses import ORDER_BY_LIMIT_FEED, partial_body
-from rewinddb.reql.row_sources import Operation, Rows
-from rewinddb.reql.stored_tables import IndexScan, TableScan
-from rewinddb.reql.values import TableSlice
+from rewinddb.reql.runtime.values import TableSlice
+from rewinddb.reql.streams.row_sources import Operation, Rows
+from rewinddb.reql.tables.stored_tables import IndexScan, TableScan
 
 MARGIN: Final = 16  # minimum spare entries beyond the limit, so that leaving rows need no reread
 MAX_STEPS: Final = 1000  # for more changes at once, only the net result is reported

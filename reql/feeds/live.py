@@ -13,13 +13,13 @@ from typing import Protocol
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Table
 from rewinddb.model.errors import ReqlPermissionError
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import Permissions
+from rewinddb.reql.context.responses import ATOM_FEED, partial_body
 from rewinddb.reql.feeds.channel import Subscription
 from rewinddb.reql.feeds.shared_change import pair_text
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream
-from rewinddb.reql.permissions import Permissions
-from rewinddb.reql.responses import ATOM_FEED, partial_body
-from rewinddb.reql.row_sources import Rows
+from rewinddb.reql.streams.row_sources import Rows
 
 
 @dataclass(slots=True, eq=False)

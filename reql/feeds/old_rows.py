@@ -10,7 +10,7 @@ from enum import Enum
 from typing import Final
 
 from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.table_log import RowWrite, row_writes
 
 MAX_BYTES: Final = 32 << 20  # of remembered rows; beyond it, a later state of the table is read

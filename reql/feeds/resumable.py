@@ -12,14 +12,14 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.catalog import Table
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.channel import Subscription
 from rewinddb.reql.feeds.positions import ALL, INITIALIZING, FeedSource, Progress, part_for, position_text, refusal
 from rewinddb.reql.feeds.resume import ErasedChange, KeyOnlyChange, check_position, past_changes
 from rewinddb.reql.feeds.row_feeds import CHUNK_BYTES, PointFeed, RangeFeed, RowChangeFeed
 from rewinddb.reql.feeds.shared_change import SharedChange
 from rewinddb.reql.feeds.streams import FeedOptions, apply_to_row
-from rewinddb.reql.row_sources import Rows
+from rewinddb.reql.streams.row_sources import Rows
 
 REPLAY_CHANGES: Final = 128  # between two yields
 

@@ -13,7 +13,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.catalog import Table
 from rewinddb.model.erasure import ERASURE_LIST, ErasureList
 from rewinddb.model.keys import key_from_bytes
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.old_rows import UNKNOWN, OldRows
 from rewinddb.reql.feeds.positions import ALL, INITIALIZING, Part, Progress, refusal
 from rewinddb.reql.feeds.shared_change import SharedChange

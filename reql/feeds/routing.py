@@ -20,9 +20,9 @@ from typing import Any, Final, NamedTuple
 from rewinddb.model.index_function import IndexFunction
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import after_prefix, index_key_bytes
+from rewinddb.reql.compilation.index_functions import row_decoder
 from rewinddb.reql.feeds.channel import FeedChannel
 from rewinddb.reql.feeds.shared_change import SharedChange
-from rewinddb.reql.index_functions import row_decoder
 from rewinddb.reql.planner.conditions import FieldPath
 from rewinddb.reql.planner.key_sets import Equalities
 

@@ -11,20 +11,19 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.no_fibers import NoFiber
+from rewinddb.reql.context.responses import ATOM_FEED, partial_body
 from rewinddb.reql.feeds.backlog import Backlog
 from rewinddb.reql.feeds.channel import ChangeLink, Subscription
 from rewinddb.reql.feeds.shared_change import SharedChange, pair_text
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, apply_to_row
-from rewinddb.reql.ids import Term
-from rewinddb.reql.no_fibers import NoFiber
-from rewinddb.reql.nodes import Node
-from rewinddb.reql.registry import ALWAYS, has_trait
-from rewinddb.reql.responses import ATOM_FEED, partial_body
-from rewinddb.reql.row_sources import Operation, Rows, Stream
-from rewinddb.reql.row_writer import is_changed
-from rewinddb.reql.terms.sequences import Filter
-from rewinddb.reql.traits import PASSES_CHANGES
+from rewinddb.reql.streams.row_sources import Operation, Rows, Stream
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node
+from rewinddb.reql.syntax.registry import ALWAYS, has_trait
+from rewinddb.reql.syntax.traits import PASSES_CHANGES
+from rewinddb.reql.tables.row_writer import is_changed
 
 ALL_ROWS: Final = "all rows"  # the projection of feeds without transformations
 CHUNK_BYTES: Final = 1 << 20
@@ -54,7 +53,7 @@ class RowChangeFeed(FeedStream):
     def add(self, operation: Operation) -> Stream:
         """A filter of squashed changes decides only once they are final, so it cannot shorten the queue."""
         is_next = len(self.operations) == len(self._filters) and self.options.squash_s is None
-        if is_next and isinstance(operation, Filter) and operation.is_deterministic:
+        if is_next and operation.is_deterministic_filter:
             self._filters.append(operation)
             if self.feed.backlog is None:
                 self.feed.backlog = Backlog(self._is_visible, squashes=False)

@@ -11,11 +11,11 @@ from typing import Any
 
 from rewinddb.model import order
 from rewinddb.model.errors import ReqlError, RewindError
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.responses import ATOM_FEED, INCLUDES_STATES, SEQUENCE_FEED
 from rewinddb.reql.feeds.channel import Subscription
 from rewinddb.reql.feeds.positions import Part
-from rewinddb.reql.responses import ATOM_FEED, INCLUDES_STATES, SEQUENCE_FEED
-from rewinddb.reql.row_sources import Operation, Rows, Stream
+from rewinddb.reql.streams.row_sources import Operation, Rows, Stream
 
 
 def apply_to_row(env: Env, operations: list[Operation], row: Any) -> Rows:

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from rewinddb.model.effect import Effect, decode_for_tables, row_changes
 from rewinddb.model.effect_types import AlterTable, CreateTable, TableEffect
 from rewinddb.model.origin import OriginReader
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.positions import refusal
 
 CHUNK_ENTRIES: Final = 64

@@ -11,7 +11,7 @@ from importlib.util import find_spec
 from typing import Any, Final
 
 from rewinddb.model import datum as d
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.geo import geodesy, shapes
 from rewinddb.reql.geo import geometry as geo
 

@@ -13,7 +13,7 @@ from typing import Any, Final
 from rewinddb.reql.geo import geometry as geo
 from rewinddb.reql.geo import shapes
 from rewinddb.reql.geo.karney import Geodesics
-from rewinddb.reql.registry import fail
+from rewinddb.reql.syntax.registry import fail
 
 METRES: Final = {"m": 1.0, "km": 1000.0, "mi": 1609.344, "nm": 1852.0, "ft": 0.3048}
 NON_FINITE_MESSAGE: Final = "Non-finite number: nan"  # the error for extreme coordinates or ellipsoids

@@ -10,10 +10,10 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlQueryLogicError
-from rewinddb.reql.env import NO_ENV, Env
-from rewinddb.reql.missing_field import MissingFieldError
-from rewinddb.reql.registry import fail
-from rewinddb.reql.values import datum_of
+from rewinddb.reql.context.env import NO_ENV, Env
+from rewinddb.reql.runtime.missing_field import MissingFieldError
+from rewinddb.reql.runtime.values import datum_of
+from rewinddb.reql.syntax.registry import fail
 
 Position = tuple[float, float]
 """Longitude and latitude in degrees."""

@@ -15,7 +15,7 @@ from rewinddb.reql.geo.clip import has_remaining_segment
 from rewinddb.reql.geo.edges import nearest_of
 from rewinddb.reql.geo.s2 import s2
 from rewinddb.reql.geo.simple_rings import SimpleRing, UnitVector, simple_ring, unit_vector
-from rewinddb.reql.registry import fail
+from rewinddb.reql.syntax.registry import fail
 
 TOUCH_TOLERANCE: Final = 1e-14  # points closer than this fraction of the radius may be identical
 MAX_CACHED_SHAPES: Final = 32

@@ -9,8 +9,8 @@ from typing import Any, Final
 from rewinddb.model.catalog import Index, Table
 from rewinddb.model.index_function import OMITTED_OTHER
 from rewinddb.model.key_splits import split_points
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.index_suggestion import IndexSuggestion
 from rewinddb.reql.planner.conditions import (
     FieldPath,
     field_path,
@@ -30,8 +30,8 @@ from rewinddb.reql.planner.plan import Order, Plan, RowFilter, ScannedTable
 from rewinddb.reql.planner.reads import ALL_KEYS, BUDGET_GROWTH
 from rewinddb.reql.planner.rules import filter_plans, order_plans
 from rewinddb.reql.planner.sorted_reads import passing_rows
-from rewinddb.reql.planner.suggestion import IndexSuggestion
-from rewinddb.reql.planner.table_indexes import TableIndexes
+from rewinddb.reql.planner.table_indexes import TableIndexes, index_on_field
+from rewinddb.reql.syntax.ids import Term
 
 MAX_FIELDS: Final = 8  # that are considered for one scan
 SAMPLE_POINTS: Final = 61  # a prime, so that they do not coincide with a period in the data
@@ -73,7 +73,7 @@ def suggest_for_scan(
         if plan.order is not None and best is not None:
             break  # the estimate for a filter is the more reliable
         suggestion = IndexSuggestion(source.db_name, source.table.name, ".".join(path), path)
-        if suggestion.existing_index(source.table) is None:
+        if index_on_field(source.table, path) is None:
             sample = _sample(env, source) if sample is None else sample
             rows = _lookups(env, source, path, plan, restricted, sample)
             if rows is None or rows >= fewest:

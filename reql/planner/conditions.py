@@ -16,10 +16,10 @@ import orjson
 
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Index
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Parameter
-from rewinddb.reql.registry import has_trait
-from rewinddb.reql.traits import KEY_EXPRESSION
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Parameter
+from rewinddb.reql.syntax.registry import has_trait
+from rewinddb.reql.syntax.traits import KEY_EXPRESSION
 
 MAX_TERMS: Final = 5000  # a larger predicate is not analyzed, since the analysis does not yield
 MAX_DEPTH: Final = 100

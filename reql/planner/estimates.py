@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.index_state import IndexState, estimation_data
 from rewinddb.reql.planner.plan import Plan, ScannedTable
 

@@ -9,10 +9,10 @@ from typing import Any, Final
 from rewinddb.model.catalog import Index
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import after_prefix
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.prefetch import prefetch_rows
+from rewinddb.reql.context.profile import TimedData
 from rewinddb.reql.planner.plan import Plan, ScannedTable
-from rewinddb.reql.prefetch import prefetch_rows
-from rewinddb.reql.profile import TimedData
 
 CHUNK_ENTRIES: Final = 256  # index entries that are read without yielding
 ENTRIES_PER_SEEK: Final = 8  # the cost of beginning a range

@@ -7,7 +7,7 @@ from typing import Final
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.index_function import OMITTED_MISSING, OMITTED_OTHER
 from rewinddb.model.keys import prefix_range
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.conditions import Subject, field_path
 from rewinddb.reql.planner.estimates import is_one_key, row_count
 from rewinddb.reql.planner.key_sets import KeySet, KeySets

@@ -14,7 +14,6 @@ from rewinddb.model.errors import ReqlError
 from rewinddb.model.index_function import OMITTED_MISSING, OMITTED_NULL, OMITTED_OTHER
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import TIME_KEY, after_prefix, index_key_bytes, prefix_range
-from rewinddb.reql.ids import Term
 from rewinddb.reql.planner.conditions import (
     AllOf,
     AnyOf,
@@ -28,6 +27,7 @@ from rewinddb.reql.planner.conditions import (
 )
 from rewinddb.reql.planner.prefixes import literal_prefix
 from rewinddb.reql.planner.rewrites import Rule
+from rewinddb.reql.syntax.ids import Term
 
 NULL_KEY: Final = b"C"  # between booleans and numbers, where null sorts
 MISSING_KEY: Final = OMITTED_MISSING  # in no range, since a missing value fails every comparison

@@ -10,12 +10,12 @@ from rewinddb.model.catalog import Index
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.index_function import Fields
 from rewinddb.model.key_splits import Range
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.traffic import TableCounters
 from rewinddb.reql.planner.conditions import Subject
 from rewinddb.reql.planner.key_sets import KeySets
 from rewinddb.reql.planner.rewrites import Rule
 from rewinddb.reql.planner.table_indexes import TableIndexes
-from rewinddb.reql.traffic import TableCounters
 
 
 class RowFilter(Protocol):

@@ -5,9 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node, Parameter
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.conditions import (
     Comparison,
     Subject,
@@ -19,8 +17,10 @@ from rewinddb.reql.planner.conditions import (
     operands,
 )
 from rewinddb.reql.planner.key_sets import NO_VALUE, KeySets, Operands, alternatives, key_sets
-from rewinddb.reql.registry import CONSTANT_NOW
-from rewinddb.reql.values import DATUM_TYPES, Func
+from rewinddb.reql.runtime.values import DATUM_TYPES, Func
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node, Parameter
+from rewinddb.reql.syntax.registry import CONSTANT_NOW
 
 
 class FunctionCondition:

@@ -16,12 +16,12 @@ from rewinddb.model.datum_types import MAXVAL, MINVAL
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import key_range
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.prefetch import prefetch_rows
 from rewinddb.reql.planner.estimates import MAX_CANDIDATES, Estimates, is_one_key, max_lookups, seeks
 from rewinddb.reql.planner.index_state import ENTRIES_PER_SEEK, IndexState
 from rewinddb.reql.planner.plan import Order, Plan, ScannedTable
 from rewinddb.reql.planner.rewrites import Rule
-from rewinddb.reql.prefetch import prefetch_rows
 
 FIRST_PROBE: Final = 32  # the first budget in entries, if there are several plans or the query may stop early
 FIRST_BUDGET: Final = 256  # otherwise

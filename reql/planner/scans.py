@@ -9,7 +9,7 @@ from typing import Final
 from rewinddb.model.catalog import Index
 from rewinddb.model.errors import NotLeader
 from rewinddb.model.key_splits import Range
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.advice import suggest_for_scan
 from rewinddb.reql.planner.estimates import MIN_LOOKUPS, Estimates, is_one_key, max_sorted_lookups
 from rewinddb.reql.planner.key_sets import KeySets, restrict

@@ -14,15 +14,15 @@ from rewinddb.model.errors import ReqlError, ReqlOpFailedError
 from rewinddb.model.index_function import OMITTED_OTHER
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import TIME_KEY, after_prefix, key_end, prefix_range
-from rewinddb.reql.env import Env
-from rewinddb.reql.index_functions import row_decoder
+from rewinddb.reql.compilation.index_functions import row_decoder
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.conditions import field_path
 from rewinddb.reql.planner.estimates import Estimates, max_sorted_lookups
 from rewinddb.reql.planner.index_state import IndexState, omitted_range
 from rewinddb.reql.planner.key_sets import NULL_KEY
 from rewinddb.reql.planner.plan import Plan, RowFilter, ScannedTable
 from rewinddb.reql.planner.reads import MAX_HELD_BYTES, RowList, other_plans
-from rewinddb.reql.stream_base import MIN_ROWS_FOR_PARTIAL_DECODING
+from rewinddb.reql.streams.stream_base import MIN_ROWS_FOR_PARTIAL_DECODING
 
 FIRST_PROBE: Final = 64  # entries of a filter's index, below which its rows are sorted instead
 PROBED_PER_ROW: Final = 4  # and for each row that was read in order

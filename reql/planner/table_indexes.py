@@ -7,9 +7,9 @@ from typing import Final
 
 from rewinddb.model.catalog import Index, Table
 from rewinddb.model.index_function import IndexFunction
-from rewinddb.reql.ids import Term
-from rewinddb.reql.index_functions import index_function
-from rewinddb.reql.planner.conditions import Subject, element_of, field_path, field_subject, index_subject
+from rewinddb.reql.compilation.index_functions import index_function
+from rewinddb.reql.planner.conditions import FieldPath, Subject, element_of, field_path, field_subject, index_subject
+from rewinddb.reql.syntax.ids import Term
 
 _MAKE_ARRAY: Final = int(Term.MAKE_ARRAY)
 
@@ -48,3 +48,12 @@ class TableIndexes:
 def components(subject: Subject) -> Sequence[Subject]:
     """The elements of a compound index's subject; empty for any other."""
     return subject[1:] if subject[0] == _MAKE_ARRAY else ()
+
+
+def index_on_field(table: Table, path: FieldPath) -> str | None:
+    """The name of an index whose function selects just this field."""
+    if path == (table.primary_key,):
+        return table.primary_key
+    subject = field_subject(*path)
+    plain = (index for index in table.indexes.values() if not index.definition.get("multi"))
+    return next((index.name for index in plain if index_subject(index) == subject), None)

@@ -11,10 +11,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from rewinddb.reql.ids import Term
-from rewinddb.reql.literals import literal
-from rewinddb.reql.nodes import MISSING
-from rewinddb.reql.permissions import SYSTEM_DB
+from rewinddb.reql.context.index_suggestion import Bound, IndexSuggestion
+from rewinddb.reql.context.permissions import SYSTEM_DB
 from rewinddb.reql.planner.advice import hypothetical_plans
 from rewinddb.reql.planner.conditions import (
     Comparison,
@@ -25,9 +23,11 @@ from rewinddb.reql.planner.conditions import (
 )
 from rewinddb.reql.planner.key_sets import NO_VALUE, KeySet, Operands, key_sets
 from rewinddb.reql.planner.rewrites import Rule
-from rewinddb.reql.planner.suggestion import Bound, IndexSuggestion
-from rewinddb.reql.query_parser import parse_query
-from rewinddb.reql.registry import CONSTANT_NOW, TERMS
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.literals import literal
+from rewinddb.reql.syntax.nodes import MISSING
+from rewinddb.reql.syntax.query_parser import parse_query
+from rewinddb.reql.syntax.registry import CONSTANT_NOW, TERMS
 
 MAX_ANALYZED_BYTES: Final = 8 << 10  # the analysis runs on the main thread, and is quadratic in the nesting depth
 DEFAULT_DB: Final = "test"

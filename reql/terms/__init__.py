@@ -8,7 +8,7 @@ from __future__ import annotations
 import importlib
 import pkgutil
 
-from rewinddb.reql.registry import has_trait
+from rewinddb.reql.syntax.registry import has_trait
 
 __all__ = ["has_trait"]
 

@@ -11,16 +11,16 @@ from rewinddb.model.documents import replace
 from rewinddb.model.effect_types import CreateDatabase, CreateTable, DropDatabase, DropTable
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.users import SYSTEM_DB_UUID, USERS
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.layouts import LAYOUT_OPTARGS, check_name, parse_layout
-from rewinddb.reql.nodes import convert_argument
-from rewinddb.reql.permissions import ADMIN, SYSTEM_DB, apply_grant, require_config, require_config_of_all
-from rewinddb.reql.registry import NEVER, term, unevaluated
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB, apply_grant, require_config, require_config_of_all
+from rewinddb.reql.runtime.values import Db, as_datum, as_db, as_string, as_table, check_array_size
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import convert_argument
+from rewinddb.reql.syntax.registry import NEVER, term, unevaluated
+from rewinddb.reql.syntax.traits import ADMINISTERS, INLINABLE, NEEDS_MAIN_PROCESS
+from rewinddb.reql.terms.layouts import LAYOUT_OPTARGS, check_name, parse_layout
 from rewinddb.reql.terms.select import default_db, find_table
 from rewinddb.reql.terms.writes import as_durability
-from rewinddb.reql.traits import ADMINISTERS, INLINABLE, NEEDS_MAIN_PROCESS
-from rewinddb.reql.values import Db, as_datum, as_db, as_string, as_table, check_array_size
 
 
 def db_and_name(env: Env, arguments: tuple[Any, ...], optargs: dict[str, Any]) -> tuple[Db, str]:

@@ -15,28 +15,10 @@ from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlError, ReqlNonExistenceError, ReqlQueryLogicError
 from rewinddb.model.index_function import Fields
 from rewinddb.model.pseudo_binary import binary_bytes
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import convert_argument
-from rewinddb.reql.partial_decoding import NO_FIELDS
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.plan import Order
-from rewinddb.reql.registry import fail, fail_non_existence, term
-from rewinddb.reql.row_sources import NO_ROWS, CollectRows, Rows, Stream, Terminal, as_rows, as_stream, run_terminal
-from rewinddb.reql.stored_tables import TableScan
-from rewinddb.reql.stream_base import check_batch_options
-from rewinddb.reql.terms.fields import ABSENT, each_or, fields_of, func_or_field, subject_of
-from rewinddb.reql.terms.predicates import Predicate
-from rewinddb.reql.traits import (
-    AGGREGATES,
-    FINDS_ROWS,
-    FORBIDS_WRITES,
-    INLINABLE,
-    NONE,
-    SIZE_OF_FIRST,
-    SIZE_SCALAR,
-    SORTS_BY_FIELD,
-)
-from rewinddb.reql.values import (
+from rewinddb.reql.runtime.partial_decoding import NO_FIELDS
+from rewinddb.reql.runtime.values import (
     Func,
     SingleSelection,
     Table,
@@ -47,6 +29,33 @@ from rewinddb.reql.values import (
     as_table,
     wrong_type,
 )
+from rewinddb.reql.streams.row_sources import (
+    NO_ROWS,
+    CollectRows,
+    Rows,
+    Stream,
+    Terminal,
+    as_rows,
+    as_stream,
+    run_terminal,
+)
+from rewinddb.reql.streams.stream_base import check_batch_options
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import convert_argument
+from rewinddb.reql.syntax.registry import fail, fail_non_existence, term
+from rewinddb.reql.syntax.traits import (
+    AGGREGATES,
+    FINDS_ROWS,
+    FORBIDS_WRITES,
+    INLINABLE,
+    NONE,
+    SIZE_OF_FIRST,
+    SIZE_SCALAR,
+    SORTS_BY_FIELD,
+)
+from rewinddb.reql.tables.stored_tables import TableScan
+from rewinddb.reql.terms.fields import ABSENT, each_or, fields_of, func_or_field, subject_of
+from rewinddb.reql.terms.predicates import Predicate
 
 _NUMBERS: Final = frozenset({int, float})
 

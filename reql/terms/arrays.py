@@ -12,16 +12,16 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlNonExistenceError
-from rewinddb.reql.call_runners import call_runner
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node, convert_argument, producer_path
-from rewinddb.reql.positional_access import resolve_index
-from rewinddb.reql.registry import TermSpec, fail, fail_non_existence, special, term
-from rewinddb.reql.row_sources import RowOperation, Rows, as_stream, grouped_value, preserve_selection, to_list
-from rewinddb.reql.traits import ALL, CHEAP, INLINABLE, PROPAGATES_ROWS, SIZE_OF_ALL, SIZE_OF_FIRST
-from rewinddb.reql.values import Grouped, as_datum, check_array_size, wrong_kind
+from rewinddb.reql.compilation.call_runners import call_runner
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.values import Grouped, as_datum, check_array_size, wrong_kind
+from rewinddb.reql.streams.positional_access import resolve_index
+from rewinddb.reql.streams.row_sources import RowOperation, Rows, as_stream, grouped_value, preserve_selection, to_list
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node, convert_argument, producer_path
+from rewinddb.reql.syntax.registry import TermSpec, fail, fail_non_existence, special, term
+from rewinddb.reql.syntax.traits import ALL, CHEAP, INLINABLE, PROPAGATES_ROWS, SIZE_OF_ALL, SIZE_OF_FIRST
 
 
 def _array(env: Env, value: Any) -> list[Any]:

@@ -14,8 +14,11 @@ from rewinddb.model.errors import Path, ReqlCompileError, ReqlOpFailedError, Req
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import bound_key, key_range, prefix_range, primary_key_bytes
 from rewinddb.model.users import HISTORY
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.env import Env
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.compilation.index_functions import index_function
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.prefetch import prefetch_rows
+from rewinddb.reql.context.responses import ATOM_FEED, SEQUENCE_FEED
 from rewinddb.reql.feeds.channel import Subscription
 from rewinddb.reql.feeds.hub import FeedHub, Selector
 from rewinddb.reql.feeds.limit import MAX_STEPS, LimitFeed, SliceOrder
@@ -24,16 +27,15 @@ from rewinddb.reql.feeds.resumable import ResumablePointFeed, ResumableRangeFeed
 from rewinddb.reql.feeds.routing import Route, make_route
 from rewinddb.reql.feeds.row_feeds import PointFeed, RangeFeed
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, PolledFeed, apply_to_row
-from rewinddb.reql.geo.lookups import IntersectingRows
-from rewinddb.reql.ids import Term
-from rewinddb.reql.index_functions import index_function
-from rewinddb.reql.nodes import Node
 from rewinddb.reql.planner.key_sets import Equalities
-from rewinddb.reql.prefetch import prefetch_rows
-from rewinddb.reql.registry import CONSTANT_NOW, NEVER, SINGLE_SERVER, TermSpec, fail, special
-from rewinddb.reql.responses import ATOM_FEED, SEQUENCE_FEED
-from rewinddb.reql.row_sources import Stream, as_stream, slice_stream
-from rewinddb.reql.stored_tables import (
+from rewinddb.reql.runtime.values import SingleSelection, as_bool, as_datum, as_integer, as_number, as_string
+from rewinddb.reql.streams.row_sources import Stream, as_stream, slice_stream
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node
+from rewinddb.reql.syntax.registry import CONSTANT_NOW, NEVER, SINGLE_SERVER, TermSpec, fail, special
+from rewinddb.reql.syntax.traits import MAY_WAIT_FOREVER, RETURNS_ROWS
+from rewinddb.reql.tables.geo_lookups import IntersectingRows
+from rewinddb.reql.tables.stored_tables import (
     FailingStream,
     IndexLookup,
     IndexScan,
@@ -47,8 +49,6 @@ from rewinddb.reql.terms.live import LIVE, LiveRead, is_live
 from rewinddb.reql.terms.sequences import Filter
 from rewinddb.reql.terms.slices import SliceStream
 from rewinddb.reql.terms.union import FeedUnion, UnionStream
-from rewinddb.reql.traits import MAY_WAIT_FOREVER, RETURNS_ROWS
-from rewinddb.reql.values import SingleSelection, as_bool, as_datum, as_integer, as_number, as_string
 
 DEFAULT_QUEUE_SIZE = 100_000
 MIN_HEARTBEAT_S = 0.1

@@ -13,17 +13,17 @@ from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.effect_types import AlterTable
 from rewinddb.model.errors import NO_LEADER, ReqlOpFailedError
 from rewinddb.model.users import SYSTEM_DB_UUID
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.layouts import LAYOUT_OPTARGS, Layout, parse_layout
-from rewinddb.reql.nodes import convert_argument
-from rewinddb.reql.permissions import SYSTEM_DB, require_config, require_config_of_all
-from rewinddb.reql.registry import NEVER, fail, term
-from rewinddb.reql.stored_tables import StoredTable
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import SYSTEM_DB, require_config, require_config_of_all
+from rewinddb.reql.runtime.values import Db, SingleSelection, Table, as_bool, as_datum, as_integer, as_string, as_table
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import convert_argument
+from rewinddb.reql.syntax.registry import NEVER, fail, term
+from rewinddb.reql.syntax.traits import ADMINISTERS, MAY_WAIT_FOREVER, NEEDS_MAIN_PROCESS, READS_NO_ROWS
+from rewinddb.reql.tables.stored_tables import StoredTable
 from rewinddb.reql.terms.for_each import merge_stats
+from rewinddb.reql.terms.layouts import LAYOUT_OPTARGS, Layout, parse_layout
 from rewinddb.reql.terms.select import find_table
-from rewinddb.reql.traits import ADMINISTERS, MAY_WAIT_FOREVER, NEEDS_MAIN_PROCESS, READS_NO_ROWS
-from rewinddb.reql.values import Db, SingleSelection, Table, as_bool, as_datum, as_integer, as_string, as_table
 
 REPAIRS = ("_debug_recommit", "unsafe_rollback", "unsafe_rollback_or_erase")
 

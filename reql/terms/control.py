@@ -14,15 +14,35 @@ from rewinddb.model.errors import (
     ReqlQueryLogicError,
     ReqlUserError,
 )
-from rewinddb.reql.call_runners import has_spread
-from rewinddb.reql.compiler import Compiler, make_func
-from rewinddb.reql.env import NO_ENV, Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.literals import is_func
-from rewinddb.reql.nodes import MISSING, Node, combined_determinism, constant_node, convert_at_path, convert_value
-from rewinddb.reql.registry import TERMS, special, term
-from rewinddb.reql.row_sources import grouped_value, over_groups
-from rewinddb.reql.traits import (
+from rewinddb.reql.compilation.call_runners import has_spread
+from rewinddb.reql.compilation.compiler import Compiler, make_func
+from rewinddb.reql.context.env import NO_ENV, Env
+from rewinddb.reql.runtime.values import (
+    DATUM_TYPES,
+    Func,
+    SingleSelection,
+    Value,
+    as_array,
+    as_bool,
+    as_datum,
+    as_func_or_constant,
+    as_integer,
+    as_string,
+    check_array_size,
+)
+from rewinddb.reql.streams.row_sources import grouped_value, over_groups
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.literals import is_func
+from rewinddb.reql.syntax.nodes import (
+    MISSING,
+    Node,
+    combined_determinism,
+    constant_node,
+    convert_at_path,
+    convert_value,
+)
+from rewinddb.reql.syntax.registry import TERMS, special, term
+from rewinddb.reql.syntax.traits import (
     ALL,
     CHEAP,
     INLINABLE,
@@ -35,19 +55,6 @@ from rewinddb.reql.traits import (
     SIZE_OF_ALL,
     SORTS_BY_FIELD,
     TAKES_GROUPED_DATA,
-)
-from rewinddb.reql.values import (
-    DATUM_TYPES,
-    Func,
-    SingleSelection,
-    Value,
-    as_array,
-    as_bool,
-    as_datum,
-    as_func_or_constant,
-    as_integer,
-    as_string,
-    check_array_size,
 )
 
 

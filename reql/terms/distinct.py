@@ -12,10 +12,9 @@ from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlError
 from rewinddb.model.keys import after_prefix, key_end, key_range
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.registry import fail, term
-from rewinddb.reql.row_sources import (
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.values import Table, TableSlice, as_string, check_array_size
+from rewinddb.reql.streams.row_sources import (
     MAX_CHUNK,
     MapRows,
     RowOperation,
@@ -26,12 +25,13 @@ from rewinddb.reql.row_sources import (
     slice_stream,
     ungrouped_stream,
 )
-from rewinddb.reql.stored_tables import StoredTable
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.registry import fail, term
+from rewinddb.reql.syntax.traits import INLINABLE, PROPAGATES_ROWS, SIZE_OF_FIRST
+from rewinddb.reql.tables.stored_tables import StoredTable
 from rewinddb.reql.terms.fields import FieldFunc
 from rewinddb.reql.terms.group import value_reader
 from rewinddb.reql.terms.sorting import sorted_indexes
-from rewinddb.reql.traits import INLINABLE, PROPAGATES_ROWS, SIZE_OF_FIRST
-from rewinddb.reql.values import Table, TableSlice, as_string, check_array_size
 
 FIRST_SCAN_ENTRIES: Final = 8
 

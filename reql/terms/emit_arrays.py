@@ -13,7 +13,8 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.pseudo_binary import binary_bytes
-from rewinddb.reql.code_generator import (
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.code_generator import (
     FAILED,
     RUNTIME_GLOBALS,
     STREAM_EMITTERS,
@@ -25,12 +26,11 @@ from rewinddb.reql.code_generator import (
     is_function,
     returns_stream,
 )
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import MISSING, Node
+from rewinddb.reql.runtime.value_sets import has_value, search
+from rewinddb.reql.runtime.values import as_func_or_constant
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import MISSING, Node
 from rewinddb.reql.terms.predicates import Predicate
-from rewinddb.reql.value_sets import has_value, search
-from rewinddb.reql.values import as_func_or_constant
 
 
 def _items(generator: CodeGenerator, node: Node) -> Expression:

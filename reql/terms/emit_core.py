@@ -10,7 +10,8 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.order import hashable_key
-from rewinddb.reql.code_generator import (
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.code_generator import (
     CONDITION_EMITTERS,
     EMITTERS,
     RUNTIME_GLOBALS,
@@ -22,13 +23,12 @@ from rewinddb.reql.code_generator import (
     emitter,
     is_literal,
 )
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import MISSING, Node
-from rewinddb.reql.registry import TERMS, unevaluated
+from rewinddb.reql.runtime.values import as_array, as_bool, as_datum, as_integer, as_number, as_string, yielding_rows
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import MISSING, Node
+from rewinddb.reql.syntax.registry import TERMS, unevaluated
 from rewinddb.reql.terms.obj_or_seq import FILTER, MAP
 from rewinddb.reql.terms.times import as_time
-from rewinddb.reql.values import as_array, as_bool, as_datum, as_integer, as_number, as_string, yielding_rows
 
 RUNTIME_GLOBALS.update(yielding_rows=yielding_rows, datum_of=as_datum)
 

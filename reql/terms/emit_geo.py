@@ -10,7 +10,11 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError
-from rewinddb.reql.code_generator import (
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.geo import geometry as geo
+from rewinddb.reql.geo import shapes
+from rewinddb.reql.geo.batch_distance import DistanceFromPoint
+from rewinddb.reql.runtime.code_generator import (
     EMITTERS,
     FAILED,
     RUNTIME_GLOBALS,
@@ -19,13 +23,9 @@ from rewinddb.reql.code_generator import (
     Expression,
     emitter,
 )
-from rewinddb.reql.env import Env
-from rewinddb.reql.geo import geometry as geo
-from rewinddb.reql.geo import shapes
-from rewinddb.reql.geo.batch_distance import DistanceFromPoint
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node
-from rewinddb.reql.row_code import RowCode
+from rewinddb.reql.runtime.row_code import RowCode
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node
 from rewinddb.reql.terms.emit_core import prepared
 from rewinddb.reql.terms.geo import parse_ellipsoid, parse_unit
 

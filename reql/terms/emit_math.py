@@ -8,9 +8,9 @@ from __future__ import annotations
 from math import ceil, floor
 from typing import Any
 
-from rewinddb.reql.code_generator import RUNTIME_GLOBALS, CannotGenerate, CodeGenerator, Expression, emitter
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node
+from rewinddb.reql.runtime.code_generator import RUNTIME_GLOBALS, CannotGenerate, CodeGenerator, Expression, emitter
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node
 from rewinddb.reql.terms import math
 
 # ---- comparisons -----------------------------------------------------------------------------------------------

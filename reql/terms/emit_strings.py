@@ -8,7 +8,8 @@ from __future__ import annotations
 from typing import Any, Final
 
 from rewinddb.model import datum as d
-from rewinddb.reql.code_generator import (
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.code_generator import (
     CONDITION_EMITTERS,
     FAILED,
     RUNTIME_GLOBALS,
@@ -19,9 +20,8 @@ from rewinddb.reql.code_generator import (
     emitter,
     returns_stream,
 )
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node
 from rewinddb.reql.terms.regex import does_match, searcher
 from rewinddb.reql.terms.strings import split
 from rewinddb.reql.terms.types import coerce_to, number_from, object_from

@@ -11,12 +11,11 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlNonExistenceError
 from rewinddb.model.index_function import Fields
-from rewinddb.reql.env import Env
-from rewinddb.reql.missing_field import MissingFieldError
-from rewinddb.reql.partial_decoding import fields_read
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.conditions import Subject, bind, field_subject, function_subject
-from rewinddb.reql.registry import fail
-from rewinddb.reql.values import (
+from rewinddb.reql.runtime.missing_field import MissingFieldError
+from rewinddb.reql.runtime.partial_decoding import fields_read
+from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
     Func,
     NativeFunc,
@@ -26,6 +25,7 @@ from rewinddb.reql.values import (
     wrong_kind,
     yielding_rows,
 )
+from rewinddb.reql.syntax.registry import fail
 
 ABSENT: Final = object()
 """Stands for the value of a function that failed with a non-existence error."""

@@ -7,13 +7,13 @@ from typing import Any
 from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlError, ReqlQueryLogicError
 from rewinddb.model.index_function import Fields
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.partial_decoding import NO_FIELDS, fields_read
-from rewinddb.reql.registry import fail, term
-from rewinddb.reql.row_sources import Rows, Stream, as_rows, materialize_if_array, ungrouped_stream
-from rewinddb.reql.traits import FORBIDS_WRITES, INLINABLE, PROPAGATES_ROWS
-from rewinddb.reql.values import Func, as_datum, as_func, yielding_rows
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.partial_decoding import NO_FIELDS, fields_read
+from rewinddb.reql.runtime.values import Func, as_datum, as_func, yielding_rows
+from rewinddb.reql.streams.row_sources import Rows, Stream, as_rows, materialize_if_array, ungrouped_stream
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.registry import fail, term
+from rewinddb.reql.syntax.traits import FORBIDS_WRITES, INLINABLE, PROPAGATES_ROWS
 
 
 @term(

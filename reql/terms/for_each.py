@@ -6,13 +6,13 @@ from typing import Any
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, ReqlQueryLogicError
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.registry import NEVER, term
-from rewinddb.reql.row_sources import as_stream
-from rewinddb.reql.traits import NEEDS_LEADER, RUNS_ONCE
-from rewinddb.reql.values import Func, SingleSelection, as_datum, as_func_or_constant
-from rewinddb.reql.write_isolation import WriteIsolation
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.values import Func, SingleSelection, as_datum, as_func_or_constant
+from rewinddb.reql.streams.row_sources import as_stream
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.registry import NEVER, term
+from rewinddb.reql.syntax.traits import NEEDS_LEADER, RUNS_ONCE
+from rewinddb.reql.tables.write_isolation import WriteIsolation
 
 FOR_EACH_FAILED = "FOR_EACH expects one or more basic write queries."
 

@@ -13,17 +13,10 @@ from rewinddb.model import datum as d
 from rewinddb.model.catalog import Index
 from rewinddb.model.errors import THE_TERM, ReqlError, ReqlOpFailedError
 from rewinddb.model.pseudo_geometry import validated
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.geo import geodesy, shapes
 from rewinddb.reql.geo import geometry as geo
-from rewinddb.reql.geo.lookups import IntersectingRows, NearestSearch
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import convert_argument
-from rewinddb.reql.registry import SINGLE_SERVER, fail, fail_non_existence, term
-from rewinddb.reql.stored_tables import FailingStream, StoredTable
-from rewinddb.reql.terms.obj_or_seq import FILTER, obj_or_seq
-from rewinddb.reql.traits import ALL, CHEAP, RETURNS_OBJECT, RETURNS_ROWS, SIZE_SCALAR
-from rewinddb.reql.values import (
+from rewinddb.reql.runtime.values import (
     Selection,
     Table,
     as_bool,
@@ -36,6 +29,13 @@ from rewinddb.reql.values import (
     datum_of,
     wrong_type,
 )
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import convert_argument
+from rewinddb.reql.syntax.registry import SINGLE_SERVER, fail, fail_non_existence, term
+from rewinddb.reql.syntax.traits import ALL, CHEAP, RETURNS_OBJECT, RETURNS_ROWS, SIZE_SCALAR
+from rewinddb.reql.tables.geo_lookups import IntersectingRows, NearestSearch
+from rewinddb.reql.tables.stored_tables import FailingStream, StoredTable
+from rewinddb.reql.terms.obj_or_seq import FILTER, obj_or_seq
 
 
 @term(Term.POINT, "point", "2", takes=(as_number,), traits=CHEAP, lifts=ALL)

@@ -10,19 +10,28 @@ from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlError, ReqlQueryLogicError
 from rewinddb.model.index_function import Fields
 from rewinddb.model.keys import key_end, key_from_bytes
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.index_functions import compile_function, index_values, values_in_index
-from rewinddb.reql.missing_field import MissingFieldError
-from rewinddb.reql.nodes import convert_argument
-from rewinddb.reql.partial_decoding import PartialRows, decode_all, decoder, fields_read
-from rewinddb.reql.registry import fail, term, unevaluated
-from rewinddb.reql.row_sources import Operation, Rows, Stream, as_stream, grouped_value
-from rewinddb.reql.stored_tables import FailingStream, IndexScan, StoredTable
-from rewinddb.reql.stream_base import check_group_count
+from rewinddb.reql.compilation.index_functions import compile_function, index_values, values_in_index
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.missing_field import MissingFieldError
+from rewinddb.reql.runtime.partial_decoding import PartialRows, decode_all, decoder, fields_read
+from rewinddb.reql.runtime.values import (
+    Func,
+    Table,
+    TableSlice,
+    as_bool,
+    as_string,
+    as_table,
+    check_array_size,
+    wrong_kind,
+)
+from rewinddb.reql.streams.row_sources import Operation, Rows, Stream, as_stream, grouped_value
+from rewinddb.reql.streams.stream_base import check_group_count
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import convert_argument
+from rewinddb.reql.syntax.registry import fail, term, unevaluated
+from rewinddb.reql.syntax.traits import FORBIDS_WRITES, PROPAGATES_ROWS
+from rewinddb.reql.tables.stored_tables import FailingStream, IndexScan, StoredTable
 from rewinddb.reql.terms.fields import FieldFunc, each_or, fields_of, func_or_field
-from rewinddb.reql.traits import FORBIDS_WRITES, PROPAGATES_ROWS
-from rewinddb.reql.values import Func, Table, TableSlice, as_bool, as_string, as_table, check_array_size, wrong_kind
 
 Groups = dict[Any, tuple[Any, Rows]]
 

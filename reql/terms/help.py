@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from rewinddb.reql.ids import Term
+from rewinddb.reql.syntax.ids import Term
 
 HELP: Final[dict[Term, tuple[str, str]]] = {
     Term.ADD: ("(value, …)", "Adds numbers, concatenates strings or arrays, or adds seconds to a time."),

@@ -11,15 +11,9 @@ from urllib.parse import quote
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlError, ReqlNonExistenceError, ReqlOpFailedError, ReqlQueryLogicError
-from rewinddb.reql.env import Env
-from rewinddb.reql.http_interface import HttpCredentials, HttpFailure, HttpRequest, HttpResponse
-from rewinddb.reql.http_parsing import BadResponse, body_text, parse_body, parse_headers
-from rewinddb.reql.ids import Term
-from rewinddb.reql.permissions import require_connect
-from rewinddb.reql.registry import NEVER, fail, term
-from rewinddb.reql.row_sources import Rows, Stream
-from rewinddb.reql.traits import MAY_BE_SLOW, NEEDS_LEADER, RUNS_ONCE
-from rewinddb.reql.values import (
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import require_connect
+from rewinddb.reql.runtime.values import (
     Func,
     NativeFunc,
     as_bool,
@@ -30,6 +24,12 @@ from rewinddb.reql.values import (
     as_string,
     check_array_size,
 )
+from rewinddb.reql.streams.row_sources import Rows, Stream
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.registry import NEVER, fail, term
+from rewinddb.reql.syntax.traits import MAY_BE_SLOW, NEEDS_LEADER, RUNS_ONCE
+from rewinddb.reql.terms.http_interface import HttpCredentials, HttpFailure, HttpRequest, HttpResponse
+from rewinddb.reql.terms.http_parsing import BadResponse, body_text, parse_body, parse_headers
 
 METHODS: Final = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE")
 FORMATS: Final = ("auto", "json", "jsonp", "text", "binary")

@@ -19,15 +19,15 @@ from rewinddb.model.expected_constraints import Expected, change_effects
 from rewinddb.model.features import UNIQUE_INDEXES
 from rewinddb.model.rethinkdb import function_blob, pretty_query
 from rewinddb.model.table_definition import encoded_function, lifted_warnings
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.index_functions import compile_function
-from rewinddb.reql.nodes import RawWithPath, convert_argument
-from rewinddb.reql.permissions import require_config
-from rewinddb.reql.registry import ALWAYS, NEVER, SINGLE_SERVER, fail, term
-from rewinddb.reql.stored_tables import StoredTable
-from rewinddb.reql.traits import ADMINISTERS, KEEPS_RAW, MAY_WAIT_FOREVER, NEEDS_MAIN_PROCESS, READS_NO_ROWS
-from rewinddb.reql.values import Func, SingleSelection, Table, as_bool, as_datum, as_func, as_string, as_table
+from rewinddb.reql.compilation.index_functions import compile_function
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import require_config
+from rewinddb.reql.runtime.values import Func, SingleSelection, Table, as_bool, as_datum, as_func, as_string, as_table
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import RawWithPath, convert_argument
+from rewinddb.reql.syntax.registry import ALWAYS, NEVER, SINGLE_SERVER, fail, term
+from rewinddb.reql.syntax.traits import ADMINISTERS, KEEPS_RAW, MAY_WAIT_FOREVER, NEEDS_MAIN_PROCESS, READS_NO_ROWS
+from rewinddb.reql.tables.stored_tables import StoredTable
 
 TERM_NAMES: Callable[[int], str] = {int(id): id.name for id in Term}.__getitem__
 INDEX_FUNCTIONS: Final = "Index functions"

@@ -11,11 +11,11 @@ import orjson
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlInternalError, ReqlOpFailedError, ReqlQueryLogicError
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.registry import NEVER, term
-from rewinddb.reql.traits import MAY_BE_SLOW, NEEDS_MAIN_PROCESS, NONE, RUNS_ONCE
-from rewinddb.reql.values import NativeFunc, as_datum, as_number, as_string, check_array_size
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.values import NativeFunc, as_datum, as_number, as_string, check_array_size
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.registry import NEVER, term
+from rewinddb.reql.syntax.traits import MAY_BE_SLOW, NEEDS_MAIN_PROCESS, NONE, RUNS_ONCE
 
 DEFAULT_TIMEOUT_S: Final = 5.0
 MAX_TIMEOUT_MS: Final = 2**63

@@ -10,17 +10,23 @@ from rewinddb.model import order
 from rewinddb.model.datum import dumps, expect, loads, merge, merge_plain
 from rewinddb.model.errors import THE_TERM, Path, ReqlCompileError, ReqlError
 from rewinddb.model.index_function import Decode
-from rewinddb.reql.chunk_size import ChunkSize
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node, combined_determinism, convert_argument, convert_at_path
-from rewinddb.reql.partial_decoding import decode_all, decoder
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.estimates import row_count
 from rewinddb.reql.planner.join_lookup import JoinLookup
 from rewinddb.reql.planner.predicate_keys import FunctionCondition
-from rewinddb.reql.registry import TERMS, fail, special, term
-from rewinddb.reql.row_sources import (
+from rewinddb.reql.runtime.partial_decoding import decode_all, decoder
+from rewinddb.reql.runtime.values import (
+    Func,
+    Grouped,
+    NativeFunc,
+    as_bool,
+    as_func_or_constant,
+    as_string,
+    as_table,
+    yielding_rows,
+)
+from rewinddb.reql.streams.row_sources import (
     IteratorStream,
     Operation,
     RowOperation,
@@ -34,21 +40,15 @@ from rewinddb.reql.row_sources import (
     to_list,
     ungrouped_stream,
 )
-from rewinddb.reql.stored_tables import StoredTable
+from rewinddb.reql.syntax.chunk_size import ChunkSize
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node, combined_determinism, convert_argument, convert_at_path
+from rewinddb.reql.syntax.registry import TERMS, fail, special, term
+from rewinddb.reql.syntax.traits import FORBIDS_WRITES, MAY_BE_SLOW, PROPAGATES_ROWS
+from rewinddb.reql.tables.stored_tables import StoredTable
 from rewinddb.reql.terms.fields import ABSENT, FieldFunc, each_or, fields_of, func_or_field
 from rewinddb.reql.terms.sequences import ConcatMap
-from rewinddb.reql.text_merge import JoinMerger, field_values, split_fields
-from rewinddb.reql.traits import FORBIDS_WRITES, MAY_BE_SLOW, PROPAGATES_ROWS
-from rewinddb.reql.values import (
-    Func,
-    Grouped,
-    NativeFunc,
-    as_bool,
-    as_func_or_constant,
-    as_string,
-    as_table,
-    yielding_rows,
-)
+from rewinddb.reql.terms.text_merge import JoinMerger, field_values, split_fields
 
 # ---- inner_join and outer_join ---------------------------------------------------------------------------------
 

@@ -14,17 +14,17 @@ from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlCompileError, ReqlResourceLimitError
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.json_size import CHECK_JSON_SIZE
-from rewinddb.reql.chunk_size import FULL_CHUNKS, ChunkSize
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.query_stats import rows_in
 from rewinddb.reql.planner.text_advice import default_db_name
-from rewinddb.reql.query_stats import rows_in
-from rewinddb.reql.query_text import ShapeTexts
-from rewinddb.reql.row_sources import Stream, as_stream, is_sequence
+from rewinddb.reql.runtime.values import DATUM_TYPES, Grouped, as_datum
+from rewinddb.reql.streams.row_sources import Stream, as_stream, is_sequence
+from rewinddb.reql.syntax.chunk_size import FULL_CHUNKS, ChunkSize
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node
+from rewinddb.reql.syntax.query_text import ShapeTexts
 from rewinddb.reql.terms.group import ungroup
-from rewinddb.reql.values import DATUM_TYPES, Grouped, as_datum
 
 LIVE: Final = "live"  # the option of `changes`, and a value of `squash` for drivers that refuse unknown options
 

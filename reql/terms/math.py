@@ -16,14 +16,14 @@ from rewinddb.model import order
 from rewinddb.model import pseudo_time as times
 from rewinddb.model.errors import THE_TERM, Path, ReqlError
 from rewinddb.model.json_size import check_size
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node, convert_value
-from rewinddb.reql.registry import TermSpec, fail, special, term
-from rewinddb.reql.row_sources import grouped_value, over_groups
-from rewinddb.reql.traits import ALL, CHEAP, INLINABLE, KEY_EXPRESSION, SIZE_OF_ALL, SIZE_SCALAR, SIZE_UNKNOWN
-from rewinddb.reql.values import DATUM_TYPES, as_bool, as_datum, as_integer, as_number, check_array_size
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.values import DATUM_TYPES, as_bool, as_datum, as_integer, as_number, check_array_size
+from rewinddb.reql.streams.row_sources import grouped_value, over_groups
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node, convert_value
+from rewinddb.reql.syntax.registry import TermSpec, fail, special, term
+from rewinddb.reql.syntax.traits import ALL, CHEAP, INLINABLE, KEY_EXPRESSION, SIZE_OF_ALL, SIZE_SCALAR, SIZE_UNKNOWN
 
 # ---- comparison and logic --------------------------------------------------------------------------------------
 

@@ -19,24 +19,10 @@ from rewinddb.model.errors import (
     ReqlQueryLogicError,
 )
 from rewinddb.model.index_function import Fields
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import MISSING, Node, combined_determinism, convert_at_path, convert_value, producer_path
-from rewinddb.reql.output_size import constant_growth, growth_of
-from rewinddb.reql.registry import ALWAYS, NEVER, TERMS, Converter, fail, has_trait, special
-from rewinddb.reql.row_code import is_worth_generating, row_code, run_loop
-from rewinddb.reql.row_sources import (
-    Operation,
-    Rows,
-    as_stream,
-    is_sequence,
-    materialize_if_array,
-    over_groups,
-    preserve_selection,
-)
-from rewinddb.reql.traits import FIRST, NAMES_FIELDS, RETURNS_PARTS
-from rewinddb.reql.values import (
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.row_code import is_worth_generating, row_code, run_loop
+from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
     Grouped,
     NativeFunc,
@@ -47,6 +33,27 @@ from rewinddb.reql.values import (
     describe_short,
     yielding_rows,
 )
+from rewinddb.reql.streams.row_sources import (
+    Operation,
+    Rows,
+    as_stream,
+    is_sequence,
+    materialize_if_array,
+    over_groups,
+    preserve_selection,
+)
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import (
+    MISSING,
+    Node,
+    combined_determinism,
+    convert_at_path,
+    convert_value,
+    producer_path,
+)
+from rewinddb.reql.syntax.output_size import constant_growth, growth_of
+from rewinddb.reql.syntax.registry import ALWAYS, NEVER, TERMS, Converter, fail, has_trait, special
+from rewinddb.reql.syntax.traits import FIRST, NAMES_FIELDS, RETURNS_PARTS
 
 MAP: Final = "map"  # on a sequence, returns the result for each object
 FILTER: Final = "filter"  # keeps the objects for which it is true; preserves a selection

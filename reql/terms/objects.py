@@ -10,17 +10,35 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import THE_TERM, Path, ReqlCompileError, ReqlNonExistenceError, ReqlQueryLogicError
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.missing_field import MissingFieldError
-from rewinddb.reql.nodes import Node, RawWithPath, convert_argument, convert_at_path, convert_value, producer_path
-from rewinddb.reql.pathspec import has_paths, parse_paths, projector, unprojector
-from rewinddb.reql.positional_access import nth
-from rewinddb.reql.registry import TERMS, fail, special, term
-from rewinddb.reql.row_sources import over_groups
-from rewinddb.reql.terms.obj_or_seq import FILTER, MAP, SKIP_MAP, ObjectTermPlan, obj_or_seq
-from rewinddb.reql.traits import (
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.missing_field import MissingFieldError
+from rewinddb.reql.runtime.values import (
+    DATUM_TYPES,
+    Func,
+    Grouped,
+    SingleSelection,
+    Value,
+    as_array,
+    as_bool,
+    as_datum,
+    as_string,
+    check_array_size,
+    wrong_kind,
+)
+from rewinddb.reql.streams.positional_access import nth
+from rewinddb.reql.streams.row_sources import over_groups
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import (
+    Node,
+    RawWithPath,
+    convert_argument,
+    convert_at_path,
+    convert_value,
+    producer_path,
+)
+from rewinddb.reql.syntax.registry import TERMS, fail, special, term
+from rewinddb.reql.syntax.traits import (
     ALL,
     CHEAP,
     ENDS_WITH_NAME,
@@ -35,19 +53,8 @@ from rewinddb.reql.traits import (
     SIZE_SCALAR,
     TAKES_OBJECT,
 )
-from rewinddb.reql.values import (
-    DATUM_TYPES,
-    Func,
-    Grouped,
-    SingleSelection,
-    Value,
-    as_array,
-    as_bool,
-    as_datum,
-    as_string,
-    check_array_size,
-    wrong_kind,
-)
+from rewinddb.reql.terms.obj_or_seq import FILTER, MAP, SKIP_MAP, ObjectTermPlan, obj_or_seq
+from rewinddb.reql.terms.pathspec import has_paths, parse_paths, projector, unprojector
 
 # ---- one field -------------------------------------------------------------------------------------------------
 

@@ -12,16 +12,14 @@ from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlCompileError, ReqlError, ReqlQueryLogicError
 from rewinddb.model.index_function import Fields
 from rewinddb.model.keys import key_end, key_from_bytes
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node, combined_determinism, convert_at_path
-from rewinddb.reql.parallel_scan import NotParallelizable, read_all
-from rewinddb.reql.partial_decoding import decoder
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.plan import Order, Plan
 from rewinddb.reql.planner.rewrites import Rule
-from rewinddb.reql.registry import NEVER, TERMS, fail, fail_limit, special
-from rewinddb.reql.row_sources import (
+from rewinddb.reql.runtime.partial_decoding import decoder
+from rewinddb.reql.runtime.values import Selection, Table, TableSlice, as_string, check_array_size
+from rewinddb.reql.streams.parallel_scan import NotParallelizable, read_all
+from rewinddb.reql.streams.row_sources import (
     ArrayStream,
     Rows,
     Stream,
@@ -31,13 +29,15 @@ from rewinddb.reql.row_sources import (
     slice_stream,
     ungrouped_stream,
 )
-from rewinddb.reql.stored_tables import IndexScan, TableScan
-from rewinddb.reql.stream_base import check_batch_options
+from rewinddb.reql.streams.stream_base import check_batch_options
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node, combined_determinism, convert_at_path
+from rewinddb.reql.syntax.registry import NEVER, TERMS, fail, fail_limit, special
+from rewinddb.reql.syntax.traits import INLINABLE, PASSES_CHANGES, PROPAGATES_ROWS, SIZE_OF_FIRST, SORTS_BY_FIELD
+from rewinddb.reql.tables.stored_tables import IndexScan, TableScan
 from rewinddb.reql.terms.fields import FieldFunc, fields_of, subject_of
 from rewinddb.reql.terms.sort_consumers import NeededRows, needed_rows
 from rewinddb.reql.terms.sorting import Sorter, SortKey, evaluate_sort_keys, reject_args, sort_rows, value_node
-from rewinddb.reql.traits import INLINABLE, PASSES_CHANGES, PROPAGATES_ROWS, SIZE_OF_FIRST, SORTS_BY_FIELD
-from rewinddb.reql.values import Selection, Table, TableSlice, as_string, check_array_size
 
 NOT_A_TABLE = (
     "Indexed order_by can only be performed on a TABLE or TABLE_SLICE. Make sure order_by comes before any "

@@ -14,15 +14,15 @@ from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlEmptyUserError, ReqlError, ReqlNonExistenceError
 from rewinddb.model.index_function import Fields
-from rewinddb.reql.ids import Term
-from rewinddb.reql.partial_decoding import fields_read
 from rewinddb.reql.planner.conditions import Subject, field_subject, pattern_condition
 from rewinddb.reql.planner.key_sets import KeySets, Operands, flat_key_sets, key_sets
 from rewinddb.reql.planner.predicate_keys import FunctionCondition
 from rewinddb.reql.planner.table_indexes import TableIndexes
-from rewinddb.reql.registry import CONSTANT_NOW
-from rewinddb.reql.row_code import USE_FALLBACK
-from rewinddb.reql.values import DATUM_TYPES, ConstantFunc, Func, NativeFunc, yielding_rows
+from rewinddb.reql.runtime.partial_decoding import fields_read
+from rewinddb.reql.runtime.row_code import USE_FALLBACK
+from rewinddb.reql.runtime.values import DATUM_TYPES, ConstantFunc, Func, NativeFunc, yielding_rows
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.registry import CONSTANT_NOW
 
 Default = Callable[[], bool]
 

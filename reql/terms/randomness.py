@@ -9,14 +9,14 @@ from typing import Any
 from rewinddb.model import datum as d
 from rewinddb.model.errors import Path
 from rewinddb.model.name_uuid import uuid_of
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node
-from rewinddb.reql.registry import ALWAYS, NEVER, TermSpec, fail, special, term
-from rewinddb.reql.row_sources import ArrayStream, as_selection, as_stream, is_selection
-from rewinddb.reql.traits import ALL, SIZE_OF_FIRST, SIZE_SCALAR, VOLATILE
-from rewinddb.reql.values import Selection, as_bool, as_integer, as_number, as_string, check_array_size
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.values import Selection, as_bool, as_integer, as_number, as_string, check_array_size
+from rewinddb.reql.streams.row_sources import ArrayStream, as_selection, as_stream, is_selection
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node
+from rewinddb.reql.syntax.registry import ALWAYS, NEVER, TermSpec, fail, special, term
+from rewinddb.reql.syntax.traits import ALL, SIZE_OF_FIRST, SIZE_SCALAR, VOLATILE
 
 # ---- random ----------------------------------------------------------------------------------------------------
 

@@ -12,11 +12,11 @@ from typing import Any, Final
 
 import re2
 
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.registry import fail, fail_limit, term
-from rewinddb.reql.traits import ALL, RETURNS_OBJECT, SIZE_UNKNOWN
-from rewinddb.reql.values import as_string, check_array_size
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.values import as_string, check_array_size
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.registry import fail, fail_limit, term
+from rewinddb.reql.syntax.traits import ALL, RETURNS_OBJECT, SIZE_UNKNOWN
 
 MAX_PATTERN_BYTES: Final = 128 << 10
 MAX_GROUPS_BYTES: Final = 64 << 20  # a search records each group's offsets for each program step

@@ -7,19 +7,19 @@ from typing import Any
 
 from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlError
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.cursor import wait_for_changes
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import convert_argument
-from rewinddb.reql.partial_decoding import fields_read
-from rewinddb.reql.registry import term
-from rewinddb.reql.row_code import ROWS_PER_YIELD
-from rewinddb.reql.row_sources import Rows, Stream, as_rows, materialize_if_array, ungrouped_stream
-from rewinddb.reql.stream_base import check_batch_options
+from rewinddb.reql.runtime.partial_decoding import fields_read
+from rewinddb.reql.runtime.row_code import ROWS_PER_YIELD
+from rewinddb.reql.runtime.value_sets import has_value, search
+from rewinddb.reql.runtime.values import Func, as_bool, as_datum, yielding_rows
+from rewinddb.reql.streams.row_sources import Rows, Stream, as_rows, materialize_if_array, ungrouped_stream
+from rewinddb.reql.streams.stream_base import check_batch_options
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import convert_argument
+from rewinddb.reql.syntax.registry import term
+from rewinddb.reql.syntax.traits import ALL, INLINABLE, PROPAGATES_ROWS, SIZE_SCALAR
 from rewinddb.reql.terms.predicates import Predicate
-from rewinddb.reql.traits import ALL, INLINABLE, PROPAGATES_ROWS, SIZE_SCALAR
-from rewinddb.reql.value_sets import has_value, search
-from rewinddb.reql.values import Func, as_bool, as_datum, yielding_rows
 
 
 @term(Term.IS_EMPTY, "is_empty", "1", traits=INLINABLE | SIZE_SCALAR)

@@ -11,37 +11,11 @@ from rewinddb.model import datum as d
 from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlOpFailedError, ReqlQueryLogicError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.users import SYSTEM_DB_UUID
-from rewinddb.reql.call_runners import call_runner
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.layouts import check_name
-from rewinddb.reql.nodes import Node, convert_argument, convert_at_path
-from rewinddb.reql.permissions import SYSTEM_DB
-from rewinddb.reql.registry import (
-    NEVER,
-    TERMS,
-    Converter,
-    TermSpec,
-    fail,
-    fail_non_existence,
-    special,
-    term,
-    unevaluated,
-)
-from rewinddb.reql.stored_tables import StoredTable, has_constant_name
-from rewinddb.reql.traits import (
-    ALL,
-    BY_INDEX,
-    ENDS_WITH_NAME,
-    FINDS_ROWS,
-    INLINABLE,
-    NONE,
-    PASSES_CHANGES,
-    RETURNS_OBJECT,
-    RETURNS_ROWS,
-)
-from rewinddb.reql.values import (
+from rewinddb.reql.compilation.call_runners import call_runner
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import SYSTEM_DB
+from rewinddb.reql.runtime.values import (
     Db,
     Selection,
     SingleSelection,
@@ -54,6 +28,32 @@ from rewinddb.reql.values import (
     as_table,
     describe_short,
 )
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node, convert_argument, convert_at_path
+from rewinddb.reql.syntax.registry import (
+    NEVER,
+    TERMS,
+    Converter,
+    TermSpec,
+    fail,
+    fail_non_existence,
+    special,
+    term,
+    unevaluated,
+)
+from rewinddb.reql.syntax.traits import (
+    ALL,
+    BY_INDEX,
+    ENDS_WITH_NAME,
+    FINDS_ROWS,
+    INLINABLE,
+    NONE,
+    PASSES_CHANGES,
+    RETURNS_OBJECT,
+    RETURNS_ROWS,
+)
+from rewinddb.reql.tables.stored_tables import StoredTable, has_constant_name
+from rewinddb.reql.terms.layouts import check_name
 
 
 @term(Term.DB, "db", "1", takes=(as_string,), determinism=NEVER, traits=RETURNS_ROWS | ENDS_WITH_NAME, lifts=NONE)

@@ -9,44 +9,14 @@ from typing import Any, Final, NamedTuple
 from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlCompileError, ReqlError
 from rewinddb.model.index_function import Fields
-from rewinddb.reql.chunk_size import ChunkSize
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.literals import is_func
-from rewinddb.reql.nodes import Node, combined_determinism, convert_at_path, convert_value, producer_path
-from rewinddb.reql.partial_decoding import fields_read
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.key_sets import Equalities, scalar_fields
 from rewinddb.reql.planner.plan import Plan
 from rewinddb.reql.planner.rewrites import Rule
-from rewinddb.reql.registry import CONSTANT_NOW, TERMS, fail, special, term
-from rewinddb.reql.row_code import ROWS_PER_YIELD
-from rewinddb.reql.row_sources import (
-    MAX_CHUNK,
-    MapRows,
-    Operation,
-    Rows,
-    Stream,
-    as_rows,
-    as_stream,
-    materialize_if_array,
-    over_groups,
-    preserve_selection,
-    ungrouped_stream,
-)
-from rewinddb.reql.stored_tables import RangeScan
-from rewinddb.reql.terms.predicates import Predicate
-from rewinddb.reql.traits import (
-    ALL,
-    FORBIDS_WRITES,
-    INLINABLE,
-    PASSES_CHANGES,
-    PICKS_FIELDS,
-    PROPAGATES_ROWS,
-    RETURNS_ROWS,
-    SIZE_OF_FIRST,
-)
-from rewinddb.reql.values import (
+from rewinddb.reql.runtime.partial_decoding import fields_read
+from rewinddb.reql.runtime.row_code import ROWS_PER_YIELD
+from rewinddb.reql.runtime.values import (
     ConstantFunc,
     Func,
     Grouped,
@@ -59,6 +29,36 @@ from rewinddb.reql.values import (
     wrong_kind,
     yielding_rows,
 )
+from rewinddb.reql.streams.row_sources import (
+    MAX_CHUNK,
+    MapRows,
+    Operation,
+    Rows,
+    Stream,
+    as_rows,
+    as_stream,
+    materialize_if_array,
+    over_groups,
+    preserve_selection,
+    ungrouped_stream,
+)
+from rewinddb.reql.syntax.chunk_size import ChunkSize
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.literals import is_func
+from rewinddb.reql.syntax.nodes import Node, combined_determinism, convert_at_path, convert_value, producer_path
+from rewinddb.reql.syntax.registry import CONSTANT_NOW, TERMS, fail, special, term
+from rewinddb.reql.syntax.traits import (
+    ALL,
+    FORBIDS_WRITES,
+    INLINABLE,
+    PASSES_CHANGES,
+    PICKS_FIELDS,
+    PROPAGATES_ROWS,
+    RETURNS_ROWS,
+    SIZE_OF_FIRST,
+)
+from rewinddb.reql.tables.stored_tables import RangeScan
+from rewinddb.reql.terms.predicates import Predicate
 
 # ---- map -------------------------------------------------------------------------------------------------------
 
@@ -223,8 +223,7 @@ class Filter(Operation):
         self.default = default
 
     @property
-    def is_deterministic(self) -> bool:
-        """Whether a row passes or not regardless of when, and how often, it is tested."""
+    def is_deterministic_filter(self) -> bool:
         return not any(func.determinism & ~CONSTANT_NOW for func in (self.func, self.default) if func is not None)
 
     def apply(self, env: Env, rows: Rows) -> Rows:

@@ -7,12 +7,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from rewinddb.reql.chunk_size import ChunkSize
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.positional_access import as_small_integer, nth, slice_datum
-from rewinddb.reql.registry import fail, term
-from rewinddb.reql.row_sources import (
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.values import SingleSelection, Value, as_integer
+from rewinddb.reql.streams.positional_access import as_small_integer, nth, slice_datum
+from rewinddb.reql.streams.row_sources import (
     Rows,
     Stream,
     as_rows,
@@ -20,9 +18,11 @@ from rewinddb.reql.row_sources import (
     preserve_selection,
     ungrouped_stream,
 )
+from rewinddb.reql.syntax.chunk_size import ChunkSize
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.registry import fail, term
+from rewinddb.reql.syntax.traits import ALL, INLINABLE, KEY_EXPRESSION, PASSES_CHANGES, PROPAGATES_ROWS, SIZE_OF_FIRST
 from rewinddb.reql.terms.select import BOUNDS, open_bound
-from rewinddb.reql.traits import ALL, INLINABLE, KEY_EXPRESSION, PASSES_CHANGES, PROPAGATES_ROWS, SIZE_OF_FIRST
-from rewinddb.reql.values import SingleSelection, Value, as_integer
 
 
 class SliceStream(Stream):

@@ -9,12 +9,12 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Consumer, combined_determinism
-from rewinddb.reql.registry import CONSTANT_NOW
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.values import as_func_or_constant
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Consumer, combined_determinism
+from rewinddb.reql.syntax.registry import CONSTANT_NOW
 from rewinddb.reql.terms.predicates import Predicate
-from rewinddb.reql.values import as_func_or_constant
 
 _POSITIONAL: Final = frozenset({Term.LIMIT, Term.SKIP, Term.SLICE, Term.NTH, Term.BRACKET})
 

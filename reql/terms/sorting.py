@@ -14,13 +14,13 @@ from typing import Any, Final, NamedTuple
 
 from rewinddb.model import order
 from rewinddb.model.errors import ReqlError, ReqlNonExistenceError
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node
-from rewinddb.reql.registry import CONSTANT_NOW, SINGLE_SERVER, fail
-from rewinddb.reql.row_sources import Rows
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.values import Func
+from rewinddb.reql.streams.row_sources import Rows
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node
+from rewinddb.reql.syntax.registry import CONSTANT_NOW, SINGLE_SERVER, fail
 from rewinddb.reql.terms.fields import ABSENT, each_or, func_or_field
-from rewinddb.reql.values import Func
 
 ROWS_PER_RUN: Final = 4096  # rows sorted between two yields; a few milliseconds
 

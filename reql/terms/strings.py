@@ -13,12 +13,12 @@ from rewinddb.model import datum as d
 from rewinddb.model.errors import THE_TERM, ReqlNonExistenceError
 from rewinddb.model.json_size import check_size
 from rewinddb.model.rethinkdb import rapidjson
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.registry import fail, fail_limit, term
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.values import as_datum, as_integer, as_string, check_array_size, wrong_type
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.registry import fail, fail_limit, term
+from rewinddb.reql.syntax.traits import ALL, CHEAP, INLINABLE, KEY_EXPRESSION, RETURNS_OBJECT, SERIALIZES, SIZE_OF_FIRST
 from rewinddb.reql.terms.types import coerce_to, json_of
-from rewinddb.reql.traits import ALL, CHEAP, INLINABLE, KEY_EXPRESSION, RETURNS_OBJECT, SERIALIZES, SIZE_OF_FIRST
-from rewinddb.reql.values import as_datum, as_integer, as_string, check_array_size, wrong_type
 
 MAX_JSON_VALUES: Final = 4_000_000  # parsing cannot yield, and takes a second for this many
 

@@ -8,13 +8,13 @@ from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model import pseudo_time as times
 from rewinddb.model.errors import THE_TERM, ReqlQueryLogicError
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import convert_argument
-from rewinddb.reql.registry import CONSTANT_NOW, fail, term, unevaluated
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.values import as_datum, as_integer, as_number, as_string, datum_of, wrong_type
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import convert_argument
+from rewinddb.reql.syntax.registry import CONSTANT_NOW, fail, term, unevaluated
+from rewinddb.reql.syntax.traits import ALL, CHEAP, INLINABLE, KEY_EXPRESSION, SIZE_SCALAR, VOLATILE
 from rewinddb.reql.terms.select import BOUNDS
-from rewinddb.reql.traits import ALL, CHEAP, INLINABLE, KEY_EXPRESSION, SIZE_SCALAR, VOLATILE
-from rewinddb.reql.values import as_datum, as_integer, as_number, as_string, datum_of, wrong_type
 
 
 def as_time(env: Env, value: Any) -> dict[str, Any]:

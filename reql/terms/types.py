@@ -13,23 +13,8 @@ from rewinddb.model.rethinkdb.function_blob import from_func_term
 from rewinddb.model.rethinkdb.pretty_query import term_text
 from rewinddb.model.table_definition import DEFAULT_SETTINGS, GapPeriod, TableDefinition, dumped_fields
 from rewinddb.model.utf8 import decode_utf8
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.registry import ROOT_TERMS, TERMS, fail, term
-from rewinddb.reql.row_sources import Stream, as_stream, is_sequence, to_list
-from rewinddb.reql.terms.javascript import JavascriptFunc
-from rewinddb.reql.traits import (
-    CHEAP,
-    INLINABLE,
-    KEEPS_RAW,
-    NEEDS_MAIN_PROCESS,
-    READS_NO_ROWS,
-    RETURNS_OBJECT,
-    SERIALIZES,
-    SIZE_SCALAR,
-    TAKES_GROUPED_DATA,
-)
-from rewinddb.reql.values import (
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.values import (
     Db,
     Func,
     Grouped,
@@ -42,6 +27,21 @@ from rewinddb.reql.values import (
     as_string,
     check_array_size,
 )
+from rewinddb.reql.streams.row_sources import Stream, as_stream, is_sequence, to_list
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.registry import ROOT_TERMS, TERMS, fail, term
+from rewinddb.reql.syntax.traits import (
+    CHEAP,
+    INLINABLE,
+    KEEPS_RAW,
+    NEEDS_MAIN_PROCESS,
+    READS_NO_ROWS,
+    RETURNS_OBJECT,
+    SERIALIZES,
+    SIZE_SCALAR,
+    TAKES_GROUPED_DATA,
+)
+from rewinddb.reql.terms.javascript import JavascriptFunc
 
 DATUM_TYPE_NAMES: Final = frozenset(
     {"NULL", "BINARY", "BOOL", "NUMBER", "STRING", "ARRAY", "OBJECT", "MINVAL", "MAXVAL"}

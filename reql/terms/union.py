@@ -8,13 +8,10 @@ from collections.abc import Callable
 from typing import Any
 
 from rewinddb.model.errors import Path, ReqlError, ReqlQueryLogicError
-from rewinddb.reql.chunk_size import ChunkSize
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node, combined_determinism, convert_argument, convert_at_path
-from rewinddb.reql.registry import TERMS, special
-from rewinddb.reql.row_sources import (
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.values import DATUM_TYPES, Grouped, as_array
+from rewinddb.reql.streams.row_sources import (
     Rows,
     Stream,
     as_rows,
@@ -23,9 +20,12 @@ from rewinddb.reql.row_sources import (
     over_groups,
     ungrouped_stream,
 )
+from rewinddb.reql.syntax.chunk_size import ChunkSize
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node, combined_determinism, convert_argument, convert_at_path
+from rewinddb.reql.syntax.registry import TERMS, special
+from rewinddb.reql.syntax.traits import ALL, INLINABLE, PROPAGATES_ROWS
 from rewinddb.reql.terms.sorting import compare_rows, evaluate_sort_keys
-from rewinddb.reql.traits import ALL, INLINABLE, PROPAGATES_ROWS
-from rewinddb.reql.values import DATUM_TYPES, Grouped, as_array
 
 
 class UnionStream(Stream):

@@ -16,27 +16,11 @@ from rewinddb.model.errors import (
     ReqlRuntimeError,
 )
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.reql.atomic import abort_if_atomic
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node, convert_at_path, convert_value, producer_path
-from rewinddb.reql.permissions import require_config, require_table
-from rewinddb.reql.registry import CONSTANT_NOW, NEVER, TERMS, TermSpec, fail, special, term
-from rewinddb.reql.row_sources import (
-    MAX_CHUNK,
-    DrainingArrayStream,
-    as_selection,
-    grouped_value,
-    over_groups,
-    ungrouped_stream,
-)
-from rewinddb.reql.row_writer import ALWAYS_CHANGES, CHANGES, NO_CHANGES, RowWriter, WriteStats, check_new_row
-from rewinddb.reql.single_row_write import change_runner, insert_runner
-from rewinddb.reql.terms.control import spread_args
-from rewinddb.reql.terms.select import make_get_lazy
-from rewinddb.reql.traits import ADMINISTERS, PICKS_FIELDS, WRITES_ROWS
-from rewinddb.reql.values import (
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.atomic import abort_if_atomic
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import require_config, require_table
+from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
     Func,
     Grouped,
@@ -49,7 +33,23 @@ from rewinddb.reql.values import (
     as_string,
     as_table,
 )
-from rewinddb.reql.write_isolation import WriteIsolation, cannot_see_own_writes
+from rewinddb.reql.streams.row_sources import (
+    MAX_CHUNK,
+    DrainingArrayStream,
+    as_selection,
+    grouped_value,
+    over_groups,
+    ungrouped_stream,
+)
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node, convert_at_path, convert_value, producer_path
+from rewinddb.reql.syntax.registry import CONSTANT_NOW, NEVER, TERMS, TermSpec, fail, special, term
+from rewinddb.reql.syntax.traits import ADMINISTERS, PICKS_FIELDS, WRITES_ROWS
+from rewinddb.reql.tables.row_writer import ALWAYS_CHANGES, CHANGES, NO_CHANGES, RowWriter, WriteStats, check_new_row
+from rewinddb.reql.tables.single_row_write import change_runner, insert_runner
+from rewinddb.reql.tables.write_isolation import WriteIsolation, cannot_see_own_writes
+from rewinddb.reql.terms.control import spread_args
+from rewinddb.reql.terms.select import make_get_lazy
 
 # ---- optargs, which are checked in the order listed, before anything is read or written --------------------------
 

@@ -24,7 +24,7 @@ from rewinddb.model.effect_types import SystemEffect
 from rewinddb.model.errors import NotLeader, RewindError
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, Forwarder
-from rewinddb.reql.responses import ATOM, QueryContext, Response
+from rewinddb.reql.context.responses import ATOM, QueryContext, Response
 from rewinddb.server.cluster.health import member_health, member_metrics
 from rewinddb.server.cluster.member_queries import update_member
 from rewinddb.server.cluster.member_status import (

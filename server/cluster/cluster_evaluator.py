@@ -12,7 +12,7 @@ from rewinddb.consensus.core import Role
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import NotLeader, ReqlOpIndeterminateError
 from rewinddb.proxy.query_analysis import accepts_outdated
-from rewinddb.reql.responses import DeferredResponse, Evaluator, QueryContext, Response
+from rewinddb.reql.context.responses import DeferredResponse, Evaluator, QueryContext, Response
 from rewinddb.server.data.replica import Replica
 
 _LEADER: Final = Role.LEADER

@@ -15,14 +15,19 @@ from rewinddb.consensus.follower_reads import FollowerReads
 from rewinddb.model.errors import NotLeader, ReqlOpFailedError
 from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.proxy.query_analysis import BEYOND_READS, is_table_read, root_has_trait
-from rewinddb.reql.atomic import split_atomic_option
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.deferred_reads import read_after
-from rewinddb.reql.env import World
-from rewinddb.reql.evaluator import MAX_CACHED_QUERY_BYTES, MAX_INLINE_QUERY_BYTES, CompiledQuery, ReqlEvaluator
-from rewinddb.reql.nodes import constant_node
-from rewinddb.reql.query_parser import parse_query
-from rewinddb.reql.responses import DeferredRead, DeferredResponse, QueryContext, Response
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.atomic import split_atomic_option
+from rewinddb.reql.context.deferred_reads import read_after
+from rewinddb.reql.context.env import World
+from rewinddb.reql.context.responses import DeferredRead, DeferredResponse, QueryContext, Response
+from rewinddb.reql.execution.evaluator import (
+    MAX_CACHED_QUERY_BYTES,
+    MAX_INLINE_QUERY_BYTES,
+    CompiledQuery,
+    ReqlEvaluator,
+)
+from rewinddb.reql.syntax.nodes import constant_node
+from rewinddb.reql.syntax.query_parser import parse_query
 from rewinddb.server.data.ports import FiberWaiter, LiveRows
 from rewinddb.server.data.read_only_data import ReadOnlyData
 

@@ -13,7 +13,7 @@ from typing import Final, NotRequired, TypedDict
 from rewinddb.consensus.handshake import KEY_BYTES
 from rewinddb.model.documents import Collection, Document
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.join_protocol import (
     SECRET_BYTES,

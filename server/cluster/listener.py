@@ -22,7 +22,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.open_files import DESCRIPTORS
 from rewinddb.proxy.fibers import Timers
-from rewinddb.reql.waiting import pause
+from rewinddb.reql.context.waiting import pause
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.invitations import STORED_INVITATIONS, InvitationDocument, refusal_reason
 from rewinddb.server.cluster.join_protocol import (

@@ -7,7 +7,7 @@ from typing import Any
 
 import orjson
 
-from rewinddb.reql.ids import Term
+from rewinddb.reql.syntax.ids import Term
 from rewinddb.server.cluster.members import INVITATIONS, MEMBERS
 
 

@@ -20,7 +20,7 @@ from msgspec import UNSET, UnsetType
 from rewinddb.model import documents
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.features_in_use import features_in_use
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.invitations import STORED_INVITATIONS
 from rewinddb.server.cluster.members import (

@@ -32,8 +32,8 @@ from rewinddb.model.users import USERS
 from rewinddb.os_calls import boot_ns
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import Forwarder
-from rewinddb.reql.env import World
-from rewinddb.reql.responses import Evaluator
+from rewinddb.reql.context.env import World
+from rewinddb.reql.context.responses import Evaluator
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.cluster_evaluator import ClusterEvaluator

@@ -16,8 +16,8 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.errors import ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.origin import WritingQuery
-from rewinddb.reql.atomic import AtomicAbort
-from rewinddb.reql.commit import JobEffects, RowBatch
+from rewinddb.reql.context.atomic import AtomicAbort
+from rewinddb.reql.context.commit import JobEffects, RowBatch
 from rewinddb.server.data.log_snapshot import LogSnapshot
 from rewinddb.server.data.overlay import PRIMARY, EntriesOf, Layer, Pair, Span
 from rewinddb.server.data.read_set import ReadSet, RowId

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from twisted.internet.defer import Deferred
 
-from rewinddb.reql.responses import DoneCallback
+from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.server.data.ports import FiberWaiter
 
 

@@ -20,9 +20,9 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, with_rows, writte
 from rewinddb.model.effect_types import DeleteRow, PutRows, RowEffect
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.origin import WritingQuery
-from rewinddb.reql.commit import TABLE_DROPPED, JobEffects, RowBatch, Subscribe, TableDropped, WriteDeclined
-from rewinddb.reql.responses import DoneCallback
-from rewinddb.reql.row_check import Refusals, RowCheck
+from rewinddb.reql.context.commit import TABLE_DROPPED, JobEffects, RowBatch, Subscribe, TableDropped, WriteDeclined
+from rewinddb.reql.context.responses import DoneCallback
+from rewinddb.reql.context.row_check import Refusals, RowCheck
 from rewinddb.server.data.constraints import EnforcedConstraints
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
 from rewinddb.server.data.transactions import Transactions

@@ -6,7 +6,7 @@ from collections.abc import Callable, Container, Mapping
 from typing import Protocol
 
 from rewinddb.model.effect import Effect
-from rewinddb.reql.row_check import ConstraintViolation, Refusals, RowCheck
+from rewinddb.reql.context.row_check import ConstraintViolation, Refusals, RowCheck
 from rewinddb.server.data.attempt import Attempt
 
 

@@ -15,8 +15,8 @@ from rewinddb.model.effect import decode_stored, row_changes
 from rewinddb.model.effect_types import SingleRowEffect
 from rewinddb.model.errors import Corrupt, Overloaded
 from rewinddb.model.keys import prefix_range
-from rewinddb.reql.disk import Load, RowChange, ScanChunk
-from rewinddb.reql.responses import DoneCallback
+from rewinddb.reql.context.disk import Load, RowChange, ScanChunk
+from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.server.data.unique import EnforcedIndexes
 from rewinddb.server.data.write_order import WriteOrder
 from rewinddb.storage.layout import sindex_prefix, table_prefix
@@ -32,7 +32,7 @@ LOOKAHEAD_BYTES: Final = 256 << 10  # of log entries; rows loaded much earlier c
 
 
 class DiskReads:
-    """Implements `reql.disk.Disk` on a machine's current engine."""
+    """Implements `reql.context.disk.Disk` on a machine's current engine."""
 
     def __init__(self, machine: Machine, soon: Soon) -> None:
         self._machine = machine

@@ -18,9 +18,9 @@ from rewinddb.model.issue import Issue
 from rewinddb.model.keys import TIME_KEY, after_prefix, double_key
 from rewinddb.model.origin import EXPIRY_USER, WritingQuery
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.reql.commit import RowBatch, TableDropped
-from rewinddb.reql.disk import Disk
-from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.compilation.index_functions import index_function
+from rewinddb.reql.context.commit import RowBatch, TableDropped
+from rewinddb.reql.context.disk import Disk
 from rewinddb.server.data.replica import Replica
 
 log = logging.getLogger("rewinddb.server")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from rewinddb.reql.disk import Load
+from rewinddb.reql.context.disk import Load
 from rewinddb.storage.machine import Machine
 
 PAUSE_S = 0.0  # between slices; even 0 yields to the event loop

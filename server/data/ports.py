@@ -7,8 +7,8 @@ from typing import Any, Protocol
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
-from rewinddb.reql.env import RowReader
-from rewinddb.reql.responses import DoneCallback
+from rewinddb.reql.context.env import RowReader
+from rewinddb.reql.context.responses import DoneCallback
 
 
 class ReplicatedLog(Protocol):

@@ -24,11 +24,11 @@ from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError
 from rewinddb.model.lineage import with_lineage_effects
 from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, WritingQuery, catalog_mark
 from rewinddb.model.table_definition import lifted_warnings
-from rewinddb.reql.commit import Subscribe
-from rewinddb.reql.env import CatalogChange, Data
-from rewinddb.reql.forwarding_data import ForwardingData
-from rewinddb.reql.historical_permissions import with_permission_effects
-from rewinddb.reql.responses import DoneCallback
+from rewinddb.reql.context.commit import Subscribe
+from rewinddb.reql.context.env import CatalogChange, Data
+from rewinddb.reql.context.forwarding_data import ForwardingData
+from rewinddb.reql.context.historical_permissions import with_permission_effects
+from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.server.data.attempt import DEFAULT_LIMITS, AtomicLimits
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.commit import CommitGate, PreviewBatch, refuse_row_effects

@@ -20,8 +20,8 @@ from rewinddb.model.effect_types import AlterTable
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.row_schema import RowSchema, compile_schema
-from rewinddb.reql.env import RowReader
-from rewinddb.reql.row_check import ConstraintViolation, Refusals, shown_key
+from rewinddb.reql.context.env import RowReader
+from rewinddb.reql.context.row_check import ConstraintViolation, Refusals, shown_key
 from rewinddb.server.data.attempt import Attempt
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
 from rewinddb.server.data.transactions import Leader, Transactions

@@ -25,11 +25,11 @@ from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.model.index_function import IndexFunction
 from rewinddb.model.origin import WritingQuery
 from rewinddb.os_calls import monotonic_seconds
-from rewinddb.reql.atomic import AtomicAbort
-from rewinddb.reql.commit import JobEffects, Subscribe
-from rewinddb.reql.env import Data
-from rewinddb.reql.index_functions import index_function
-from rewinddb.reql.responses import DoneCallback
+from rewinddb.reql.compilation.index_functions import index_function
+from rewinddb.reql.context.atomic import AtomicAbort
+from rewinddb.reql.context.commit import JobEffects, Subscribe
+from rewinddb.reql.context.env import Data
+from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.server.data.attempt import AtomicLimits, Attempt, Conflict, limit_exceeded
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.log_snapshot import LogSnapshot

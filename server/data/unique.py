@@ -18,9 +18,9 @@ from rewinddb.model.constraints import UNIQUE, constraints_of, indexes_by_id
 from rewinddb.model.effect import Effect, row_changes, written_tables
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.keys import after_prefix
-from rewinddb.reql.index_functions import index_function
-from rewinddb.reql.row_check import ConstraintViolation, Refusals, shown_key
-from rewinddb.reql.waiting import pause
+from rewinddb.reql.compilation.index_functions import index_function
+from rewinddb.reql.context.row_check import ConstraintViolation, Refusals, shown_key
+from rewinddb.reql.context.waiting import pause
 from rewinddb.server.data.attempt import Attempt, Conflict
 from rewinddb.server.data.overlay import Span
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
@@ -115,7 +115,7 @@ class _PendingKeys:
 
 
 class UniqueCheck:
-    """Implements `reql.row_check.RowCheck`."""
+    """Implements `reql.context.row_check.RowCheck`."""
 
     def __init__(self, pending_keys: _PendingKeys, rows: LiveRows, pending: PendingRows) -> None:
         self._pending_keys = pending_keys

@@ -27,9 +27,9 @@ from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.expected_constraints import Expected, change_effects
 from rewinddb.model.keys import key_end
 from rewinddb.model.origin import WritingQuery
-from rewinddb.reql import waiting
-from rewinddb.reql.env import Data, RowReader
-from rewinddb.reql.row_check import shown_key
+from rewinddb.reql.context import waiting
+from rewinddb.reql.context.env import Data, RowReader
+from rewinddb.reql.context.row_check import shown_key
 
 log = logging.getLogger("rewinddb.server")
 

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from rewinddb.reql.disk import Load
-from rewinddb.reql.responses import DoneCallback
+from rewinddb.reql.context.disk import Load
+from rewinddb.reql.context.responses import DoneCallback
 
 
 @dataclass(eq=False, slots=True)

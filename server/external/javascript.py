@@ -25,7 +25,7 @@ from twisted.python.failure import Failure
 
 from rewinddb.model.errors import ReqlError
 from rewinddb.proxy.user_slots import UserSlots
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.server.host.work_threads import CallFromThread, UserThreads
 
 log = logging.getLogger("rewinddb.server")

@@ -17,7 +17,7 @@ from twisted.internet.defer import Deferred
 from rewinddb.model.errors import ReqlOpIndeterminateError
 from rewinddb.proxy.session import SHUTTING_DOWN
 from rewinddb.proxy.user_slots import UserSlots
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 
 T = TypeVar("T")
 

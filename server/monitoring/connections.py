@@ -12,7 +12,7 @@ from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.proxy.user_connections import OpenConnection
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.server.system_tables import Row, RowChange, SystemTable, SystemTables
 
 CONNECTIONS: Final = "connections"

@@ -10,7 +10,7 @@ from typing import Final, TypedDict
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.issue import Issue
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.server.system_tables import Row, SystemTable, SystemTables
 from rewinddb.server.system_tables.server_info import database_identifier
 from rewinddb.server.system_tables.table_status import has_leader, table_availability

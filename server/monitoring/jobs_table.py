@@ -14,9 +14,9 @@ from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
 from rewinddb.model.rethinkdb.pretty_query import term_text
 from rewinddb.proxy.clients import RunningQuery
-from rewinddb.reql.env import Env
-from rewinddb.reql.ids import Term
-from rewinddb.reql.query_parser import parse_query
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.query_parser import parse_query
 from rewinddb.server.system_tables import Row, RowChange, SystemTable, SystemTables
 from rewinddb.server.system_tables.fields import is_uuid
 from rewinddb.server.system_tables.server_info import database_identifier

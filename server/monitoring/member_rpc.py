@@ -13,8 +13,8 @@ from typing import Any, Final
 
 import msgspec
 
-from rewinddb.reql.env import Env
-from rewinddb.reql.responses import DoneCallback, WaitTimeout
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.responses import DoneCallback, WaitTimeout
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.member_status import CONTROL_PREFIX
 

@@ -14,10 +14,11 @@ import msgspec
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.reql.env import Env
-from rewinddb.reql.permissions import ADMIN
-from rewinddb.reql.planner.suggestion import IndexSuggestion
-from rewinddb.reql.query_stats import QueryStats, ShapeStats
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.index_suggestion import IndexSuggestion
+from rewinddb.reql.context.permissions import ADMIN
+from rewinddb.reql.context.query_stats import QueryStats, ShapeStats
+from rewinddb.reql.planner.table_indexes import index_on_field
 from rewinddb.server.monitoring.member_rpc import CallMembers
 from rewinddb.server.system_tables import Row, RowChange, SystemTable, SystemTables
 
@@ -146,7 +147,7 @@ def _to_row(id: str, totals: ShapeStats, servers: list[str], catalog: Catalog) -
 def _advice(found: IndexSuggestion, catalog: Catalog) -> IndexAdvice | None:
     """Returns None once the index exists, or the table is gone."""
     table = found.find_table(catalog)
-    if table is None or found.existing_index(table) is not None:
+    if table is None or index_on_field(table, found.path) is not None:
         return None
     index = found.unused_name(table)
     return IndexAdvice(found.db, found.table, found.path, index, found.creation_text(index))

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.reql.traffic import TableCounters
+from rewinddb.reql.context.traffic import TableCounters
 from rewinddb.server.monitoring.rate_history import RateHistory
 
 _IO: Final = Path("/proc/self/io")  # Linux: this process's disk I/O counters

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple, TypedDict
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.os_calls import monotonic_seconds
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.server.host.log_output import message_of
 from rewinddb.server.monitoring.member_rpc import CallMembers, no_members
 from rewinddb.server.system_tables import Row, SystemTable, SystemTables

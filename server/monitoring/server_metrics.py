@@ -20,7 +20,7 @@ from rewinddb.model.issue import Issue
 from rewinddb.model.users import SYSTEM_DB_UUID, current_grants
 from rewinddb.proxy.metrics import ClientsCollector
 from rewinddb.proxy.pages import HttpContent
-from rewinddb.reql.permissions import ADMIN, SYSTEM_DB
+from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.health import UNREACHABLE

@@ -11,8 +11,8 @@ import msgspec
 from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
 from rewinddb.os_calls import monotonic_seconds, wall_seconds
-from rewinddb.reql.env import Env
-from rewinddb.reql.query_stats import QueryStats
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.query_stats import QueryStats
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.context import ServerContext

@@ -16,7 +16,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Number
 from rewinddb.proxy.clients import Clients
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.loop_lag import LoopLag
 from rewinddb.server.monitoring.member_rpc import CallMembers, no_members

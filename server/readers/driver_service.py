@@ -27,10 +27,10 @@ from rewinddb.proxy.forward import Forwarder
 from rewinddb.proxy.logins import CatalogConfirmation, Logins
 from rewinddb.proxy.query_guard import CHECK_INTERVAL_S, MemoryUsage, QueryGuard
 from rewinddb.proxy.query_log import QueryLog
+from rewinddb.reql.context.permissions import affects_permissions
+from rewinddb.reql.context.responses import Evaluator
 from rewinddb.reql.feeds.hub import FeedHub
-from rewinddb.reql.large_trees import COLLECTOR, free_nodes
-from rewinddb.reql.permissions import affects_permissions
-from rewinddb.reql.responses import Evaluator
+from rewinddb.reql.syntax.large_trees import COLLECTOR, free_nodes
 from rewinddb.server.data.world import QueryDefaults
 from rewinddb.server.host.cpu import TimeSliceTuner, cpu_wait_s, start_cpu_timer
 from rewinddb.server.host.heap import HeapTrimmer

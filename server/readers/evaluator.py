@@ -14,12 +14,12 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import Forwarder
 from rewinddb.proxy.query_analysis import accepts_outdated
-from rewinddb.reql.compiler import Compiler
-from rewinddb.reql.env import Env, World
-from rewinddb.reql.evaluator import CompiledQuery
-from rewinddb.reql.ids import Term
-from rewinddb.reql.nodes import Node
-from rewinddb.reql.responses import DeferredResponse, QueryContext, Response
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.env import Env, World
+from rewinddb.reql.context.responses import DeferredResponse, QueryContext, Response
+from rewinddb.reql.execution.evaluator import CompiledQuery
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node
 from rewinddb.server.readers.channel import QueryChannel, ReaderChannel
 from rewinddb.server.readers.data import ReaderData, forward_to_server
 from rewinddb.server.readers.messages import READER, SERVER, ScanPartRequest, ScanPartResult
@@ -71,7 +71,7 @@ class ReaderEvaluator(ScanningEvaluator):
             self._data.prepare_read("outdated" if accepts_outdated(body) else "single")
 
     def try_inline(self, body: bytes, context: QueryContext) -> bytes | DeferredResponse | None:
-        """See `reql.responses.Evaluator`."""
+        """See `reql.context.responses.Evaluator`."""
         if self.noreply_in_flight or not body.startswith(POINT_GET):
             return None
         return super().try_inline(body, context)

@@ -12,9 +12,9 @@ from typing import Final
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.proxy.fibers import FiberPool
+from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.reql.feeds.shared_change import RowChange
-from rewinddb.reql.responses import DoneCallback
 from rewinddb.server.readers.channel import MessageKind, ReaderChannel
 
 POLL_INTERVAL_S: Final = 0.0005

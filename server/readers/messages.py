@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 
 from rewinddb.model.key_splits import Range
-from rewinddb.reql.query_stats import ShapeStats
+from rewinddb.reql.context.query_stats import ShapeStats
 from rewinddb.server.system_tables.server_info import ServerInfo
 
 READER: Final = 0  # the member IDs of the two in `proxy/forward.py`
@@ -98,7 +98,7 @@ class ReaderStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ScanPartRequest(msgspec.Struct, frozen=True, array_like=True):
-    """A part of a query's scan: the rows in a range of keys. See `reql.parallel_scan.PartScan`."""
+    """A part of a query's scan: the rows in a range of keys. See `reql.streams.parallel_scan.PartScan`."""
 
     body: bytes
     user: str

@@ -22,9 +22,9 @@ from msgspec.structs import replace
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.key_splits import Range
-from rewinddb.reql.env import Env
-from rewinddb.reql.parallel_scan import NotParallelizable, RangeSource, StreamConsumer
-from rewinddb.reql.responses import DoneCallback
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.responses import DoneCallback
+from rewinddb.reql.streams.parallel_scan import NotParallelizable, RangeSource, StreamConsumer
 from rewinddb.server.readers.messages import ScanPartRequest, ScanPartResult
 
 SOLO_SCAN_S: Final = 0.005  # CPU time for which a term scans alone
@@ -82,7 +82,7 @@ class ScanHost(Protocol):
 
 
 class ScanSplitter:
-    """Controls the scans of one query; implements `reql.parallel_scan.ScanStrategy`."""
+    """Controls the scans of one query; implements `reql.streams.parallel_scan.ScanStrategy`."""
 
     __slots__ = (
         "_body",
@@ -112,7 +112,7 @@ class ScanSplitter:
         self._is_reading = False
 
     def read(self, env: Env, stream: Any, reading: StreamConsumer) -> None:
-        """See `reql.parallel_scan.ScanStrategy`."""
+        """See `reql.streams.parallel_scan.ScanStrategy`."""
         if self._is_reading:
             reading.read(env, stream)
             return

@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Any, Final
 
 from rewinddb.proxy.query_analysis import BEYOND_READS, iter_terms, root_has_trait
-from rewinddb.reql.ids import Term
-from rewinddb.reql.permissions import SYSTEM_DB
+from rewinddb.reql.context.permissions import SYSTEM_DB
+from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.terms import has_trait
 from rewinddb.reql.terms.live import is_live
 

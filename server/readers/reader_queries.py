@@ -12,7 +12,7 @@ from rewinddb.proxy.clients import Clients, RunningQuery
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.query_guard import MemoryUsage
 from rewinddb.proxy.user_connections import OpenConnection
-from rewinddb.reql.responses import DoneCallback, WaitTimeout
+from rewinddb.reql.context.responses import DoneCallback, WaitTimeout
 from rewinddb.server.readers.messages import CLOSE, CONNECTIONS, KILL, RUNNING, SEND_STATUS, QueryResources
 from rewinddb.server.readers.reader_handle import ReaderHandle
 from rewinddb.server.system_tables import Row

@@ -20,7 +20,7 @@ from rewinddb.model.errors import NotLeader, ReqlError
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.scan_throttle import MIN_QUERIES_PER_S, SAMPLE_INTERVAL_S
-from rewinddb.reql.responses import Interrupted
+from rewinddb.reql.context.responses import Interrupted
 from rewinddb.server.data.live.run import LiveRun
 from rewinddb.server.readers.messages import ScanPartRequest, ScanPartResult
 from rewinddb.server.readers.parallel_scan import OnPartResult

@@ -16,14 +16,14 @@ from rewinddb.model.errors import NotLeader, ReqlError
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.forward import LinkLost
 from rewinddb.proxy.query_analysis import iter_terms
-from rewinddb.reql.env import World
-from rewinddb.reql.evaluator import ReqlEvaluator
-from rewinddb.reql.ids import Term
-from rewinddb.reql.parallel_scan import NotParallelizable, PartDone, PartScan
-from rewinddb.reql.profile import is_profile_requested
-from rewinddb.reql.query_parser import parse_query
-from rewinddb.reql.registry import NEVER, TERMS
-from rewinddb.reql.responses import DeferredResponse, QueryContext, Response
+from rewinddb.reql.context.env import World
+from rewinddb.reql.context.profile import is_profile_requested
+from rewinddb.reql.context.responses import DeferredResponse, QueryContext, Response
+from rewinddb.reql.execution.evaluator import ReqlEvaluator
+from rewinddb.reql.streams.parallel_scan import NotParallelizable, PartDone, PartScan
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.query_parser import parse_query
+from rewinddb.reql.syntax.registry import NEVER, TERMS
 from rewinddb.server.readers.messages import READER, ScanPartRequest, ScanPartResult
 from rewinddb.server.readers.parallel_scan import PART_S, ScanSplitter, ScanWorker
 from rewinddb.server.readers.query_routing import needs_server

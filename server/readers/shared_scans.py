@@ -11,8 +11,8 @@ from functools import partial
 from rewinddb.model.catalog import Catalog
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import Forwarder
-from rewinddb.reql.env import World
-from rewinddb.reql.responses import Evaluator
+from rewinddb.reql.context.env import World
+from rewinddb.reql.context.responses import Evaluator
 from rewinddb.server.readers.channel import MessageKind, ReaderChannel
 from rewinddb.server.readers.messages import SERVER
 from rewinddb.server.readers.reader_handle import ForwarderFactory

@@ -24,8 +24,8 @@ from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import HandoffState, SendConnection
 from rewinddb.proxy.listener import DriverListener
-from rewinddb.reql.query_stats import QueryStats
-from rewinddb.reql.traffic import TableCounters
+from rewinddb.reql.context.query_stats import QueryStats
+from rewinddb.reql.context.traffic import TableCounters
 from rewinddb.server.data.log_retention import LogRetention
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.readers.adoption import adopt_connection

@@ -13,9 +13,9 @@ from rewinddb.model.documents import Row
 from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.proxy.auth import Credential
-from rewinddb.reql.env import Env
-from rewinddb.reql.layouts import TaggedServer
-from rewinddb.reql.row_writer import stored_text
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.tables.row_writer import stored_text
+from rewinddb.reql.terms.layouts import TaggedServer
 from rewinddb.server.system_tables.db_config import db_config_table
 from rewinddb.server.system_tables.permissions import permissions_table
 from rewinddb.server.system_tables.server_info import (

@@ -10,8 +10,8 @@ from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import CreateDatabase, DropDatabase, DropTable, RenameDatabase
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.reql.env import Env
-from rewinddb.reql.permissions import SYSTEM_DB, require_config, require_config_of_all
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import SYSTEM_DB, require_config, require_config_of_all
 from rewinddb.server.system_tables import fields
 from rewinddb.server.system_tables.table import RowChange, SystemTable
 

@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Database
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.reql.layouts import NAME, NAME_RULE
+from rewinddb.reql.terms.layouts import NAME, NAME_RULE
 
 T = TypeVar("T")
 

@@ -14,8 +14,8 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row, replace
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.users import SYSTEM_DB_UUID, USERS, Scope, Target, UserGrants
-from rewinddb.reql.env import Env
-from rewinddb.reql.permissions import ADMIN, GLOBAL, LOCAL, SYSTEM_DB, apply_grant, reject_unexpected_keys
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import ADMIN, GLOBAL, LOCAL, SYSTEM_DB, apply_grant, reject_unexpected_keys
 from rewinddb.server.system_tables import fields
 from rewinddb.server.system_tables.table import RowChange, SystemTable
 

@@ -12,7 +12,7 @@ from typing import Any, Final, Literal
 
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Collection, Document, Number
-from rewinddb.reql.layouts import DEFAULT_TAG, TaggedServer
+from rewinddb.reql.terms.layouts import DEFAULT_TAG, TaggedServer
 
 CacheSize = Number | Literal["auto"]
 """In MiB."""

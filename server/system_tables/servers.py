@@ -10,7 +10,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.documents import Collection, Document, Number, Row, to_datum
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.pseudo_time import make_time
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.server.system_tables import fields
 from rewinddb.server.system_tables.server_info import SERVERS, ClusterServer, ServerConfig, ServerInfo, ServerRegistry
 from rewinddb.server.system_tables.table import RowChange, SystemTable

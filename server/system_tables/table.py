@@ -22,9 +22,9 @@ from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.users import SYSTEM_DB_UUID
-from rewinddb.reql.env import Env
-from rewinddb.reql.permissions import ADMIN, SYSTEM_DB
-from rewinddb.reql.stored_tables import SystemTableRows
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB
+from rewinddb.reql.tables.stored_tables import SystemTableRows
 
 TABLE_UUID_NAMESPACE: Final = UUID("0eabef01-6deb-4069-9a2d-448db057ab1e")
 

@@ -16,8 +16,8 @@ from rewinddb.model.documents import Row
 from rewinddb.model.effect_types import AlterTable, CreateTable, DropTable
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.table_definition import DEFAULT_SETTINGS, MAX_SHARDS, SETTINGS, ExpiryConfig
-from rewinddb.reql.env import Env
-from rewinddb.reql.permissions import require_config
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import require_config
 from rewinddb.reql.terms.indexes import WriteHookRow, write_hook_row
 from rewinddb.server.system_tables import fields
 from rewinddb.server.system_tables.server_info import ClusterServer, ServerRegistry, database_identifier

@@ -10,7 +10,7 @@ from typing import Any
 
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Row
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.server.system_tables.server_info import ClusterServer, ServerRegistry, database_identifier
 from rewinddb.server.system_tables.table import SystemTable
 

@@ -17,8 +17,8 @@ from rewinddb.model.documents import Row, replace, to_datum
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
 from rewinddb.model.users import USERS, User, with_credential
 from rewinddb.proxy.auth import Credential, make_credential
-from rewinddb.reql.env import Env
-from rewinddb.reql.permissions import ADMIN, reject_unexpected_keys
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import ADMIN, reject_unexpected_keys
 from rewinddb.server.system_tables import fields
 from rewinddb.server.system_tables.table import RowChange, SystemTable
 

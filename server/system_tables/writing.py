@@ -19,8 +19,8 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlPermissionError, ReqlRuntimeError, RewindError
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.table_definition import lifted_warnings
-from rewinddb.reql.env import Env
-from rewinddb.reql.row_writer import ALWAYS_CHANGES, WriteStats, check_row
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.tables.row_writer import ALWAYS_CHANGES, WriteStats, check_row
 from rewinddb.server.system_tables.table import NeedsPreparation, RowChange, SystemTableSource, refuse_writes
 
 log = logging.getLogger("rewinddb.server")
@@ -32,7 +32,7 @@ _CHANGES: Final = {"inserted": CREATED, "replaced": CHANGED, "deleted": DROPPED}
 
 
 class SystemTableWriter:
-    """Performs insert, update, replace and delete, with the interface of `reql.row_writer.RowWriter`."""
+    """Performs insert, update, replace and delete, with the interface of `reql.tables.row_writer.RowWriter`."""
 
     is_full: Final = False
 

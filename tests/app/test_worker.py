@@ -14,8 +14,8 @@ import pytest_twisted
 
 from rewinddb.app import worker
 from rewinddb.backup.vault_requests import CaptureImage, ListVault
-from rewinddb.backup.vaults.access import VaultMissing, VaultRef, access_for_url
-from rewinddb.backup.vaults.writers import ServerJob
+from rewinddb.backup.vaults.archiving.writers import ServerJob
+from rewinddb.backup.vaults.format.access import VaultMissing, VaultRef, access_for_url
 from rewinddb.server.jobs.launcher import COMMAND, WorkerFailed, WorkerLauncher
 from rewinddb.server.jobs.messages import encode_line, message_types, to_wire
 from tests.backup.vault_kit import OfflineVault

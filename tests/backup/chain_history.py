@@ -8,13 +8,13 @@ from pathlib import Path
 
 from rewinddb.backup.images.capture import capture
 from rewinddb.backup.images.table_reader import read_rows, whole_table
-from rewinddb.backup.recovery.incremental import capture_incremental
-from rewinddb.backup.recovery.rebuild import rebuild
+from rewinddb.backup.recovery.backups.incremental import capture_incremental
+from rewinddb.backup.recovery.restore.rebuild import rebuild
 from rewinddb.backup.vault_requests import IncrementalOptions
-from rewinddb.backup.vaults.manifest import CaptureRequest, ImageManifest, image_name
-from rewinddb.backup.vaults.plan import StopPoint, plan_restore
-from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.backup.vaults.format.manifest import CaptureRequest, ImageManifest, image_name
+from rewinddb.backup.vaults.format.plan import StopPoint, plan_restore
+from rewinddb.backup.vaults.format.vault import Vault
+from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, EntryKind, Snapshot
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind

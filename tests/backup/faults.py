@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 from rewinddb.backup.stores.store import PARTIAL_MARKER
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.format.vault import Vault
 
 WRITES = ("write", "delete")
 READS = ("read", "size", "files")

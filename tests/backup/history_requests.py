@@ -11,15 +11,15 @@ from typing import Any
 
 import msgspec
 
-from rewinddb.backup.recovery import activity, restore_jobs, row_histories, write_search
-from rewinddb.backup.recovery.checkpoints import parse_checkpoint_name
-from rewinddb.backup.recovery.diff import DiffPage
-from rewinddb.backup.recovery.history_source import HistorySource
-from rewinddb.backup.recovery.local_log import LocalLogInfo
-from rewinddb.backup.recovery.restore_plan import RestorePlan
-from rewinddb.backup.recovery.undo_targets import UndoFilter
+from rewinddb.backup.recovery.queries import activity, restore_jobs, row_histories, write_search
+from rewinddb.backup.recovery.queries.diff import DiffPage
+from rewinddb.backup.recovery.queries.undo_targets import UndoFilter
+from rewinddb.backup.recovery.reading.checkpoints import parse_checkpoint_name
+from rewinddb.backup.recovery.reading.history_source import HistorySource
+from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
+from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
 from rewinddb.backup.service.time_travel import rebuild_jobs
-from rewinddb.backup.vaults.access import VaultRef, stored_access
+from rewinddb.backup.vaults.format.access import VaultRef, stored_access
 from rewinddb.model.clock_steps import parse_steps
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId

@@ -2,9 +2,9 @@
 
 from functools import partial
 
-from rewinddb.backup.recovery.image_rows import VaultRows
-from rewinddb.backup.recovery.log_entries import read_entries
-from rewinddb.backup.recovery.sources import RestoreSource
+from rewinddb.backup.recovery.reading.image_rows import VaultRows
+from rewinddb.backup.recovery.reading.log_entries import read_entries
+from rewinddb.backup.recovery.reading.sources import RestoreSource
 
 
 def vault_source(vault, plan, is_own=False):

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from rewinddb.backup.images.capture import capture
-from rewinddb.backup.vaults.manifest import ArchivedSegment, CaptureRequest, SliceName, encode_segment
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.format.manifest import ArchivedSegment, CaptureRequest, SliceName, encode_segment
+from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, encode
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.packed_rows import pack_rows

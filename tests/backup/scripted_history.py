@@ -11,13 +11,13 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
-from rewinddb.backup.recovery.checkpoints import Checkpoint
-from rewinddb.backup.recovery.chunk_transfer import ChunkReady, ChunksTaken, chunk_file
-from rewinddb.backup.recovery.local_log import LocalLogInfo
-from rewinddb.backup.recovery.restore_plan import plan_from_vault
-from rewinddb.backup.recovery.sources import RestoreSource
-from rewinddb.backup.vaults import manifest
-from rewinddb.backup.vaults.manifest import (
+from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
+from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
+from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault
+from rewinddb.backup.recovery.reading.sources import RestoreSource
+from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, ChunksTaken, chunk_file
+from rewinddb.backup.vaults.format import manifest
+from rewinddb.backup.vaults.format.manifest import (
     ArchivedSegment,
     ImageBlock,
     ImageManifest,
@@ -25,8 +25,8 @@ from rewinddb.backup.vaults.manifest import (
     TableImage,
     encode_segment,
 )
-from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.sealing import content_hash
+from rewinddb.backup.vaults.format.sealing import content_hash
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, EntryKind, Snapshot
 from rewinddb.model.catalog import Catalog

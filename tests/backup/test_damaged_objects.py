@@ -7,26 +7,26 @@ import pytest
 
 from rewinddb.backup.images import index_entries
 from rewinddb.backup.images.expire import expire
-from rewinddb.backup.recovery.index_build import rebuild_with_indexes
-from rewinddb.backup.recovery.restore_plan import plan_from_vault, retry_with_older_image
-from rewinddb.backup.recovery.verify import FILES, verify
-from rewinddb.backup.vaults.copying import copy_vault
-from rewinddb.backup.vaults.erasure_list import add_erasures
-from rewinddb.backup.vaults.holds import hold
-from rewinddb.backup.vaults.inventory import list_vault
-from rewinddb.backup.vaults.key_filters import build_filter, filter_name
-from rewinddb.backup.vaults.lease_tokens import LeaseToken
-from rewinddb.backup.vaults.plan import IdleMark
-from rewinddb.backup.vaults.recovery_target import LogWalk, parse_recovery_target
-from rewinddb.backup.vaults.retention import RetentionPolicy
-from rewinddb.backup.vaults.vault import LABEL
-from rewinddb.backup.vaults.vault_contents import list_contents, mark_name, read_segment
+from rewinddb.backup.recovery.checks.verify import FILES, verify
+from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault, retry_with_older_image
+from rewinddb.backup.recovery.restore.index_build import rebuild_with_indexes
+from rewinddb.backup.vaults.archiving.lease_tokens import LeaseToken
+from rewinddb.backup.vaults.format.erasure_list import add_erasures
+from rewinddb.backup.vaults.format.key_filters import build_filter, filter_name
+from rewinddb.backup.vaults.format.plan import IdleMark
+from rewinddb.backup.vaults.format.vault import LABEL
+from rewinddb.backup.vaults.format.vault_contents import list_contents, mark_name, read_segment
+from rewinddb.backup.vaults.lifecycle.copying import copy_vault
+from rewinddb.backup.vaults.lifecycle.holds import hold
+from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
+from rewinddb.backup.vaults.planning.inventory import list_vault
+from rewinddb.backup.vaults.planning.recovery_target import LogWalk, parse_recovery_target
 from rewinddb.model.documents import put_effect, to_datum
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
 from rewinddb.model.errors import RewindError
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.compilation.index_functions import index_function
 from tests.backup.chain_history import BASE, ChainHistory
 from tests.backup.random_history import FIELD_B
 from tests.backup.vault_kit import FOLDERS, OfflineVault, new_vault, no_progress

@@ -5,12 +5,12 @@ import os
 import pytest
 
 from rewinddb.backup.images.expire import expire
-from rewinddb.backup.recovery.verify import verify
-from rewinddb.backup.vaults.copying import copy_vault
-from rewinddb.backup.vaults.holds import hold
-from rewinddb.backup.vaults.inventory import list_vault
-from rewinddb.backup.vaults.retention import RetentionPolicy
-from rewinddb.backup.vaults.vault import VaultUnavailable
+from rewinddb.backup.recovery.checks.verify import verify
+from rewinddb.backup.vaults.format.vault import VaultUnavailable
+from rewinddb.backup.vaults.lifecycle.copying import copy_vault
+from rewinddb.backup.vaults.lifecycle.holds import hold
+from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
+from rewinddb.backup.vaults.planning.inventory import list_vault
 from tests.backup.vault_kit import CLUSTER, FOLDERS, OfflineVault, no_progress, put_image, put_segment
 
 SERVICE = 65534

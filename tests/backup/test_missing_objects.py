@@ -12,15 +12,15 @@ from msgspec import to_builtins
 
 from rewinddb.backup.images.expire import expire
 from rewinddb.backup.images.named_deletion import delete_images
-from rewinddb.backup.recovery.verify import FILES, verify
+from rewinddb.backup.recovery.checks.verify import FILES, verify
 from rewinddb.backup.stores.fsspec_store import FsspecStore
-from rewinddb.backup.vaults.access import VaultMissing
-from rewinddb.backup.vaults.holds import hold
-from rewinddb.backup.vaults.inventory import list_vault
-from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest, TableImage, encode
-from rewinddb.backup.vaults.retention import DAY_MS, RetentionPolicy, StillRequired
-from rewinddb.backup.vaults.vault import DamagedLabel, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.backup.vaults.format.access import VaultMissing
+from rewinddb.backup.vaults.format.manifest import ImageBlock, ImageManifest, TableImage, encode
+from rewinddb.backup.vaults.format.vault import DamagedLabel, VaultUnavailable
+from rewinddb.backup.vaults.format.vault_contents import list_contents
+from rewinddb.backup.vaults.lifecycle.holds import hold
+from rewinddb.backup.vaults.lifecycle.retention import DAY_MS, RetentionPolicy, StillRequired
+from rewinddb.backup.vaults.planning.inventory import list_vault
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.packed_rows import encode_rows
 from tests.backup.vault_kit import OfflineVault

@@ -9,15 +9,15 @@ from typing import Any
 import pytest
 from msgspec import to_builtins
 
-from rewinddb.backup.recovery.drill import drill
-from rewinddb.backup.recovery.restore_plan import plan_from_vault
-from rewinddb.backup.recovery.verify import FILES, ROWS, verify
-from rewinddb.backup.vaults.holds import hold
-from rewinddb.backup.vaults.inventory import list_vault
-from rewinddb.backup.vaults.plan import IdleMark
-from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import list_contents, mark_name
+from rewinddb.backup.recovery.checks.drill import drill
+from rewinddb.backup.recovery.checks.verify import FILES, ROWS, verify
+from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault
+from rewinddb.backup.vaults.format.plan import IdleMark
+from rewinddb.backup.vaults.format.vault import Vault
+from rewinddb.backup.vaults.format.vault_contents import list_contents, mark_name
+from rewinddb.backup.vaults.lifecycle.holds import hold
+from rewinddb.backup.vaults.planning.inventory import list_vault
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.keys import primary_key_bytes
 from tests.backup.random_history import CLUSTER, History

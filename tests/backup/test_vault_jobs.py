@@ -26,18 +26,18 @@ from rewinddb.backup.vault_requests import (
     VerifyVault,
     WriteImage,
 )
-from rewinddb.backup.vaults.access import VaultAccess, VaultMissing, VaultRef
-from rewinddb.backup.vaults.holds import hold, release
-from rewinddb.backup.vaults.lease import LeaseHeld
-from rewinddb.backup.vaults.lease_tokens import RENEW_INTERVAL_S, LeaseToken
-from rewinddb.backup.vaults.manifest import CaptureRequest, image_name
-from rewinddb.backup.vaults.plan import IdleMark
-from rewinddb.backup.vaults.retention import DAY_MS, RetentionPolicy, StillRequired
-from rewinddb.backup.vaults.sealing import Keyring, new_key
-from rewinddb.backup.vaults.vault import VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import list_contents, mark_name
-from rewinddb.backup.vaults.writable import WritableVault
-from rewinddb.backup.vaults.writers import JobLease, OfflineTool, ServerJob
+from rewinddb.backup.vaults.archiving.lease import LeaseHeld
+from rewinddb.backup.vaults.archiving.lease_tokens import RENEW_INTERVAL_S, LeaseToken
+from rewinddb.backup.vaults.archiving.writers import JobLease, OfflineTool, ServerJob
+from rewinddb.backup.vaults.format.access import VaultAccess, VaultMissing, VaultRef
+from rewinddb.backup.vaults.format.manifest import CaptureRequest, image_name
+from rewinddb.backup.vaults.format.plan import IdleMark
+from rewinddb.backup.vaults.format.sealing import Keyring, new_key
+from rewinddb.backup.vaults.format.vault import VaultUnavailable
+from rewinddb.backup.vaults.format.vault_contents import list_contents, mark_name
+from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.lifecycle.holds import hold, release
+from rewinddb.backup.vaults.lifecycle.retention import DAY_MS, RetentionPolicy, StillRequired
 from rewinddb.model.erasure import Erasure, KeyDigests
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.server.jobs.pipe import NullPipe

@@ -8,7 +8,8 @@ from typing import Any
 
 from fsspec.implementations.memory import MemoryFileSystem
 
-from rewinddb.backup.vaults.manifest import (
+from rewinddb.backup.vaults.archiving.writers import OfflineTool
+from rewinddb.backup.vaults.format.manifest import (
     ArchivedSegment,
     ImageBlock,
     ImageManifest,
@@ -17,10 +18,9 @@ from rewinddb.backup.vaults.manifest import (
     encode,
     encode_segment,
 )
-from rewinddb.backup.vaults.sealing import content_hash
-from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.writable import WritableVault
-from rewinddb.backup.vaults.writers import OfflineTool
+from rewinddb.backup.vaults.format.sealing import content_hash
+from rewinddb.backup.vaults.format.vault import Vault
+from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.model.effect import encode as batch
 from rewinddb.model.packed_rows import encode_rows
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.cli.restore import restore_point_in_time
 from tests.backup.random_history import History, random_history
 from tests.backup.vault_kit import OfflineVault

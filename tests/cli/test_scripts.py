@@ -5,9 +5,9 @@ import pytest
 import rewinddb.reql.terms  # noqa: F401 (registers the terms)
 from rewinddb.cli.scripts.parser import is_incomplete
 from rewinddb.cli.scripts.terms import WRITES
-from rewinddb.reql.ids import Term
-from rewinddb.reql.registry import has_trait
-from rewinddb.reql.traits import ADMINISTERS, WRITES_ROWS
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.registry import has_trait
+from rewinddb.reql.syntax.traits import ADMINISTERS, WRITES_ROWS
 
 
 def test_every_term_that_changes_something_is_tracked():

@@ -154,7 +154,7 @@ def function_blob(directory):
 
     from rewinddb.model.rethinkdb import function_blob as blobs
     from rewinddb.model.rethinkdb.pretty_query import function_text
-    from rewinddb.reql.ids import Term
+    from rewinddb.reql.syntax.ids import Term
 
     def use(function):
         function.func_term()
@@ -216,10 +216,10 @@ def wal_segment(directory):
 
 @target
 def vault_objects(directory):
-    from rewinddb.backup.recovery.checkpoints import parse_checkpoint_name
-    from rewinddb.backup.vaults import manifest, sealing
-    from rewinddb.backup.vaults.lease_tokens import parse_token
-    from rewinddb.backup.vaults.vault import LABEL
+    from rewinddb.backup.recovery.reading.checkpoints import parse_checkpoint_name
+    from rewinddb.backup.vaults.archiving.lease_tokens import parse_token
+    from rewinddb.backup.vaults.format import manifest, sealing
+    from rewinddb.backup.vaults.format.vault import LABEL
 
     vault, keyring = OfflineVault(f"file://{directory}"), sealing.Keyring([bytes(32)])
     table = manifest.TableImage(1, "u", "d", "t", 1, 2, "", (manifest.ImageBlock("b", 1, 2, 3, "00"),))
@@ -302,9 +302,9 @@ def query(directory):
     from rethinkdb.ast import ReQLEncoder
 
     from rewinddb.proxy.query_analysis import accepts_outdated, is_emergency_repair, may_write, rewrite_for_any_member
-    from rewinddb.reql.compiler import Compiler
-    from rewinddb.reql.query_parser import START, parse_query
-    from rewinddb.reql.shapes import lift
+    from rewinddb.reql.compilation.compiler import Compiler
+    from rewinddb.reql.syntax.query_parser import START, parse_query
+    from rewinddb.reql.syntax.shapes import lift
 
     def compile_query(body):
         """Compiles but does not run it: what a query may compute is bounded by other limits."""
@@ -385,7 +385,7 @@ def cluster_messages(directory):
 
 @target
 def settings_files(directory):
-    from rewinddb.backup.vaults.sealing import read_key_file
+    from rewinddb.backup.vaults.format.sealing import read_key_file
     from rewinddb.cli.rethinkdb_options import read_conf
     from rewinddb.conf.settings import load
 
@@ -400,7 +400,7 @@ def settings_files(directory):
 
 @target
 def arguments(directory):
-    from rewinddb.backup.vaults.recovery_target import parse_recovery_target
+    from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
     from rewinddb.branches.prepare.statements import plan_steps, read_statements
     from rewinddb.migration.replication.worker.address import parse_address
     from rewinddb.migration.upstream.servers import parse_servers
@@ -460,8 +460,8 @@ def http_headers(directory):
 
 @target
 def http_responses(directory):
-    from rewinddb.reql.http_interface import HttpResponse
-    from rewinddb.reql.http_parsing import BadResponse, parse_body, parse_headers
+    from rewinddb.reql.terms.http_interface import HttpResponse
+    from rewinddb.reql.terms.http_parsing import BadResponse, parse_body, parse_headers
 
     def response(data):
         return HttpResponse(200, [("Link", data.decode("latin-1"))], data, "text/javascript", [])

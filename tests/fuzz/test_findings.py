@@ -9,9 +9,9 @@ from contextlib import contextmanager
 import msgspec
 import pytest
 
-from rewinddb.backup.vaults import manifest
-from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.vault import LABEL, DamagedLabel
+from rewinddb.backup.vaults.format import manifest
+from rewinddb.backup.vaults.format.vault import LABEL, DamagedLabel
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.conf.settings import load
 from rewinddb.dump.json_splitter import JsonRowSplitter
 from rewinddb.dump.tar_reader import TarReader
@@ -23,9 +23,9 @@ from rewinddb.model.rethinkdb.pretty_query import function_text
 from rewinddb.model.rethinkdb.protobuf_terms import read_term
 from rewinddb.model.rethinkdb.serialization import string_bytes
 from rewinddb.proxy.frames import error_frame
-from rewinddb.reql.http_interface import HttpResponse
-from rewinddb.reql.http_parsing import parse_headers
-from rewinddb.reql.ids import Term
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.terms.http_interface import HttpResponse
+from rewinddb.reql.terms.http_parsing import parse_headers
 from tests.backup.vault_kit import OfflineVault
 
 LONG = "x" * 5_000_000

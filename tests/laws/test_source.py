@@ -128,7 +128,7 @@ def test_term_properties_are_declared_as_traits():
             parts = node.keys if isinstance(node, ast.Dict) else getattr(node, "elts", [])
             named = [part for part in parts if part is not None and re.match(r"(int\()?Term\.[A-Z]", ast.unparse(part))]
             if len(named) > 3:
-                found.append(f"{location(path, node.lineno)} lists terms: make it a trait in reql/traits.py")
+                found.append(f"{location(path, node.lineno)} lists terms: make it a trait in reql/syntax/traits.py")
     assert_none(found)
 
 

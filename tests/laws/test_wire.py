@@ -25,7 +25,7 @@ from rewinddb.proxy.handshake import (
     HandshakeDone,
     HandshakeFailed,
 )
-from rewinddb.reql.responses import Response
+from rewinddb.reql.context.responses import Response
 from tests.example_counts import examples
 
 LOG_IN = struct.pack("<III", MAGIC_V0_4, 0, WIRE_JSON)

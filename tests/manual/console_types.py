@@ -4,10 +4,10 @@ import re
 
 from msgspec import UNSET, inspect
 
-from rewinddb.backup.recovery.activity import ActivityReport
-from rewinddb.backup.recovery.diff import DiffReport
-from rewinddb.backup.recovery.restore_jobs import DocumentHistory
-from rewinddb.backup.recovery.write_search import WritesReport
+from rewinddb.backup.recovery.queries.activity import ActivityReport
+from rewinddb.backup.recovery.queries.diff import DiffReport
+from rewinddb.backup.recovery.queries.restore_jobs import DocumentHistory
+from rewinddb.backup.recovery.queries.write_search import WritesReport
 from rewinddb.backup.service.documents import BackupJob, ScheduleDocument, TaskJob, VaultDocument
 from rewinddb.backup.service.erasure.request import ErasureJob
 from rewinddb.backup.service.restore.request import RestoreJob
@@ -21,10 +21,10 @@ from rewinddb.branches.table import BranchRow
 from rewinddb.migration.cutover.steps import CutoverJob
 from rewinddb.migration.replication.status import SourceStatus
 from rewinddb.proxy.http_session import SessionState
-from rewinddb.reql.planner.suggestion import IndexSuggestion
+from rewinddb.reql.context.index_suggestion import IndexSuggestion
+from rewinddb.reql.context.trace import ProfileTask
 from rewinddb.reql.terms.indexes import IndexStatusRow
 from rewinddb.reql.terms.types import TableInfoRow
-from rewinddb.reql.trace import ProfileTask
 from rewinddb.server.alerts.documents import AlertTarget, TargetStatus
 from rewinddb.server.cluster.invitations import InvitationRow
 from rewinddb.server.cluster.members_tables import MemberRow

@@ -18,7 +18,7 @@ from rethinkdb.ast import ReQLEncoder
 from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.reql.responses import ATOM, PARTIAL
+from rewinddb.reql.context.responses import ATOM, PARTIAL
 from tests.reql.conftest import SmallWorld
 
 ADDRESS = "127.0.0.1"

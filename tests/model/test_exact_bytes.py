@@ -8,7 +8,7 @@ import pytest
 from rewinddb.model.datum import dumps
 from rewinddb.model.effect import PUT_ROW, encode
 from rewinddb.model.exact_bytes import compact_copy
-from rewinddb.reql.row_writer import stored_text
+from rewinddb.reql.tables.row_writer import stored_text
 
 HEAD_BYTES = 64  # of a bytes object, including allocator rounding
 SIZES = [1, 50, 300, 500, 700, 3000, 10_000]

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from rewinddb.backup.images.blocks import BlockContent
-from rewinddb.backup.vaults.manifest import ImageBlock, decode
+from rewinddb.backup.vaults.format.manifest import ImageBlock, decode
 from rewinddb.consensus.link_protocol import LinkBroken
 from rewinddb.consensus.messages import BadMessage, Snapshot, decode_conf_change, decode_message
 from rewinddb.consensus.snapshot_transfer import decode_transfer_message

@@ -24,7 +24,7 @@ from tests.mutants.trials import Trials, trials
 
 TOP = Path(__file__).parents[2]
 KEPT = TOP / ".mutants"
-PERMISSIONS = ("proxy/auth.py", "proxy/handshake.py", "reql/permissions.py", "reql/terms/grant.py")
+PERMISSIONS = ("proxy/auth.py", "proxy/handshake.py", "reql/context/permissions.py", "reql/terms/grant.py")
 GROUPS = {"permissions": (*PERMISSIONS, "server/system_tables")}
 CRITICAL = ("wal", "consensus", "storage", "backup", "backup/service", "permissions")
 """Code in which a bug loses data or exposes it to the wrong user."""

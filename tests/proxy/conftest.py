@@ -19,7 +19,7 @@ from rewinddb.proxy.connection import Connection
 from rewinddb.proxy.delegated_login import NO_AUTH_SERVERS
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.listener import DriverListener
-from rewinddb.reql.responses import Response
+from rewinddb.reql.context.responses import Response
 
 MAKE_ARRAY, ERROR, SYNC, RANDOM, CHANGES, RANGE, WAIT = 2, 12, 138, 151, 152, 173, 177
 

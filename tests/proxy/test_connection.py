@@ -19,7 +19,7 @@ from rewinddb.proxy.handshake import MAGIC_V0_3, MAGIC_V0_4, MAGIC_V1_0, WIRE_JS
 from rewinddb.proxy.query_log import QueryLog
 from rewinddb.proxy.scan_throttle import LONG_READ_RESPONSES, PAUSE_S
 from rewinddb.proxy.user_connections import no_limits
-from rewinddb.reql.responses import DeferredResponse, Response
+from rewinddb.reql.context.responses import DeferredResponse, Response
 from tests.user_documents import new_user
 
 LOG_IN = struct.pack("<III", MAGIC_V0_4, 0, WIRE_JSON)

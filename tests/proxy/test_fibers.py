@@ -23,7 +23,7 @@ from rewinddb.model.errors import (
     SyncFailed,
 )
 from rewinddb.proxy.fibers import OVERRUN_SLICES, SLICE_S, FiberPool
-from rewinddb.reql.responses import DeferredResponse, Interrupted, QueryAborted, Response, WaitTimeout
+from rewinddb.reql.context.responses import DeferredResponse, Interrupted, QueryAborted, Response, WaitTimeout
 
 
 class Item:

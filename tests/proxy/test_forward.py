@@ -21,7 +21,7 @@ from rewinddb.model.errors import (
 from rewinddb.model.users import USERS, Login, User
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, LIST_OPEN_EVERY_TICKS, Forwarder
-from rewinddb.reql.responses import ATOM, PARTIAL, SEQUENCE, DeferredResponse, QueryContext, Response
+from rewinddb.reql.context.responses import ATOM, PARTIAL, SEQUENCE, DeferredResponse, QueryContext, Response
 from tests.user_documents import new_user
 
 READ = b'[1,[15,["t"]],{}]'

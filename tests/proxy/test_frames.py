@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from rewinddb.model.errors import ReqlClientError, ReqlNonExistenceError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.proxy import frames
-from rewinddb.reql.query_parser import UNPARSEABLE
-from rewinddb.reql.responses import ARRAY, Response
+from rewinddb.reql.context.responses import ARRAY, Response
+from rewinddb.reql.syntax.query_parser import UNPARSEABLE
 
 TOKENS = st.integers(-(2**63), 2**63 - 1)
 BODIES = st.one_of(st.binary(max_size=60), st.integers(4000, 70_000).map(lambda size: b"x" * size))

@@ -14,7 +14,7 @@ from rewinddb.model import order
 from rewinddb.model.errors import ReqlError, ReqlOpIndeterminateError, ReqlResourceLimitError
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.query_guard import CHECK_INTERVAL_S, MAX_STEP_S, MIN_VICTIM_BYTES, QueryGuard
-from rewinddb.reql import evaluator
+from rewinddb.reql.execution import evaluator
 
 
 class Memory:

@@ -15,7 +15,7 @@ from rewinddb.proxy.scan_throttle import (
     ScanThrottle,
     ThrottledCursor,
 )
-from rewinddb.reql.responses import Response
+from rewinddb.reql.context.responses import Response
 
 ROW = b"x" * 1024
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from rewinddb.model.errors import ReqlUserError
 from rewinddb.proxy.session import KILLED, Close, Disconnect, Interrupt, Query, Session, Start
-from rewinddb.reql.responses import Interrupted, QueryContext, Response
+from rewinddb.reql.context.responses import Interrupted, QueryContext, Response
 from tests.example_counts import examples
 
 ATOM = Response("atom", [b"1"])

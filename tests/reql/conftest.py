@@ -21,12 +21,12 @@ from rethinkdb.ast import ReQLEncoder, RqlQuery
 from rewinddb.model.effect import Kind, encode
 from rewinddb.model.errors import ReqlError, ReqlNonExistenceError, ReqlOpFailedError
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.reql.disk import NO_DISK
-from rewinddb.reql.evaluator import ReqlEvaluator
-from rewinddb.reql.index_functions import index_function
-from rewinddb.reql.permissions import PermissionsCache
-from rewinddb.reql.query_stats import QueryStats
-from rewinddb.reql.responses import ATOM, PARTIAL, QueryContext, Response
+from rewinddb.reql.compilation.index_functions import index_function
+from rewinddb.reql.context.disk import NO_DISK
+from rewinddb.reql.context.permissions import PermissionsCache
+from rewinddb.reql.context.query_stats import QueryStats
+from rewinddb.reql.context.responses import ATOM, PARTIAL, QueryContext, Response
+from rewinddb.reql.execution.evaluator import ReqlEvaluator
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.data.views import Views, views_table
 from rewinddb.server.monitoring.rates import TrafficTotals

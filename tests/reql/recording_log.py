@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from rewinddb.model.effect import decode_stored
-from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.storage.machine import Machine
 from tests.memory_engine import MemoryEngine
 from tests.reql.conftest import InstantLog

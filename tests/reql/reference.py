@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from rewinddb.model import order
-from rewinddb.reql.ids import Term
+from rewinddb.reql.syntax.ids import Term
 
 
 class NonExistenceError(Exception):

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError, RewindError
-from rewinddb.reql.responses import ATOM, DeferredResponse, Response
+from rewinddb.reql.context.responses import ATOM, DeferredResponse, Response
 from tests import commit_kit
 from tests.sim.linearizability import Act, Operation, Value
 from tests.sim.server import SimServer

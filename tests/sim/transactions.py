@@ -23,10 +23,10 @@ from rethinkdb.ast import ReQLEncoder
 from rewinddb.model.effect import PUT_ROW, Kind, decode
 from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError, ReqlResourceLimitError, ReqlUserError
 from rewinddb.model.keys import key_from_bytes
-from rewinddb.reql.evaluator import ReqlEvaluator
-from rewinddb.reql.ids import Term
-from rewinddb.reql.index_functions import index_function
-from rewinddb.reql.responses import QueryContext
+from rewinddb.reql.compilation.index_functions import index_function
+from rewinddb.reql.context.responses import QueryContext
+from rewinddb.reql.execution.evaluator import ReqlEvaluator
+from rewinddb.reql.syntax.ids import Term
 from tests.reql.conftest import SmallWorld
 from tests.sim.clients import SET_UP, TIMEOUT_S
 from tests.sim.server import SimServer

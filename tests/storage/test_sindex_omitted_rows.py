@@ -10,7 +10,7 @@ from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.index_function import OMITTED_END, OMITTED_MISSING, OMITTED_NULL, OMITTED_OTHER
 from rewinddb.model.keys import key_from_bytes, primary_key_bytes
-from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.storage import rocks
 from rewinddb.storage.engine import scan
 from rewinddb.storage.layout import omitted_key, prefix_end, sindex_prefix

@@ -21,7 +21,7 @@ from operator import attrgetter, itemgetter
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from rewinddb.backup.recovery.checkpoints import (
+from rewinddb.backup.recovery.reading.checkpoints import (
     CHECKPOINTS_DIR,
     RETAINED_LOG_DIR,
     Checkpoint,

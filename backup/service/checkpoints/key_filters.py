@@ -8,9 +8,9 @@ from typing import Final, NamedTuple
 
 from twisted.python.failure import Failure
 
-from rewinddb.backup.recovery.checkpoints import FILTERS_DIR
-from rewinddb.backup.recovery.local_filters import ENTRY_COST_BYTES, READ_BYTES, RUN_BYTES, LocalFilters
-from rewinddb.backup.recovery.local_log import LocalLogInfo
+from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR
+from rewinddb.backup.recovery.reading.local_filters import ENTRY_COST_BYTES, READ_BYTES, RUN_BYTES, LocalFilters
+from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
 from rewinddb.server.jobs.launcher import WorkerLauncher
 from rewinddb.server.jobs.messages import SimpleRequest
 from rewinddb.server.jobs.pipe import SimplePipe

@@ -18,7 +18,7 @@ from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.internet.threads import deferToThread
 from twisted.python.failure import Failure
 
-from rewinddb.backup.recovery.checkpoints import EMPTY_STATE, Checkpoint
+from rewinddb.backup.recovery.reading.checkpoints import EMPTY_STATE, Checkpoint
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.policy import (
     MAX_INTERVAL_S,

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from itertools import accumulate
 from typing import Final, NamedTuple
 
-from rewinddb.backup.recovery.checkpoints import Checkpoint
+from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 
 MAX_INTERVAL_S: Final = 3600.0
 MIN_INTERVAL_S: Final = 20.0  # more frequent flushes would cost too much

@@ -1,4 +1,4 @@
-"""Erasure: deletes rows together with their past. `model/erasure` has the list, `recovery/erased_rows` applies it.
+"""Erasure: deletes rows together with their past. `model/erasure` has the list, `erased_rows` applies it.
 
 request         the table `erasures`
 runner          a job: erase, check, report and purge

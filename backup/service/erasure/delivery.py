@@ -12,8 +12,8 @@ from twisted.internet.defer import DeferredLock, ensureDeferred
 from rewinddb.backup.service.documents import VAULTS, VaultDocument
 from rewinddb.backup.service.erasure.vault_jobs import StoreErasures
 from rewinddb.backup.service.service import BackupService
-from rewinddb.backup.vaults.access import VaultRef
-from rewinddb.backup.vaults.writers import ServerJob
+from rewinddb.backup.vaults.archiving.writers import ServerJob
+from rewinddb.backup.vaults.format.access import VaultRef
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from twisted.internet.defer import DeferredLock
 
-from rewinddb.backup.recovery.history_source import HistorySource, SimpleHistoryRequest
+from rewinddb.backup.recovery.reading.history_source import HistorySource, SimpleHistoryRequest
 from rewinddb.backup.service.erasure.job_rows import scrub_jobs
 from rewinddb.backup.service.erasure.key_versions import CountVersions
 from rewinddb.backup.service.erasure.past_tables import FindTables, PastTables, UnreadHistory, derived_index

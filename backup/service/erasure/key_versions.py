@@ -7,13 +7,13 @@ from collections.abc import Iterator
 from hashlib import blake2b
 from itertools import chain
 
-from rewinddb.backup.recovery.history import HistorySpan
-from rewinddb.backup.recovery.history_source import SimpleHistoryRequest
-from rewinddb.backup.recovery.image_rows import ImageRows
-from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.query_scan import PROGRESS_EVERY
-from rewinddb.backup.vaults.manifest import ImageManifest
-from rewinddb.backup.vaults.row_filter import rows_of
+from rewinddb.backup.recovery.reading.history import HistorySpan
+from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
+from rewinddb.backup.recovery.reading.image_rows import ImageRows
+from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
+from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY
+from rewinddb.backup.vaults.format.manifest import ImageManifest
+from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.model.effect import payload_row_changes
 from rewinddb.server.jobs.pipe import SimplePipe
 

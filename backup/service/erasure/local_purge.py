@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from rewinddb.backup.recovery.checkpoints import CHECKPOINTS_DIR, FILTERS_DIR
+from rewinddb.backup.recovery.reading.checkpoints import CHECKPOINTS_DIR, FILTERS_DIR
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.service.service import BackupService

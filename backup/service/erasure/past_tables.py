@@ -14,16 +14,16 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct
 
-from rewinddb.backup.recovery.history import HistorySpan
-from rewinddb.backup.recovery.history_source import SimpleHistoryRequest
-from rewinddb.backup.recovery.image_rows import image_catalog
-from rewinddb.backup.recovery.log_entries import LogEntry
-from rewinddb.backup.recovery.query_scan import PROGRESS_EVERY, table_name
+from rewinddb.backup.recovery.reading.history import HistorySpan
+from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
+from rewinddb.backup.recovery.reading.image_rows import image_catalog
+from rewinddb.backup.recovery.reading.log_entries import LogEntry
+from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY, table_name
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.service.restore.request import RESTORES, RestoreJob, find_table, rename_tables
 from rewinddb.backup.service.undo.request import UNDOS, UndoJob
-from rewinddb.backup.vaults.recovery_target import DecodedEntry, LogWalk
-from rewinddb.backup.vaults.row_filter import rows_of
+from rewinddb.backup.vaults.format.row_filter import rows_of
+from rewinddb.backup.vaults.planning.recovery_target import DecodedEntry, LogWalk
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.model.effect import Effect, has_row_effects

@@ -15,8 +15,8 @@ from rewinddb.backup.service.erasure.request import ErasureJob
 from rewinddb.backup.service.erasure.vault_jobs import PurgeVault
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.vault_tasks import mark_expired
-from rewinddb.backup.vaults.access import VaultRef
-from rewinddb.backup.vaults.writers import ServerJob
+from rewinddb.backup.vaults.archiving.writers import ServerJob
+from rewinddb.backup.vaults.format.access import VaultRef
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect

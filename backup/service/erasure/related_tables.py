@@ -15,7 +15,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.erasure import Erasure, KeyDigests, keyed_digest
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.lineage import Provenance, Source, TableRecord
-from rewinddb.reql.historical_permissions import DROPPED_GRANTS, latest_successor
+from rewinddb.reql.context.historical_permissions import DROPPED_GRANTS, latest_successor
 
 Carries = Callable[[Source], bool]
 """Returns whether the keys in question were copied from a source."""

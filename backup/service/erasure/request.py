@@ -14,7 +14,7 @@ from rewinddb.model.documents import Collection, Document
 from rewinddb.model.features import ERASURE
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import SYSTEM_DATABASE, parse_name
-from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import JobDocument, JobQueue
 from rewinddb.server.jobs.table import job_table

@@ -6,9 +6,9 @@ import time
 
 from rewinddb.backup.images.purge import purge_before
 from rewinddb.backup.vault_requests import WriteRequest
-from rewinddb.backup.vaults.access import claim_if_new
-from rewinddb.backup.vaults.erasure_list import add_erasures
-from rewinddb.backup.vaults.writers import writing_to
+from rewinddb.backup.vaults.archiving.writers import writing_to
+from rewinddb.backup.vaults.format.access import claim_if_new
+from rewinddb.backup.vaults.format.erasure_list import add_erasures
 from rewinddb.model.erasure import Erasure
 from rewinddb.server.jobs.pipe import SimplePipe
 

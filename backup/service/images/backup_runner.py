@@ -23,10 +23,10 @@ from rewinddb.backup.service.images.image_servers import (
 from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S, ServerData, image_outcome
 from rewinddb.backup.service.images.messages import ImageDestination, ImageOutcome, ImageSpec
 from rewinddb.backup.vault_requests import ConfirmImage
-from rewinddb.backup.vaults.access import VaultRef
-from rewinddb.backup.vaults.manifest import FULL, INCREMENTAL, image_name
-from rewinddb.backup.vaults.vault import Label
-from rewinddb.backup.vaults.writers import ServerJob
+from rewinddb.backup.vaults.archiving.writers import ServerJob
+from rewinddb.backup.vaults.format.access import VaultRef
+from rewinddb.backup.vaults.format.manifest import FULL, INCREMENTAL, image_name
+from rewinddb.backup.vaults.format.vault import Label
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure

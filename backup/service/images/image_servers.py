@@ -22,7 +22,7 @@ from rewinddb.backup.service.images.messages import (
     ImageRequest,
     ImageSpec,
 )
-from rewinddb.backup.vaults.vault import Label
+from rewinddb.backup.vaults.format.vault import Label
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.sleeper import Sleeper

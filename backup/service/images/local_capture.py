@@ -18,10 +18,10 @@ from rewinddb.backup.service.checkpoints.lifecycle import RetainedHistory
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.images.messages import ImageOutcome, ImageSpec
 from rewinddb.backup.vault_requests import CapturedImage, CaptureImage, IncrementalOptions, VaultOpened, WriteImage
-from rewinddb.backup.vaults.access import VaultRef, parse_access
-from rewinddb.backup.vaults.manifest import CaptureRequest
-from rewinddb.backup.vaults.vault import Label
-from rewinddb.backup.vaults.writers import ServerJob
+from rewinddb.backup.vaults.archiving.writers import ServerJob
+from rewinddb.backup.vaults.format.access import VaultRef, parse_access
+from rewinddb.backup.vaults.format.manifest import CaptureRequest
+from rewinddb.backup.vaults.format.vault import Label
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import Overloaded, RewindError

@@ -32,7 +32,7 @@ class ImageDestination(msgspec.Struct, array_like=True, frozen=True):
     is_known: bool
     label: dict[str, Any] | None = None
     lease_token: str = ""
-    """The leader's newest lease token (`backup.vaults.lease`)."""
+    """The leader's newest lease token (`backup.vaults.archiving.lease`)."""
 
 
 class ImageSpec(msgspec.Struct, array_like=True, frozen=True):

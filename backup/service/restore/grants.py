@@ -16,7 +16,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.users import HISTORY, USERS, User, UserGrants
-from rewinddb.reql.historical_permissions import (
+from rewinddb.reql.context.historical_permissions import (
     DROPPED_GRANTS,
     HistoricalTable,
     has_historical_permission,
@@ -25,7 +25,7 @@ from rewinddb.reql.historical_permissions import (
     restored_scope,
     successor_effect,
 )
-from rewinddb.reql.permissions import ADMIN, LOCAL
+from rewinddb.reql.context.permissions import ADMIN, LOCAL
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,21 +14,21 @@ from typing import Final, NamedTuple, TypeVar
 
 from twisted.internet.defer import Deferred
 
-from rewinddb.backup.recovery.checkpoints import CheckpointDeleted
-from rewinddb.backup.recovery.history_source import HistoryRequest, HistorySource, SimpleHistoryRequest
-from rewinddb.backup.recovery.local_log import LocalLogInfo, LogSegmentReleased
-from rewinddb.backup.recovery.restore_plan import VanishedImage
+from rewinddb.backup.recovery.reading.checkpoints import CheckpointDeleted
+from rewinddb.backup.recovery.reading.history_source import HistoryRequest, HistorySource, SimpleHistoryRequest
+from rewinddb.backup.recovery.reading.local_log import LocalLogInfo, LogSegmentReleased
+from rewinddb.backup.recovery.reading.restore_plan import VanishedImage
 from rewinddb.backup.service.archiver import OK, STARTING, Archiver, LogState
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, VaultDocument
 from rewinddb.backup.service.vault_probe import kill_if_vault_hangs
 from rewinddb.backup.vault_requests import ListVault
-from rewinddb.backup.vaults.access import VaultAccess, VaultRef
-from rewinddb.backup.vaults.inventory import VaultListing
-from rewinddb.backup.vaults.lineage import is_successor_location
-from rewinddb.backup.vaults.plan import LogEndsEarly, NoBaseImage
-from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.vault import NotInVault
+from rewinddb.backup.vaults.format.access import VaultAccess, VaultRef
+from rewinddb.backup.vaults.format.plan import LogEndsEarly, NoBaseImage
+from rewinddb.backup.vaults.format.vault import NotInVault
+from rewinddb.backup.vaults.planning.inventory import VaultListing
+from rewinddb.backup.vaults.planning.lineage import is_successor_location
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, parse_steps
 from rewinddb.model.documents import replace
 from rewinddb.model.erasure import ERASURE_LIST

@@ -15,8 +15,8 @@ from typing import Final
 
 from twisted.internet.defer import ensureDeferred
 
-from rewinddb.backup.recovery.entry_staging import StagedTable
-from rewinddb.backup.recovery.index_jobs import WriteIndexFiles
+from rewinddb.backup.recovery.restore.entry_staging import StagedTable
+from rewinddb.backup.recovery.restore.index_jobs import WriteIndexFiles
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.scratch_databases import scratch_databases

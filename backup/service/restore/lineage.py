@@ -8,7 +8,7 @@ from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, 
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect
 from rewinddb.model.lineage import Source, copy_effect
-from rewinddb.reql.historical_permissions import latest_successor
+from rewinddb.reql.context.historical_permissions import latest_successor
 
 
 def restored_table_effect(

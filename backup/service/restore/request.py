@@ -12,12 +12,12 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import UNSET, UnsetType
 
-from rewinddb.backup.recovery.definitions import check_definitions
-from rewinddb.backup.recovery.target_scan import PastTable
+from rewinddb.backup.recovery.reading.target_scan import PastTable
+from rewinddb.backup.recovery.restore.definitions import check_definitions
 from rewinddb.backup.service.documents import check_key_and_name, vault_names
-from rewinddb.backup.vaults.access import access_for_url, check_no_secrets, parse_access
-from rewinddb.backup.vaults.recovery_target import check_time_range, describe_target, parse_recovery_target
-from rewinddb.backup.vaults.replication_gaps import GapReport
+from rewinddb.backup.vaults.format.access import access_for_url, check_no_secrets, parse_access
+from rewinddb.backup.vaults.planning.recovery_target import check_time_range, describe_target, parse_recovery_target
+from rewinddb.backup.vaults.planning.replication_gaps import GapReport
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.datum_types import TIME
@@ -27,7 +27,7 @@ from rewinddb.model.formatting import format_time, plural
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.selection import NAME, SYSTEM_DATABASE, Renames, TableName, parse_name
 from rewinddb.model.suggestions import did_you_mean
-from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import JobDocument, JobQueue
 from rewinddb.server.jobs.table import job_table

@@ -19,10 +19,8 @@ from typing import Final, NamedTuple, TypeVar
 from msgspec import UNSET
 from twisted.python.failure import Failure
 
-from rewinddb.backup.recovery.diff import DiffPage, TableReport
-from rewinddb.backup.recovery.entry_staging import StagedTable
-from rewinddb.backup.recovery.history_source import HistorySource
-from rewinddb.backup.recovery.restore_jobs import (
+from rewinddb.backup.recovery.queries.diff import DiffPage, TableReport
+from rewinddb.backup.recovery.queries.restore_jobs import (
     DiffTargets,
     EntriesStaged,
     PastDocument,
@@ -31,6 +29,8 @@ from rewinddb.backup.recovery.restore_jobs import (
     TablesFound,
     TablesRead,
 )
+from rewinddb.backup.recovery.reading.history_source import HistorySource
+from rewinddb.backup.recovery.restore.entry_staging import StagedTable
 from rewinddb.backup.service.restore import index_builds
 from rewinddb.backup.service.restore.request import (
     RestoreJob,
@@ -48,8 +48,8 @@ from rewinddb.backup.service.restore.writing import (
     put_documents,
     require_features,
 )
-from rewinddb.backup.vaults.access import parse_access
-from rewinddb.backup.vaults.plan import LATEST
+from rewinddb.backup.vaults.format.access import parse_access
+from rewinddb.backup.vaults.format.plan import LATEST
 from rewinddb.model.catalog import Catalog, Database
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
@@ -58,7 +58,7 @@ from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.scratch_databases import scratch_databases
-from rewinddb.reql.env import RowReader
+from rewinddb.reql.context.env import RowReader
 from rewinddb.server.jobs.documents import LogEvent, SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Event, Progress

@@ -5,8 +5,8 @@
     result   the worker's final result
 
 Chunks are consumed in order, and a worker's error is raised after them, so the fiber always ends. The worker sends each
-chunk compressed and uncompressed (`recovery/chunk_transfer`). The two are not compared, since the worker is this
-server's own code.
+chunk compressed and uncompressed (`recovery/restore/chunk_transfer`). The two are not compared, since the worker is
+this server's own code.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from typing import Any, Final, Generic, TypeVar
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from rewinddb.backup.recovery.chunk_transfer import ChunkReady, ChunksTaken, chunk_file
-from rewinddb.backup.recovery.history_source import HistoryRequest
+from rewinddb.backup.recovery.reading.history_source import HistoryRequest
+from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, ChunksTaken, chunk_file
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.writing import PipelinedData, ReceivedChunk
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.packed_rows import decode_rows
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.reql.responses import DoneCallback, Fibers
+from rewinddb.reql.context.responses import DoneCallback, Fibers
 from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher, kill_stalled
 from rewinddb.server.jobs.messages import Event, Progress, ResultT
 from rewinddb.server.jobs.queue import Job

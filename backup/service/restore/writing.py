@@ -29,11 +29,11 @@ from rewinddb.model.features import ROW_EXPIRY
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.model.table_definition import TableDefinition, expiring_notice, lifted_notice, paused_notice
-from rewinddb.reql.env import Data
-from rewinddb.reql.historical_permissions import HistoricalTable
-from rewinddb.reql.responses import Fibers
-from rewinddb.reql.row_check import ConstraintViolation, shown_key
-from rewinddb.reql.waiting import pause
+from rewinddb.reql.context.env import Data
+from rewinddb.reql.context.historical_permissions import HistoricalTable
+from rewinddb.reql.context.responses import Fibers
+from rewinddb.reql.context.row_check import ConstraintViolation, shown_key
+from rewinddb.reql.context.waiting import pause
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.commit import GatedBatch, PreviewBatch
 from rewinddb.server.data.transactions import Transactions

@@ -28,14 +28,14 @@ from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import target_text
 from rewinddb.backup.service.time_travel.rebuild_jobs import PastCatalog, PastStorage, ReadCatalog, RebuildTable
 from rewinddb.backup.service.time_travel.rows import PointInTimeRows, SharedResult, open_storage
-from rewinddb.backup.vaults.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import BadSetting, ReqlOpFailedError, ReqlResourceLimitError, RewindError
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.user_slots import UserSlots
-from rewinddb.reql.env import Env
-from rewinddb.reql.responses import Fibers
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.responses import Fibers
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.views import ViewData
 from rewinddb.server.system_tables import Row, SystemTable

@@ -9,11 +9,11 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.index_build import build_indexes
-from rewinddb.backup.recovery.rebuild import RebuildResult, TableSubset, rebuild, replay_more_tables
-from rewinddb.backup.recovery.sources import RestoreSource
+from rewinddb.backup.recovery.reading.sources import RestoreSource
+from rewinddb.backup.recovery.restore.index_build import build_indexes
+from rewinddb.backup.recovery.restore.rebuild import RebuildResult, TableSubset, rebuild, replay_more_tables
 from rewinddb.model.catalog import Table
-from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.compilation.index_functions import index_function
 
 
 def rebuild_with_indexes(

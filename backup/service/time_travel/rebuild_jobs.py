@@ -15,21 +15,21 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.checkpoints import Checkpoint
-from rewinddb.backup.recovery.gap_report import format_gap, resolve_target_time
-from rewinddb.backup.recovery.history_source import SimpleHistoryRequest
-from rewinddb.backup.recovery.image_rows import link_storage
-from rewinddb.backup.recovery.rebuild import TableSubset, rebuild, replay_more_tables
-from rewinddb.backup.recovery.restore_plan import suggesting_workarounds
-from rewinddb.backup.recovery.sources import RestoreSource
-from rewinddb.backup.recovery.target_scan import (
+from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
+from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
+from rewinddb.backup.recovery.reading.image_rows import link_storage
+from rewinddb.backup.recovery.reading.restore_plan import suggesting_workarounds
+from rewinddb.backup.recovery.reading.sources import RestoreSource
+from rewinddb.backup.recovery.reading.target_scan import (
     NotFoundAtTarget,
     TargetScan,
     narrow_plan,
     scan_to_target,
     select_tables,
 )
-from rewinddb.backup.vaults.replication_gaps import ReplicationGap
+from rewinddb.backup.recovery.restore.gap_report import format_gap, resolve_target_time
+from rewinddb.backup.recovery.restore.rebuild import TableSubset, rebuild, replay_more_tables
+from rewinddb.backup.vaults.planning.replication_gaps import ReplicationGap
 from rewinddb.model.catalog import Table
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import AlterTable, CreateDatabase, CreateTable, TableEffect, named

@@ -15,7 +15,7 @@ from twisted.python.failure import Failure
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
-from rewinddb.reql.responses import Fibers
+from rewinddb.reql.context.responses import Fibers
 from rewinddb.storage.engine import scan
 from rewinddb.storage.layout import COUNTS_HIGH, COUNTS_LOW, id_in_key
 from rewinddb.storage.rocks import RocksReader

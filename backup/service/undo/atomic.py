@@ -10,8 +10,8 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
-from rewinddb.backup.recovery.row_histories import decode_history
-from rewinddb.backup.recovery.undo_targets import TooLarge, too_large_for_one_entry
+from rewinddb.backup.recovery.queries.row_histories import decode_history
+from rewinddb.backup.recovery.queries.undo_targets import TooLarge, too_large_for_one_entry
 from rewinddb.backup.service.restore.writing import POLL_S, ReceivedChunk
 from rewinddb.backup.service.undo.totals import violation_sample
 from rewinddb.backup.service.undo.writing import RowUndo, UndoBatch, UndoneTable
@@ -22,8 +22,8 @@ from rewinddb.model.errors import Overloaded, ReqlResourceLimitError
 from rewinddb.model.origin import QueryId
 from rewinddb.model.undo_rules import RowHistory, UndoResult
 from rewinddb.model.undo_units import undo_units, units_of
-from rewinddb.reql.env import Data
-from rewinddb.reql.waiting import pause
+from rewinddb.reql.context.env import Data
+from rewinddb.reql.context.waiting import pause
 from rewinddb.server.data.commit import PreviewBatch
 
 HISTORY_FACTOR: Final = 4  # a history holds a row before the query, after it and now, and what others changed

@@ -19,7 +19,7 @@ from rewinddb.backup.service.undo.request import UNDOS, FieldSample
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.users import HISTORY
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
 from rewinddb.server.system_tables import Row, SystemTable
 
 KEEP_S: Final = 3600.0

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Final
 from uuid import uuid4
 
-from rewinddb.backup.recovery.undo_targets import WrittenTable
+from rewinddb.backup.recovery.queries.undo_targets import WrittenTable
 from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings, grant_effects
 from rewinddb.backup.service.restore.request import find_table
 from rewinddb.backup.service.undo.request import check_table_permissions
@@ -21,8 +21,8 @@ from rewinddb.model.lineage import Source, copy_effect
 from rewinddb.model.selection import parse_name
 from rewinddb.model.table_definition import TableDefinition
 from rewinddb.model.users import current_grants
-from rewinddb.reql.historical_permissions import HistoricalTable
-from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.context.historical_permissions import HistoricalTable
+from rewinddb.reql.context.permissions import ADMIN
 
 REQUIRED_PERMISSIONS: Final = ("config", "read", "write")  # to create the table
 

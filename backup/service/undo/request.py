@@ -11,10 +11,10 @@ from typing import Any, Final
 
 from msgspec import UNSET, UnsetType
 
-from rewinddb.backup.recovery.undo_targets import UndoneQuery
+from rewinddb.backup.recovery.queries.undo_targets import UndoneQuery
 from rewinddb.backup.service.documents import check_key_and_name
 from rewinddb.backup.service.restore.request import find_table, parse_keys, values_of
-from rewinddb.backup.vaults.recovery_target import check_time_range, parse_recovery_target
+from rewinddb.backup.vaults.planning.recovery_target import check_time_range, parse_recovery_target
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.datum_types import TIME
@@ -25,8 +25,8 @@ from rewinddb.model.origin import QueryId
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName, parse_name
 from rewinddb.model.undo_rules import EVERYTHING
 from rewinddb.model.users import HISTORY, current_grants
-from rewinddb.reql.env import Env
-from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import ACTIVE, JobDocument, JobQueue
 from rewinddb.server.jobs.table import job_table

@@ -13,14 +13,14 @@ from typing import Any, Final
 
 from msgspec import UNSET
 
-from rewinddb.backup.recovery.diff import changed_fields
+from rewinddb.backup.recovery.queries.diff import changed_fields
 from rewinddb.backup.service.undo.request import FieldSample, UndoJob
 from rewinddb.model import datum as d
 from rewinddb.model.documents import replace
 from rewinddb.model.field_changes import MISSING
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.undo_rules import FieldConflict
-from rewinddb.reql.row_check import ConstraintViolation
+from rewinddb.reql.context.row_check import ConstraintViolation
 
 MAX_RETURNED: Final = 100  # values that a dry run lists; all are counted
 MAX_CONFLICTS: Final = 50  # conflicts listed; all are counted

@@ -1,6 +1,6 @@
 """Runs the jobs of the table `undos`.
 
-    request ──► a worker reads the rows' histories (recovery/row_histories) ──► writing merges and writes the rows
+    request ──► a worker reads the rows' histories (row_histories) ──► writing merges and writes the rows
 
 An undo can be interrupted anywhere. It then reads the log again and resumes after the last row that was written.
 """
@@ -16,9 +16,9 @@ from typing import Final
 
 from msgspec import UNSET
 
-from rewinddb.backup.recovery.history_source import HistorySource
-from rewinddb.backup.recovery.row_histories import ReadRowHistories
-from rewinddb.backup.recovery.undo_targets import TargetsFound, UndoFilter, WrittenTable
+from rewinddb.backup.recovery.queries.row_histories import ReadRowHistories
+from rewinddb.backup.recovery.queries.undo_targets import TargetsFound, UndoFilter, WrittenTable
+from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.service.restore.history_reader import POLL_S, NamedSource
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
 from rewinddb.backup.service.restore.writing import PipelinedData
@@ -38,7 +38,7 @@ from rewinddb.model.origin import EXPIRY_USER, QueryId, WritingQuery
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.table_definition import TableDefinition, expiring_notice, resume_hint
 from rewinddb.model.users import USERS
-from rewinddb.reql.permissions import ADMIN
+from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.jobs.documents import LogEvent, Timestamp
 from rewinddb.server.jobs.messages import Progress
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job

@@ -16,8 +16,8 @@ from typing import Final, NamedTuple
 
 from msgspec import UNSET
 
-from rewinddb.backup.recovery.row_histories import decode_history, encode_reverted
-from rewinddb.backup.recovery.undo_targets import WrittenTable
+from rewinddb.backup.recovery.queries.row_histories import decode_history, encode_reverted
+from rewinddb.backup.recovery.queries.undo_targets import WrittenTable
 from rewinddb.backup.service.restore.writing import POLL_S, PipelinedData, ReceivedChunk
 from rewinddb.backup.service.table_successors import name_of, successor_of
 from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites
@@ -33,11 +33,11 @@ from rewinddb.model.lineage import Source
 from rewinddb.model.origin import QueryId, WritingQuery
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.model.undo_rules import EVERYTHING, Reverted, RowHistory, UndoResult, undo_row
-from rewinddb.reql.commit import RowBatch, TableDropped
-from rewinddb.reql.env import Data
-from rewinddb.reql.responses import Fibers
-from rewinddb.reql.row_check import ConstraintViolation
-from rewinddb.reql.waiting import pause
+from rewinddb.reql.context.commit import RowBatch, TableDropped
+from rewinddb.reql.context.env import Data
+from rewinddb.reql.context.responses import Fibers
+from rewinddb.reql.context.row_check import ConstraintViolation
+from rewinddb.reql.context.waiting import pause
 from rewinddb.server.data.commit import PreviewBatch
 from rewinddb.server.jobs.queue import Job
 

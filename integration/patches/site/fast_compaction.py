@@ -10,10 +10,13 @@ from pathlib import Path
 
 CONSTANTS = {
     "rewinddb.backup.service.archiver": {"RESTART_DELAY_S": 0.5},
-    "rewinddb.backup.vaults.compaction": {"REMOVAL_DELAY_S": 2.0},
-    "rewinddb.backup.vaults.compaction_plan": {"MIN_MERGE_SEGMENTS": 3},
-    "rewinddb.backup.vaults.maintenance": {"ROUND_INTERVAL_S": 0.5},
-    "rewinddb.backup.vaults.segment_listing": {"REFRESH_INTERVAL_S": 0.0, "UNRANGED_INTERVAL_PER_SEGMENT_S": 0.0},
+    "rewinddb.backup.vaults.archiving.compaction": {"REMOVAL_DELAY_S": 2.0},
+    "rewinddb.backup.vaults.archiving.compaction_plan": {"MIN_MERGE_SEGMENTS": 3},
+    "rewinddb.backup.vaults.archiving.maintenance": {"ROUND_INTERVAL_S": 0.5},
+    "rewinddb.backup.vaults.archiving.segment_listing": {
+        "REFRESH_INTERVAL_S": 0.0,
+        "UNRANGED_INTERVAL_PER_SEGMENT_S": 0.0,
+    },
 }
 
 

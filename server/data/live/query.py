@@ -8,10 +8,10 @@ from math import inf
 from typing import Final
 
 from rewinddb.model.errors import ReqlResourceLimitError
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.responses import Fibers
 from rewinddb.reql.feeds.channel import FeedChannel
 from rewinddb.reql.feeds.live import LiveResult
-from rewinddb.reql.responses import Fibers
 from rewinddb.reql.terms.live import LiveRead
 from rewinddb.server.data.live.dependencies import Dependency
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError
 from rewinddb.model.key_splits import Range
-from rewinddb.reql.responses import QueryAborted
+from rewinddb.reql.context.responses import QueryAborted
 from rewinddb.server.data.attempt import END
 from rewinddb.server.data.live.dependencies import Dependency, Whole
 from rewinddb.server.data.overlay import PRIMARY

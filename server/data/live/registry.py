@@ -16,14 +16,14 @@ from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.proxy.fibers import FiberPool, Timers
-from rewinddb.reql.env import Env
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import affects_permissions
+from rewinddb.reql.context.responses import DoneCallback, Interrupted
 from rewinddb.reql.feeds.channel import Subscription
 from rewinddb.reql.feeds.hub import UNAVAILABLE, FeedHub
 from rewinddb.reql.feeds.live import LiveFeed, LiveResult
 from rewinddb.reql.feeds.shared_change import RowChange
 from rewinddb.reql.feeds.streams import FeedOptions
-from rewinddb.reql.permissions import affects_permissions
-from rewinddb.reql.responses import DoneCallback, Interrupted
 from rewinddb.reql.terms.live import LiveRead
 from rewinddb.server.data.live.dependencies import Dependency, TableDependencies
 from rewinddb.server.data.live.query import LiveLimits, LiveMemory, LiveQuery, QueryKey

@@ -10,12 +10,12 @@ from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.errors import ReqlResourceLimitError
 from rewinddb.model.users import USERS
 from rewinddb.proxy.fibers import SLICE_S, FiberPool
-from rewinddb.reql.env import Data
+from rewinddb.reql.context.env import Data
+from rewinddb.reql.context.query_stats import Call
+from rewinddb.reql.context.responses import DoneCallback, Interrupted, QueryAborted
 from rewinddb.reql.feeds.shared_change import RowChange
-from rewinddb.reql.query_stats import Call
-from rewinddb.reql.responses import DoneCallback, Interrupted, QueryAborted
-from rewinddb.reql.stored_tables import StoredTable
-from rewinddb.reql.values import Table
+from rewinddb.reql.runtime.values import Table
+from rewinddb.reql.tables.stored_tables import StoredTable
 from rewinddb.server.data.live.dependencies import Dependency
 from rewinddb.server.data.live.query import LiveLimits, LiveQuery
 from rewinddb.server.data.live.recording import RecordingData

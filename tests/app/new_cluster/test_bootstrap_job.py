@@ -9,10 +9,10 @@ from rethinkdb import r
 
 from rewinddb.app.new_cluster.bootstrap_job import restore_newest
 from rewinddb.backup.service.documents import VAULTS
-from rewinddb.backup.vaults.access import access_for_url
-from rewinddb.backup.vaults.lineage import cluster_location
-from rewinddb.backup.vaults.sealing import UnknownKey
-from rewinddb.backup.vaults.vault import VaultUnavailable
+from rewinddb.backup.vaults.format.access import access_for_url
+from rewinddb.backup.vaults.format.sealing import UnknownKey
+from rewinddb.backup.vaults.format.vault import VaultUnavailable
+from rewinddb.backup.vaults.planning.lineage import cluster_location
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.effect import decode
 from rewinddb.model.errors import RewindError

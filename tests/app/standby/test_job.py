@@ -16,13 +16,13 @@ from rewinddb.backup.images import index_entries
 from rewinddb.backup.images.expire import expire
 from rewinddb.backup.images.purge import purge_before
 from rewinddb.backup.service.erasure.member import PURGE_KEY, PURGES
-from rewinddb.backup.vaults.lineage import cluster_location
-from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment, merged_name
-from rewinddb.backup.vaults.plan import IdleMark
-from rewinddb.backup.vaults.retention import RetentionPolicy
-from rewinddb.backup.vaults.vault import VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import list_segments, mark_name
-from rewinddb.backup.vaults.writable import WritableVault
+from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment, merged_name
+from rewinddb.backup.vaults.format.plan import IdleMark
+from rewinddb.backup.vaults.format.vault import VaultUnavailable
+from rewinddb.backup.vaults.format.vault_contents import list_segments, mark_name
+from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
+from rewinddb.backup.vaults.planning.lineage import cluster_location
 from rewinddb.conf.settings import Bootstrap
 from rewinddb.model.documents import put_effect
 from rewinddb.model.effect import encode

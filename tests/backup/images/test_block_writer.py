@@ -17,11 +17,11 @@ from rewinddb.backup.images.blocks import read_block
 from rewinddb.backup.images.capture import capture
 from rewinddb.backup.images.capture_tables import RangeResult
 from rewinddb.backup.images.key_ranges import KeyRange
-from rewinddb.backup.recovery.verify import FILES, verify
-from rewinddb.backup.vaults.manifest import CaptureRequest, ImageManifest, TableImage
-from rewinddb.backup.vaults.sealing import Keyring, content_hash, new_key
-from rewinddb.backup.vaults.vault import VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.backup.recovery.checks.verify import FILES, verify
+from rewinddb.backup.vaults.format.manifest import CaptureRequest, ImageManifest, TableImage
+from rewinddb.backup.vaults.format.sealing import Keyring, content_hash, new_key
+from rewinddb.backup.vaults.format.vault import VaultUnavailable
+from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.packed_rows import encode_rows

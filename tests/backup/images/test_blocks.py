@@ -7,8 +7,8 @@ import pytest
 import zstandard
 
 from rewinddb.backup.images.blocks import READ_AHEAD, read_ahead, read_block, read_content
-from rewinddb.backup.vaults.manifest import ImageBlock
-from rewinddb.backup.vaults.sealing import Keyring, new_key
+from rewinddb.backup.vaults.format.manifest import ImageBlock
+from rewinddb.backup.vaults.format.sealing import Keyring, new_key
 from rewinddb.model.errors import UnfitArchive
 from tests.backup.vault_kit import new_vault, put_block
 

@@ -10,8 +10,8 @@ import pytest
 from rewinddb.backup.images.block_writer import StoredBlock
 from rewinddb.backup.images.capture import capture, excluded_tables, selected_catalog, selected_tables
 from rewinddb.backup.images.capture_tables import _table_image
-from rewinddb.backup.recovery.rebuild import rebuild
-from rewinddb.backup.vaults.manifest import (
+from rewinddb.backup.recovery.restore.rebuild import rebuild
+from rewinddb.backup.vaults.format.manifest import (
     ArchivedSegment,
     CaptureRequest,
     ImageBlock,
@@ -19,10 +19,10 @@ from rewinddb.backup.vaults.manifest import (
     SliceName,
     encode_segment,
 )
-from rewinddb.backup.vaults.plan import IdleMark, LogEndsEarly, LogGap, NoBaseImage, StopPoint, plan_restore
-from rewinddb.backup.vaults.sealing import Keyring, new_key
-from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.backup.vaults.format.plan import IdleMark, LogEndsEarly, LogGap, NoBaseImage, StopPoint, plan_restore
+from rewinddb.backup.vaults.format.sealing import Keyring, new_key
+from rewinddb.backup.vaults.format.vault import Vault
+from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind, encode
 from rewinddb.model.errors import UnfitArchive

@@ -12,21 +12,26 @@ import pytest
 from rewinddb.backup.images.consolidation import consolidate
 from rewinddb.backup.images.expire import expire
 from rewinddb.backup.images.named_deletion import delete_images
-from rewinddb.backup.recovery.drill import drill
-from rewinddb.backup.recovery.rebuild import rebuild
-from rewinddb.backup.recovery.restore_plan import plan_from_vault, retry_with_older_image, suggesting_workarounds
-from rewinddb.backup.recovery.synthesis import synthesise
-from rewinddb.backup.recovery.verify import FILES, MANIFEST, ROWS, verify
-from rewinddb.backup.vaults import holds, vault_contents
-from rewinddb.backup.vaults.copying import copy_vault
-from rewinddb.backup.vaults.inventory import list_vault
-from rewinddb.backup.vaults.manifest import encode, image_name
-from rewinddb.backup.vaults.plan import IdleMark, StopPoint, plan_restore
-from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.restorable import NotRestorable
-from rewinddb.backup.vaults.retention import RetentionPolicy, StillRequired
-from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import finished_name, list_contents, manifest_name, mark_name
+from rewinddb.backup.recovery.backups.synthesis import synthesise
+from rewinddb.backup.recovery.checks.drill import drill
+from rewinddb.backup.recovery.checks.verify import FILES, MANIFEST, ROWS, verify
+from rewinddb.backup.recovery.reading.restore_plan import (
+    plan_from_vault,
+    retry_with_older_image,
+    suggesting_workarounds,
+)
+from rewinddb.backup.recovery.restore.rebuild import rebuild
+from rewinddb.backup.vaults.format import vault_contents
+from rewinddb.backup.vaults.format.manifest import encode, image_name
+from rewinddb.backup.vaults.format.plan import IdleMark, StopPoint, plan_restore
+from rewinddb.backup.vaults.format.vault import Vault
+from rewinddb.backup.vaults.format.vault_contents import finished_name, list_contents, manifest_name, mark_name
+from rewinddb.backup.vaults.lifecycle import holds
+from rewinddb.backup.vaults.lifecycle.copying import copy_vault
+from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy, StillRequired
+from rewinddb.backup.vaults.planning.inventory import list_vault
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.planning.restorable import NotRestorable
 from rewinddb.model.errors import UnfitArchive
 from tests.backup.chain_history import ChainHistory
 from tests.backup.faults import READS, Killed, make_faulty

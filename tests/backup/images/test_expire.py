@@ -13,11 +13,8 @@ from rewinddb.backup.images.capture import capture
 from rewinddb.backup.images.expire import ABANDONED_AFTER_MS, delete_image, expire
 from rewinddb.backup.images.integrity import clear_checks, find_damaged
 from rewinddb.backup.images.named_deletion import delete_images
-from rewinddb.backup.recovery.verify import verify
-from rewinddb.backup.vaults.copying import copy_vault
-from rewinddb.backup.vaults.history_choice import AmbiguousHistory
-from rewinddb.backup.vaults.holds import hold, release
-from rewinddb.backup.vaults.manifest import (
+from rewinddb.backup.recovery.checks.verify import verify
+from rewinddb.backup.vaults.format.manifest import (
     ArchivedSegment,
     CaptureRequest,
     ImageManifest,
@@ -25,8 +22,13 @@ from rewinddb.backup.vaults.manifest import (
     encode_segment,
     image_name,
 )
-from rewinddb.backup.vaults.plan import IdleMark, LogEndsEarly, LogGap, NoBaseImage, StopPoint, plan_restore
-from rewinddb.backup.vaults.retention import (
+from rewinddb.backup.vaults.format.plan import IdleMark, LogEndsEarly, LogGap, NoBaseImage, StopPoint, plan_restore
+from rewinddb.backup.vaults.format.sealing import Keyring, UnknownKey, new_key
+from rewinddb.backup.vaults.format.vault import VaultUnavailable
+from rewinddb.backup.vaults.format.vault_contents import list_contents, mark_name
+from rewinddb.backup.vaults.lifecycle.copying import copy_vault
+from rewinddb.backup.vaults.lifecycle.holds import hold, release
+from rewinddb.backup.vaults.lifecycle.retention import (
     DAY_MS,
     RetentionPolicy,
     StillRequired,
@@ -34,9 +36,7 @@ from rewinddb.backup.vaults.retention import (
     parse_policy,
     plan_expiry,
 )
-from rewinddb.backup.vaults.sealing import Keyring, UnknownKey, new_key
-from rewinddb.backup.vaults.vault import VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import list_contents, mark_name
+from rewinddb.backup.vaults.planning.history_choice import AmbiguousHistory
 from rewinddb.model.errors import BadSetting, UnfitArchive
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.faults import WRITES, Killed, at_operation, make_faulty

@@ -14,10 +14,10 @@ from rewinddb.backup.images import image_loading
 from rewinddb.backup.images.blocks import read_block
 from rewinddb.backup.images.image_loading import ImageLoader, max_worker_count, split_into_runs
 from rewinddb.backup.images.table_reader import TablePart
-from rewinddb.backup.recovery.image_rows import image_catalog
-from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
-from rewinddb.backup.vaults.sealing import Keyring, new_key
-from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.backup.recovery.reading.image_rows import image_catalog
+from rewinddb.backup.vaults.format.manifest import ImageBlock, TableImage
+from rewinddb.backup.vaults.format.sealing import Keyring, new_key
+from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.model.errors import Corrupt, UnfitArchive
 from rewinddb.server.jobs import process_pool
 from rewinddb.storage.bulk_load import BulkLoad, write_sorted

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from rewinddb.backup.images.purge import purge_before
-from rewinddb.backup.recovery.sources import vault_history
-from rewinddb.backup.vaults.holds import hold
-from rewinddb.backup.vaults.plan import StopPoint
-from rewinddb.backup.vaults.retention import StillRequired
-from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.backup.recovery.reading.sources import vault_history
+from rewinddb.backup.vaults.format.plan import StopPoint
+from rewinddb.backup.vaults.format.vault import Vault
+from rewinddb.backup.vaults.format.vault_contents import list_contents
+from rewinddb.backup.vaults.lifecycle.holds import hold
+from rewinddb.backup.vaults.lifecycle.retention import StillRequired
 from rewinddb.model.errors import UnfitArchive
 from tests.backup.random_history import History
 from tests.backup.vault_kit import OfflineVault, corrupt_object, no_progress

@@ -9,9 +9,9 @@ from itertools import pairwise
 import pytest
 
 from rewinddb.backup.images.table_reader import find_rows, read_contents, read_rows, split_table, whole_table
-from rewinddb.backup.vaults.manifest import DELETED, ImageBlock, TableImage
-from rewinddb.backup.vaults.sealing import content_hash
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.format.manifest import DELETED, ImageBlock, TableImage
+from rewinddb.backup.vaults.format.sealing import content_hash
+from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.packed_rows import encode_rows
 from tests.backup.vault_kit import OfflineVault, new_vault

@@ -11,10 +11,10 @@ from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS
 from rewinddb.backup.service.erasure.local_purge import PurgePorts
 from rewinddb.backup.service.erasure.service import ErasureService
 from rewinddb.backup.vault_requests import ExpireImages, VerifyVault
-from rewinddb.backup.vaults import compaction, compaction_plan
-from rewinddb.backup.vaults.access import VaultRef, access_for_url
-from rewinddb.backup.vaults.retention import RetentionPolicy
-from rewinddb.backup.vaults.writers import OfflineTool
+from rewinddb.backup.vaults.archiving import compaction, compaction_plan
+from rewinddb.backup.vaults.archiving.writers import OfflineTool
+from rewinddb.backup.vaults.format.access import VaultRef, access_for_url
+from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import RewindError
 from rewinddb.server.data.log_retention import LogRetention

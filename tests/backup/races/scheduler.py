@@ -20,10 +20,10 @@ from greenlet import getcurrent, greenlet
 from twisted.internet.defer import Deferred, execute
 
 from rewinddb.app.worker import JOBS
-from rewinddb.backup.recovery import verify
+from rewinddb.backup.recovery.checks import verify
 from rewinddb.backup.stores import factory
 from rewinddb.backup.stores.directory import DirectoryStore
-from rewinddb.backup.vaults import archive_job, maintenance, writers
+from rewinddb.backup.vaults.archiving import archive_job, maintenance, writers
 from rewinddb.storage.compactions import COMPACTIONS
 from tests.backup.service.fake_server import ThreadLauncher, ThreadWorker, WorkerKilled
 from tests.backup.vault_kit import InlineExecutor

@@ -11,11 +11,11 @@ from itertools import combinations_with_replacement
 import pytest
 from twisted.internet.defer import ensureDeferred
 
-from rewinddb.backup.recovery.rebuild import rebuild
-from rewinddb.backup.recovery.restore_plan import plan_from_vault
-from rewinddb.backup.recovery.verify import verify
+from rewinddb.backup.recovery.checks.verify import verify
+from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault
+from rewinddb.backup.recovery.restore.rebuild import rebuild
 from rewinddb.backup.service.documents import VAULTS
-from rewinddb.backup.vaults.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.model.errors import RewindError
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.races.racing_server import JOBS, READERS, RacingServer

@@ -6,7 +6,8 @@ import pytest
 
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.restore import history_reader
-from rewinddb.backup.vaults import lease_tokens, writable
+from rewinddb.backup.vaults.archiving import lease_tokens
+from rewinddb.backup.vaults.format import writable
 from rewinddb.model.errors import ReqlError, RewindError
 from tests.backup.races.test_job_races import race
 

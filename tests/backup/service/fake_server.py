@@ -29,7 +29,7 @@ from rewinddb.consensus.messages import ConfState, Entry, HardState
 from rewinddb.model.effect import Effect, encode
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.log_time import newest_timestamp_ms
 from rewinddb.server.jobs import pipe

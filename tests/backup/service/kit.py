@@ -8,7 +8,7 @@ from twisted.internet.task import Clock
 
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, VaultDocument
-from rewinddb.backup.vaults.inventory import ListedImage, VaultListing
+from rewinddb.backup.vaults.planning.inventory import ListedImage, VaultListing
 from rewinddb.model.documents import Collection, replace
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.launcher import WorkerFailed

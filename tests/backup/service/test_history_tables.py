@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 from rethinkdb import r
 
-from rewinddb.backup.recovery.activity import FindActivity
-from rewinddb.backup.recovery.diff import DiffPage
-from rewinddb.backup.recovery.restore_jobs import DiffTargets, FindVersions
+from rewinddb.backup.recovery.queries.activity import FindActivity
+from rewinddb.backup.recovery.queries.diff import DiffPage
+from rewinddb.backup.recovery.queries.restore_jobs import DiffTargets, FindVersions
 from rewinddb.backup.service import history_tables
 from rewinddb.model.errors import BadSetting, ReqlError, ReqlOpFailedError, ReqlPermissionError
 from tests.backup.service.fake_server import SYSTEM

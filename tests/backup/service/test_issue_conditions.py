@@ -8,8 +8,8 @@ from rewinddb.backup.service.archiver import ArchiveStatus
 from rewinddb.backup.service.documents import BACKUPS, SCHEDULES, TASKS, ScheduleDocument, new_task
 from rewinddb.backup.service.issues import BackupIssues
 from rewinddb.backup.service.vault_inventory import VaultInventory
-from rewinddb.backup.vaults.inventory import ListedLog, VaultListing
-from rewinddb.backup.vaults.plan import RestorableRange
+from rewinddb.backup.vaults.format.plan import RestorableRange
+from rewinddb.backup.vaults.planning.inventory import ListedLog, VaultListing
 from rewinddb.model.documents import replace
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import FAILED, QUEUED, RUNNING, SUCCESSFUL

@@ -8,7 +8,7 @@ from rethinkdb import r
 from rewinddb.backup.images.named_deletion import delete_images
 from rewinddb.backup.service.archiver import BROKEN
 from rewinddb.backup.service.documents import VAULTS
-from rewinddb.backup.vaults.retention import RetentionPolicy
+from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
 from tests.backup.service.fake_server import SYSTEM
 from tests.backup.vault_kit import OfflineVault
 

@@ -7,7 +7,7 @@ from twisted.internet.defer import ensureDeferred
 
 from rewinddb.backup.service import peer_log
 from rewinddb.backup.service.peers import LEASE_TOKEN_PREFIX
-from rewinddb.backup.vaults import archive_job
+from rewinddb.backup.vaults.archiving import archive_job
 from rewinddb.model.effect import Kind
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID, scratch_databases
 from tests.backup.service.fake_cluster import FakeCluster

@@ -8,7 +8,7 @@ from rewinddb.backup.service.recovery_window import (
     describe_window,
     recovery_window_issues,
 )
-from rewinddb.backup.vaults.inventory import SelectionWindow, VaultListing
+from rewinddb.backup.vaults.planning.inventory import SelectionWindow, VaultListing
 
 HOUR_MS, DAY_MS = 3_600_000, 86_400_000
 NOW_MS = 100 * DAY_MS

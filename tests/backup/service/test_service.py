@@ -12,8 +12,8 @@ from rewinddb.backup.service.service import LIST_RETRY_S
 from rewinddb.backup.service.summary import decode_summary, encode_summary
 from rewinddb.backup.service.vault_inventory import LIST_INTERVAL_S
 from rewinddb.backup.vault_requests import ArchiveError, ArchiveReady, DeletionReport
-from rewinddb.backup.vaults.inventory import ListedImage, ListedLog, VaultListing
-from rewinddb.backup.vaults.manifest import ImageSummary
+from rewinddb.backup.vaults.format.manifest import ImageSummary
+from rewinddb.backup.vaults.planning.inventory import ListedImage, ListedLog, VaultListing
 from rewinddb.conf.settings import Backup
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import Overloaded

@@ -7,7 +7,7 @@ import pytest
 from rethinkdb import r
 from twisted.internet.defer import Deferred
 
-from rewinddb.backup.vaults import archive_job
+from rewinddb.backup.vaults.archiving import archive_job
 from rewinddb.model.documents import put_effect
 from tests.backup.service.fake_server import SYSTEM
 from tests.backup.vault_kit import OfflineVault
@@ -85,7 +85,7 @@ def test_same_location_by_another_url_is_detected_by_its_label(world, monkeypatc
 
 @pytest.mark.slow
 def test_copy_without_its_label_is_a_separate_vault(world, monkeypatch):
-    monkeypatch.setattr("rewinddb.backup.vaults.lease.LEASE_TIMEOUT_S", 0.0)
+    monkeypatch.setattr("rewinddb.backup.vaults.archiving.lease.LEASE_TIMEOUT_S", 0.0)
     monkeypatch.setattr(archive_job, "POLL_INTERVAL_S", 0.0)
     world.add_vault()
     world.ask(r.table_create("t"))

@@ -17,9 +17,9 @@ from rewinddb.backup.vault_requests import (
     SyncVault,
     VerifySummary,
 )
-from rewinddb.backup.vaults.access import VaultMissing, VaultRef
-from rewinddb.backup.vaults.retention import RetentionPolicy
-from rewinddb.backup.vaults.writers import ServerJob
+from rewinddb.backup.vaults.archiving.writers import ServerJob
+from rewinddb.backup.vaults.format.access import VaultMissing, VaultRef
+from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
 from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.documents import Timestamp

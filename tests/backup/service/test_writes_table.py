@@ -7,7 +7,7 @@ from unittest.mock import ANY
 import pytest
 from rethinkdb import r
 
-from rewinddb.backup.recovery.write_search import WritesFilter
+from rewinddb.backup.recovery.queries.write_search import WritesFilter
 from rewinddb.backup.service.history_tables import parse_writes_key
 from rewinddb.model.errors import ReqlCompileError, ReqlError, ReqlOpFailedError
 from rewinddb.model.keys import primary_key_bytes

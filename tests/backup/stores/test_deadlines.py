@@ -6,7 +6,7 @@ import pytest
 from fsspec.asyn import AsyncFileSystem
 
 from rewinddb.backup.stores import deadlines
-from rewinddb.backup.vaults.vault import MAX_TIMEOUTS, VaultUnavailable
+from rewinddb.backup.vaults.format.vault import MAX_TIMEOUTS, VaultUnavailable
 from tests.backup.vault_kit import OfflineVault
 
 

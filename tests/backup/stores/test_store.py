@@ -22,8 +22,8 @@ from rewinddb.backup.stores import factory
 from rewinddb.backup.stores.directory import DirectoryStore
 from rewinddb.backup.stores.factory import open_store
 from rewinddb.backup.stores.fsspec_store import FsspecStore
-from rewinddb.backup.vaults.lease import LEASE_TIMEOUT_S
-from rewinddb.backup.vaults.vault import NotInVault, VaultUnavailable
+from rewinddb.backup.vaults.archiving.lease import LEASE_TIMEOUT_S
+from rewinddb.backup.vaults.format.vault import NotInVault, VaultUnavailable
 from rewinddb.model.errors import BadSetting, UnfitArchive
 from tests.backup.sftp_server import PASSWORD, SftpServer
 from tests.backup.vault_kit import OfflineVault

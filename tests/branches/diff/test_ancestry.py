@@ -1,6 +1,6 @@
 """Which log entries separate two branches."""
 
-from rewinddb.backup.recovery.checkpoints import Checkpoint
+from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.branches.diff.ancestry import Position, spans_between
 from rewinddb.branches.lineage import SERVER, new_lineage
 

@@ -12,7 +12,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.constraints import NO_CONSTRAINTS, Constraints, Expiry, Unique, constraints_of
 from rewinddb.model.effect import Kind
 from rewinddb.model.rethinkdb import function_blob
-from rewinddb.reql.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before functions are compiled)
+from rewinddb.reql.execution.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before functions are compiled)
 
 SHOP, TEST = "11111111-0000-4000-8000-000000000001", "11111111-0000-4000-8000-000000000002"
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from rewinddb.backup.vaults.replication_gaps import COPY_STATES, ReplicationGap, ReplicationGaps
+from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES, ReplicationGap, ReplicationGaps
 from rewinddb.migration.replication.documents import REPLICATED_TABLES, stop_replication_effects
 from rewinddb.migration.replication.replicated_table import ReplicatedTable
 from rewinddb.migration.replication.sync_states import HEARTBEAT_INTERVAL_MS, SyncStateRecorder

@@ -6,8 +6,8 @@ from functools import partial
 import pytest
 from rethinkdb import r
 
-from rewinddb.backup.recovery.restore_plan import plan_from_vault
-from rewinddb.backup.vaults.recovery_target import parse_recovery_target
+from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.dump.driver_client import MAX_ATTEMPTS, ConnectionParams, DriverSession
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.migration.restore_into import restore, target_tables

@@ -9,14 +9,14 @@ from rethinkdb import r
 
 from rewinddb.app import point_in_time_server
 from rewinddb.app.point_in_time_server import PointInTimeOptions, serve_point_in_time
-from rewinddb.backup.recovery.restore_plan import plan_from_vault
-from rewinddb.backup.recovery.target_scan import NotFoundAtTarget
-from rewinddb.backup.vaults.recovery_target import parse_recovery_target
+from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault
+from rewinddb.backup.recovery.reading.target_scan import NotFoundAtTarget
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.migration.restore_into.vault_tables import RebuiltRows, rebuilt_tables
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.row_digests import row_digest
 from rewinddb.model.selection import TableName
-from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine

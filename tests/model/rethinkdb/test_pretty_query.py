@@ -15,7 +15,7 @@ from rethinkdb.ast import Func, ReQLEncoder
 
 from rewinddb.model.rethinkdb.function_blob import FunctionBlob, field_function, from_func_term
 from rewinddb.model.rethinkdb.pretty_query import function_text, index_query, term_text, write_hook_query
-from rewinddb.reql.ids import Term
+from rewinddb.reql.syntax.ids import Term
 
 r = RethinkDB()
 

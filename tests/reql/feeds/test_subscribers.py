@@ -17,8 +17,8 @@ from rewinddb.proxy.clients import ClientLimits, Clients
 from rewinddb.proxy.connection import Connection
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.handshake import MAGIC_V0_4, WIRE_JSON
+from rewinddb.reql.context.responses import NEEDS_FIBER
 from rewinddb.reql.feeds.hub import FeedHub
-from rewinddb.reql.responses import NEEDS_FIBER
 from tests.call_tracing import profile
 from tests.reql.conftest import SmallWorld
 

@@ -9,7 +9,7 @@ from rethinkdb import r
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.proxy.query_log import QueryLog
-from rewinddb.reql.planner.suggestion import Bound, IndexSuggestion
+from rewinddb.reql.context.index_suggestion import Bound, IndexSuggestion
 from rewinddb.reql.planner.text_advice import suggest_index
 from tests.proxy.test_query_log import body_of
 from tests.reql.conftest import SmallWorld

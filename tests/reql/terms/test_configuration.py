@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from rethinkdb import r
 
-from rewinddb.reql.responses import ARRAY, ATOM, SEQUENCE
+from rewinddb.reql.context.responses import ARRAY, ATOM, SEQUENCE
 from tests.reql.conftest import SmallWorld
 
 T = r.db("test").table("t")

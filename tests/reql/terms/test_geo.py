@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from rethinkdb import r
 
-from rewinddb.reql.row_code import MIN_ROWS
+from rewinddb.reql.runtime.row_code import MIN_ROWS
 
 SQUARE = r.polygon([0, 0], [4, 0], [4, 4], [0, 4])
 INNER = r.polygon([1, 1], [2, 1], [2, 2])

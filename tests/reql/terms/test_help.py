@@ -1,8 +1,8 @@
 """The term help that the console's editor shows."""
 
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the table)
-from rewinddb.reql.ids import Term
-from rewinddb.reql.registry import TERMS
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.registry import TERMS
 from rewinddb.reql.terms.help import HELP
 
 WRITTEN_BY_DRIVERS = {"DATUM", "MAKE_ARRAY", "MAKE_OBJ", "FUNC", "VAR", "BRACKET", "BETWEEN_DEPRECATED"}

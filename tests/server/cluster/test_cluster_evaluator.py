@@ -3,7 +3,7 @@
 import pytest
 
 from rewinddb.model.errors import NotLeader, ReqlOpIndeterminateError
-from rewinddb.reql.responses import QueryContext
+from rewinddb.reql.context.responses import QueryContext
 from rewinddb.server.cluster.cluster_evaluator import ClusterEvaluator
 
 

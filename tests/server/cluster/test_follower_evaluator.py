@@ -11,7 +11,7 @@ from twisted.internet.task import Clock
 from rewinddb.model.errors import NotLeader, ReqlNonExistenceError, ReqlPermissionError
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.query_start import QueryEntryPoint
-from rewinddb.reql.responses import ATOM
+from rewinddb.reql.context.responses import ATOM
 from rewinddb.server.cluster.follower_evaluator import FollowerEvaluator
 from tests.reql.conftest import SmallWorld
 

@@ -2,7 +2,7 @@
 
 from rewinddb.backup.service.documents import SCHEDULES, VAULTS
 from rewinddb.backup.service.erasure.member import PURGES
-from rewinddb.backup.vaults.replication_gaps import COPY_STATES
+from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES
 from rewinddb.migration.replication.documents import COMPARISONS, REPLICATED_TABLES, REPLICATED_USERS, SOURCES
 from rewinddb.migration.replication.ownership import OWNERSHIP
 from rewinddb.model.catalog import Catalog

@@ -11,8 +11,8 @@ from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError, R
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.packed_rows import pack_rows
-from rewinddb.reql.commit import TableDropped
-from rewinddb.reql.row_check import ConstraintViolation
+from rewinddb.reql.context.commit import TableDropped
+from rewinddb.reql.context.row_check import ConstraintViolation
 from tests.server.data.test_transactions import Server
 
 T = r.table("t")

@@ -19,7 +19,7 @@ from rewinddb.model.errors import Overloaded, ReqlOpFailedError, ReqlPermissionE
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.query_start import QueryEntryPoint
-from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.data.disk_reads import WARM_PERIOD_TICKS, DiskReads, PrefetchingMachine
 from rewinddb.server.data.index_building import IndexBuildScheduler
 from rewinddb.storage.machine import Machine

@@ -6,7 +6,7 @@ from rethinkdb import r
 from rewinddb.model.effect import decode
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
 from rewinddb.model.origin import EXPIRY_USER, OriginReader
-from rewinddb.reql.disk import NO_DISK
+from rewinddb.reql.context.disk import NO_DISK
 from rewinddb.server.cluster.new_log import copy_effects
 from rewinddb.server.data import expiry
 from rewinddb.server.data.expiry import RowExpiry, paused_issues

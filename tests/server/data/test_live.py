@@ -12,7 +12,7 @@ from rethinkdb.ast import ReQLEncoder
 from rewinddb.model.effect import Kind, encode
 from rewinddb.model.errors import ReqlPermissionError, ReqlResourceLimitError, Unfinished
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.reql.responses import QueryContext
+from rewinddb.reql.context.responses import QueryContext
 from rewinddb.server.data.live import recording, run
 from rewinddb.server.data.live.query import LiveLimits
 from rewinddb.server.data.live.registry import LiveQueries

@@ -7,7 +7,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.model.errors import ReqlPermissionError
-from rewinddb.reql.row_check import ConstraintViolation
+from rewinddb.reql.context.row_check import ConstraintViolation
 from tests.server.data.test_commit import put, put_all, put_packed, start, table_id
 from tests.server.data.test_transactions import Server
 

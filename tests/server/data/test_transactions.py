@@ -22,7 +22,7 @@ from rewinddb.model.errors import (
 )
 from rewinddb.model.origin import OriginReader
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.reql.responses import ATOM
+from rewinddb.reql.context.responses import ATOM
 from rewinddb.server.data import read_set
 from rewinddb.server.data.attempt import AtomicLimits
 from rewinddb.server.data.replica import Replica

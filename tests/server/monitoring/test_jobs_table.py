@@ -52,7 +52,7 @@ class JobsWorld(SmallWorld):
         """Leaves index builds to the test."""
         from rethinkdb.ast import ReQLEncoder
 
-        from rewinddb.reql.responses import QueryContext
+        from rewinddb.reql.context.responses import QueryContext
 
         body = ReQLEncoder().encode([1, query, optargs]).encode()
         context = QueryContext(self.user, ("127.0.0.1", 0), 1, self.fibers)

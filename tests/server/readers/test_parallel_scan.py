@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from rethinkdb import r
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.reql.responses import ATOM, Response
+from rewinddb.reql.context.responses import ATOM, Response
 from rewinddb.server.readers.scans import ServerEvaluator
 from tests.reql.conftest import InstantFibers, SmallWorld
 
@@ -208,9 +208,9 @@ def test_parallel_result_equals_sequential_result(rows, scan, before, at_the_end
     # Both sides read chunks of one size. An operation sees a whole chunk before the next operation does, so the size
     # decides which of several failing rows is reported, and which of equal group keys (0 and -0) stands for its group.
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("rewinddb.reql.stored_tables.MAX_CHUNK", 2)
-        patch.setattr("rewinddb.reql.stored_tables.FIRST_CHUNK", 2)
-        patch.setattr("rewinddb.reql.stored_tables.FIRST_ENTRIES", 2)
+        patch.setattr("rewinddb.reql.tables.stored_tables.MAX_CHUNK", 2)
+        patch.setattr("rewinddb.reql.tables.stored_tables.FIRST_CHUNK", 2)
+        patch.setattr("rewinddb.reql.tables.stored_tables.FIRST_ENTRIES", 2)
         assert outcome(world.run, query, **options) == outcome(world.run_whole, query, **options)
 
 

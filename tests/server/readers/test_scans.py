@@ -7,7 +7,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.model.errors import NotLeader, ReqlCompileError
-from rewinddb.reql.responses import ATOM, Response
+from rewinddb.reql.context.responses import ATOM, Response
 from rewinddb.server.readers.evaluator import ReaderEvaluator
 from rewinddb.server.readers.query_routing import needs_server
 from rewinddb.server.readers.scans import ServerEvaluator, is_divisible

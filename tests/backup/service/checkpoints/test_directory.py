@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from rewinddb import os_calls
-from rewinddb.backup.recovery.checkpoints import Checkpoint
+from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.policy import CheckpointUsage
 from rewinddb.wal.segment import segment_name

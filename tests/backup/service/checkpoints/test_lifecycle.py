@@ -6,7 +6,7 @@ import os
 import pytest
 from twisted.internet.defer import Deferred, maybeDeferred
 
-from rewinddb.backup.recovery.checkpoints import lock_checkpoint
+from rewinddb.backup.recovery.reading.checkpoints import lock_checkpoint
 from rewinddb.backup.service.checkpoints import policy
 from rewinddb.backup.service.checkpoints.lifecycle import MEASURE_INTERVAL_S, RETRY_S, CheckpointLimits
 from rewinddb.model.errors import Overloaded, RewindError

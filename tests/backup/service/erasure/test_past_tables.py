@@ -5,7 +5,7 @@ import pytest
 from rewinddb.backup.service.erasure.past_tables import PastTables, TableScan, derived_index
 from rewinddb.backup.service.restore.request import RESTORES, RestoreJob
 from rewinddb.backup.service.undo.request import UNDOS, UndoJob
-from rewinddb.backup.vaults.recovery_target import DecodedEntry
+from rewinddb.backup.vaults.planning.recovery_target import DecodedEntry
 from rewinddb.model.effect import Kind
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.keys import primary_key_bytes

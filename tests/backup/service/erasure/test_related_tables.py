@@ -8,7 +8,7 @@ from rewinddb.backup.service.erasure.past_tables import PastTables
 from rewinddb.backup.service.erasure.related_tables import Relation, TableGraph
 from rewinddb.model.erasure import Erasure, KeyDigests
 from rewinddb.model.errors import BadSetting
-from rewinddb.reql.historical_permissions import successor_effect
+from rewinddb.reql.context.historical_permissions import successor_effect
 from tests.lineage_kit import Tables
 
 OWN, COPY, SOURCE, NAMESAKE, RELATIVE, UNDECIDED = Relation

@@ -8,8 +8,8 @@ import pytest
 
 from rewinddb.backup.service.documents import VaultDocument
 from rewinddb.backup.service.erasure.remains import in_vault
-from rewinddb.backup.vaults.inventory import ListedImage, VaultListing
-from rewinddb.backup.vaults.retention import DAY_MS
+from rewinddb.backup.vaults.lifecycle.retention import DAY_MS
+from rewinddb.backup.vaults.planning.inventory import ListedImage, VaultListing
 from rewinddb.server.jobs.documents import Timestamp
 
 IMAGES = [ListedImage(image=f"day{day}", log_index=day, time_ms=day * DAY_MS, held=day == 1) for day in (1, 5, 8)]

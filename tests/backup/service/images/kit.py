@@ -3,7 +3,7 @@
 from twisted.internet.defer import succeed
 
 from rewinddb.backup.vault_requests import CapturedImage, VaultOpened
-from rewinddb.backup.vaults.manifest import ImageSummary, TableSummary
+from rewinddb.backup.vaults.format.manifest import ImageSummary, TableSummary
 from rewinddb.model.errors import Overloaded
 from rewinddb.server.jobs.messages import Progress
 from tests.backup.service.kit import ScriptedServer

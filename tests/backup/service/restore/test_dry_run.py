@@ -2,9 +2,9 @@
 
 import pytest
 
-from rewinddb.backup.recovery.diff import TableReport
-from rewinddb.backup.recovery.restore_jobs import PastDocument
-from rewinddb.backup.recovery.target_scan import PastTable
+from rewinddb.backup.recovery.queries.diff import TableReport
+from rewinddb.backup.recovery.queries.restore_jobs import PastDocument
+from rewinddb.backup.recovery.reading.target_scan import PastTable
 from rewinddb.backup.service.restore.request import TableToRestore
 from rewinddb.backup.service.restore.restore_runner import preview_documents, preview_table
 from rewinddb.model.documents import replace

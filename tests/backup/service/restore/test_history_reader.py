@@ -7,13 +7,13 @@ import pytest
 from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred, fail, succeed
 from twisted.internet.task import Clock
 
-from rewinddb.backup.recovery.checkpoints import Checkpoint
-from rewinddb.backup.recovery.restore_jobs import DiffTargets, FindVersions
+from rewinddb.backup.recovery.queries.restore_jobs import DiffTargets, FindVersions
+from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.service.checkpoints.lifecycle import RetainedHistory
 from rewinddb.backup.service.documents import VAULTS, parse_vault
 from rewinddb.backup.service.restore.history_reader import ARCHIVE_WAIT_S, HistoryReader
 from rewinddb.backup.service.time_travel.rebuild_jobs import ReadCatalog
-from rewinddb.backup.vaults.plan import LogEndsEarly
+from rewinddb.backup.vaults.format.plan import LogEndsEarly
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import BadSetting
 from rewinddb.server.jobs.documents import SystemDocuments

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from rewinddb.backup.recovery.definitions import check_definitions
-from rewinddb.backup.recovery.target_scan import PastTable
+from rewinddb.backup.recovery.reading.target_scan import PastTable
+from rewinddb.backup.recovery.restore.definitions import check_definitions
 from rewinddb.backup.service.restore.request import (
     TableToRestore,
     check_names_free,

@@ -12,10 +12,10 @@ import pytest
 from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred, succeed
 from twisted.internet.task import Clock
 
-from rewinddb.backup.recovery.chunk_transfer import ChunksTaken, send_chunks
-from rewinddb.backup.recovery.restore_jobs import PastDocument, RowsCounted, TablesFound, TablesRead
-from rewinddb.backup.recovery.row_chunks import RowChunk
-from rewinddb.backup.recovery.target_scan import PastTable
+from rewinddb.backup.recovery.queries.restore_jobs import PastDocument, RowsCounted, TablesFound, TablesRead
+from rewinddb.backup.recovery.reading.target_scan import PastTable
+from rewinddb.backup.recovery.restore.chunk_transfer import ChunksTaken, send_chunks
+from rewinddb.backup.recovery.restore.row_chunks import RowChunk
 from rewinddb.backup.service.checkpoints.lifecycle import RetainedHistory
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, parse_vault
 from rewinddb.backup.service.restore.history_reader import HistoryReader
@@ -29,8 +29,8 @@ from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.model.packed_rows import encode_rows, pack_rows
 from rewinddb.model.selection import TableName
-from rewinddb.reql.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before functions are compiled)
-from rewinddb.reql.responses import WaitTimeout
+from rewinddb.reql.context.responses import WaitTimeout
+from rewinddb.reql.execution.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before functions are compiled)
 from rewinddb.server.jobs import queue
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
 from rewinddb.server.jobs.launcher import WorkerFailed

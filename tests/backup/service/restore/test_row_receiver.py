@@ -10,8 +10,8 @@ import pytest
 from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.internet.task import Clock
 
-from rewinddb.backup.recovery.chunk_transfer import ChunkReady, chunk_file
-from rewinddb.backup.recovery.restore_jobs import ReadTables, TablesFound
+from rewinddb.backup.recovery.queries.restore_jobs import ReadTables, TablesFound
+from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, chunk_file
 from rewinddb.backup.service.restore.row_receiver import STALL_CHECK_S, ChunkQueue, RestorePorts, RowReceiver
 from rewinddb.backup.service.restore.writing import ReceivedChunk
 from rewinddb.model.errors import RewindError

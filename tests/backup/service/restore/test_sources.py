@@ -5,10 +5,10 @@ import json
 import pytest
 from rethinkdb import r
 
-from rewinddb.backup.recovery import write_search
-from rewinddb.backup.recovery.history import OLDER_TABLES_UNKNOWN
-from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
-from rewinddb.backup.vaults.vault_contents import list_segments
+from rewinddb.backup.recovery.queries import write_search
+from rewinddb.backup.recovery.reading.history import OLDER_TABLES_UNKNOWN
+from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment
+from rewinddb.backup.vaults.format.vault_contents import list_segments
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, step_effects
 from rewinddb.model.effect import PUT_ROW, encode

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec import convert
 
-from rewinddb.backup.recovery.target_scan import PastTable
+from rewinddb.backup.recovery.reading.target_scan import PastTable
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore
 from rewinddb.backup.service.restore.writing import (
     ReceivedChunk,
@@ -26,15 +26,15 @@ from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import IndexDefinition, TableDefinition
 from rewinddb.model.users import UserGrants, current_grants
-from rewinddb.reql.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before index functions are compiled)
-from rewinddb.reql.historical_permissions import (
+from rewinddb.reql.compilation.index_functions import index_function
+from rewinddb.reql.context.historical_permissions import (
     DROPPED_GRANTS,
     HistoricalTable,
     has_historical_permission,
     with_permission_effects,
 )
-from rewinddb.reql.index_functions import index_function
-from rewinddb.reql.responses import WaitTimeout
+from rewinddb.reql.context.responses import WaitTimeout
+from rewinddb.reql.execution.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before index functions are compiled)
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.system_tables.db_config import drop_effects

@@ -7,15 +7,15 @@ from types import SimpleNamespace
 import pytest
 from twisted.internet.defer import succeed
 
-from rewinddb.backup.recovery.index_build import build_indexes
-from rewinddb.backup.recovery.target_scan import NotFoundAtTarget
+from rewinddb.backup.recovery.reading.target_scan import NotFoundAtTarget
+from rewinddb.backup.recovery.restore.index_build import build_indexes
 from rewinddb.backup.service.time_travel import rebuild_jobs
 from rewinddb.backup.service.time_travel.rows import PointInTimeRows, open_storage
-from rewinddb.backup.vaults.access import access_for_url
+from rewinddb.backup.vaults.format.access import access_for_url
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import NoSpace
-from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.jobs.pipe import NullPipe
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine

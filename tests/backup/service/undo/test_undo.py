@@ -4,7 +4,7 @@ import pytest
 from rethinkdb import r
 from twisted.internet.defer import Deferred
 
-from rewinddb.backup.recovery import row_histories, undo_targets
+from rewinddb.backup.recovery.queries import row_histories, undo_targets
 from rewinddb.backup.service.undo import writing
 from rewinddb.backup.service.undo.request import MAX_PENDING
 from rewinddb.model.effect import PUT_ROW, Kind

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from rethinkdb import r
 
-from rewinddb.backup.recovery.undo_targets import TargetsFound, UndoneQuery
+from rewinddb.backup.recovery.queries.undo_targets import TargetsFound, UndoneQuery
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.cli.undo import format_undo
 from rewinddb.model.documents import to_datum

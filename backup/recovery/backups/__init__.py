@@ -1,0 +1,1 @@
+"""Base backups that are derived from an earlier one and the log: incremental and synthetic backups."""

@@ -1,0 +1,57 @@
+"""Creates a synthetic base backup from an older one and the archived log, without reading the server's data.
+
+It uses the ordinary restore and backup code, and records the older backup as its parent.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+from rewinddb.backup.images.capture import capture
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.images.integrity import recording_damage
+from rewinddb.backup.recovery.checks.verify import check_free_space
+from rewinddb.backup.recovery.restore.raw_source import RawSource
+from rewinddb.backup.vaults.format.manifest import CaptureRequest, ImageManifest
+from rewinddb.backup.vaults.format.vault_contents import list_contents, noting_start
+from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.planning.history_choice import select_history
+from rewinddb.backup.vaults.planning.restorable import (
+    survey,
+)
+from rewinddb.model.errors import RewindError
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+
+
+def synthesise(
+    vault: WritableVault, scratch: Path, name: Callable[[int, int], str], version: str, progress: Progress
+) -> ImageManifest:
+    """Creates a base backup of the vault's latest state, named by `name(time_ms, log_index)`.
+
+    Raises RewindError if there is no log after the newest backup.
+    """
+    plan = survey(vault, select_history(list_contents(vault))).plan_latest()
+    if not plan.replays:
+        raise RewindError(f"{vault.url} has no log after its newest base backup, {plan.image.image}.")
+    check_free_space(scratch, plan.image.row_bytes)
+    scratch.parent.mkdir(parents=True, exist_ok=True)
+    try:
+        with recording_damage(vault, plan.image):
+            if vault.index_entries:
+                rebuilt, _ = RawSource(vault, plan).rebuild_with_indexes(scratch, progress)
+            else:
+                rebuilt = RawSource(vault, plan).rebuild(scratch, progress)
+        request = CaptureRequest(
+            name(rebuilt.time_ms, rebuilt.log_index),
+            plan.image.cluster_id,
+            rebuilt.raft_term,
+            rebuilt.time_ms,
+            version,
+            parent=plan.image.image,
+        )
+        with CheckpointReader(scratch) as image, noting_start(vault, request.image):
+            return capture(image, vault, request, lambda what, rows, size: progress(what, rows, rebuilt.rows)).manifest
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)

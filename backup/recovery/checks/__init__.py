@@ -1,0 +1,1 @@
+"""Checks that a vault can be restored: verification and restore drills."""

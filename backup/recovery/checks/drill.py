@@ -1,0 +1,96 @@
+"""A restore drill: restores a vault's latest state, times it, checks the rows and deletes them.
+
+It runs a complete restore, including the secondary indexes, so its duration is the real RTO for this vault on
+this machine.
+"""
+
+from __future__ import annotations
+
+import logging
+import shutil
+import time
+from pathlib import Path
+
+from msgspec import UNSET
+
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.images.integrity import recording_damage
+from rewinddb.backup.recovery.checks.verify import (
+    VerifyReport,
+    check_free_space,
+    compare_with_manifest,
+    rebuild_and_compare,
+)
+from rewinddb.backup.recovery.reading.sources import vault_history
+from rewinddb.backup.recovery.restore.gap_report import gaps_at_restore
+from rewinddb.backup.recovery.restore.raw_source import RawSource
+from rewinddb.backup.vault_requests import DrillReport
+from rewinddb.backup.vaults.format.manifest import ImageManifest
+from rewinddb.backup.vaults.format.plan import LogEndsEarly, LogGap, ReplayPlan, StopPoint, plan_restore
+from rewinddb.backup.vaults.format.vault_contents import VaultContents, list_contents
+from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.planning.history_choice import select_history
+from rewinddb.backup.vaults.planning.restorable import (
+    skipped_images,
+    survey,
+)
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+
+log = logging.getLogger("rewinddb.backup")
+
+
+def drill(vault: WritableVault, scratch: Path, progress: Progress) -> DrillReport:
+    """Raises the errors of a restore. A damaged base backup is marked in the vault."""
+    began_s = time.monotonic()
+    contents = select_history(list_contents(vault))
+    plan = survey(vault, contents).plan_latest()
+    source = vault_history(vault, contents).source(plan)  # as in a restore, this needs the erasure list
+    check_free_space(scratch, plan.image.row_bytes)
+    scratch.parent.mkdir(parents=True, exist_ok=True)
+    report = VerifyReport("rows")
+    for name, reason in skipped_images(contents, plan).items():
+        report.add(f"the base backup {name} was skipped as damaged: {reason}")
+    try:
+        with recording_damage(vault, plan.image):
+            rebuilt, indexes = RawSource(vault, plan).rebuild_with_indexes(scratch, progress)
+        for warning in indexes.warnings:
+            log.warning("restore drill: %s", warning)
+        restore_s = time.monotonic() - began_s
+        with CheckpointReader(scratch) as found:
+            counted = {table_id: sum(len(part.rows) for part in found.blocks(table_id)) for table_id in found.counts}
+            for table_id, count in found.counts.items():
+                if counted[table_id] != count:
+                    report.add(f"table number {table_id} has {counted[table_id]} rows, but counts {count}")
+            if found.applied_index == plan.image.log_index:
+                report.problems += compare_with_manifest(found, plan.image, vault)
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)
+    steps = _plan_from_previous_image(contents, plan.image)
+    if steps is not None:
+        rebuild_and_compare(vault, steps, plan.image, scratch, progress, report)
+    return DrillReport(
+        image=plan.image.image,
+        log_index=rebuilt.log_index,
+        time_ms=rebuilt.time_ms,
+        rows=rebuilt.rows,
+        bytes=plan.image.row_bytes,
+        entries=rebuilt.entries,
+        restore_seconds=round(restore_s, 3),
+        indexes=indexes.count,
+        index_seconds=round(indexes.seconds, 3),
+        compared_with_log=steps is not None,
+        problems=report.problems,
+        not_in_step=gaps_at_restore(rebuilt, source, contents.segments) or UNSET,
+    )
+
+
+def _plan_from_previous_image(contents: VaultContents, image: ImageManifest) -> ReplayPlan | None:
+    """Plans a replay from the previous base backup up to `image`, to verify the log. Returns None if impossible."""
+    intact = contents.without(contents.damage).images
+    before = [older for older in intact if older.is_whole_server and older.log_index < image.log_index]
+    if not before:
+        return None
+    try:
+        return plan_restore(before[-1:], contents.segments, StopPoint(index=image.log_index))
+    except (LogGap, LogEndsEarly):
+        return None

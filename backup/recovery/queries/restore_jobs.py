@@ -1,0 +1,346 @@
+"""Worker jobs for restores into a running server, document history and diffs.
+
+Past data is read and validated here. The server receives only rows that were either checked or written by this cluster.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace as replace_fields
+
+from rewinddb.backup.recovery.queries.diff import ALL_KEYS, DiffPage, DiffReport, compare
+from rewinddb.backup.recovery.queries.versions import DocumentVersion, VersionRow, document_versions
+from rewinddb.backup.recovery.reading.checkpoints import CheckpointDeleted
+from rewinddb.backup.recovery.reading.combined_log import check_same_history, extend_with_local_log
+from rewinddb.backup.recovery.reading.history import (
+    OLDER_TABLES_UNKNOWN,
+    HistorySpan,
+    OutsideHistory,
+    documents_at,
+    is_placeholder,
+)
+from rewinddb.backup.recovery.reading.history_source import CombinedHistory, HistoryRequest, SimpleHistoryRequest
+from rewinddb.backup.recovery.reading.local_log import LogSegmentReleased, local_history
+from rewinddb.backup.recovery.reading.restore_plan import (
+    reporting_damaged_images,
+    reporting_damaged_manifests,
+    suggesting_workarounds,
+)
+from rewinddb.backup.recovery.reading.sources import RestoreSource
+from rewinddb.backup.recovery.reading.spill import SpilledBytes, check_result_size
+from rewinddb.backup.recovery.reading.target_scan import (
+    NotFoundAtTarget,
+    PastTable,
+    TargetScan,
+    scan_to_target,
+    select_tables,
+)
+from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, ChunksTaken, send_chunks
+from rewinddb.backup.recovery.restore.entry_staging import EntryStaging, StagedTable
+from rewinddb.backup.recovery.restore.gap_report import format_gap, format_gaps, resolve_target_time
+from rewinddb.backup.recovery.restore.rebuild import check_rows
+from rewinddb.backup.recovery.restore.row_chunks import table_chunks
+from rewinddb.backup.vaults.format.manifest import ImageManifest
+from rewinddb.backup.vaults.format.plan import NoBaseImage, ReadEntries, ReplayPlan, StopPoint
+from rewinddb.backup.vaults.planning.recovery_target import (
+    MAX_TIME_MS,
+    LogWalk,
+    parse_recovery_target,
+    resolve_stop,
+)
+from rewinddb.backup.vaults.planning.replication_gaps import GapReport, ReplicationGap, extend_gaps
+from rewinddb.model.catalog import Table
+from rewinddb.model.clock_steps import corrected_ms
+from rewinddb.model.formatting import format_time
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.origin import WINDOW_ENTRIES, Origin
+from rewinddb.model.selection import parse_name
+from rewinddb.server.jobs.messages import Event
+from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
+
+HEARTBEAT_S: Final = 5.0
+
+
+class TablesFound(Event, tag="tables", frozen=True, kw_only=True):
+    """The plan, as JSON and as text, and the selected tables. Sent first, so that the server can abort."""
+
+    plan: dict[str, Any]
+    lines: list[str]
+    tables: list[PastTable]
+    warnings: list[str] = []
+
+
+class RowsCounted(Event, tag="counted", frozen=True):
+    """The total number of rows. Sent before the first chunk."""
+
+    rows: int
+
+
+class EntriesStaged(Event, tag="entries", frozen=True):
+    """The index entries that the restore can reuse. Sent after the last chunk."""
+
+    tables: list[StagedTable]
+    warnings: list[str]
+
+
+class Heartbeat(Event, tag="heartbeat", frozen=True):
+    """Shows that a long log is still being read, so that it is not mistaken for a stalled vault."""
+
+
+class PastDocument(Struct, frozen=True):
+    key: Any
+    row: str | None  # JSON text; None if the document did not exist
+
+
+class TablesRead(Struct, frozen=True, kw_only=True):
+    """The last entry at the target, the replication gaps there, and the documents for the request's `keys`.
+
+    `foreign_rows` has the number of rows by table ID, if a dry run has read the history of another cluster.
+    """
+
+    log_index: int
+    time_ms: int
+    not_in_step: list[GapReport] = []
+    documents: list[PastDocument] = []
+    foreign_rows: dict[int, int] | UnsetType = UNSET
+
+
+RestoreEvent = TablesFound | RowsCounted | EntriesStaged | Heartbeat | ChunkReady
+
+
+class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="read_tables", frozen=True, kw_only=True):
+    """Sends the rows of tables at the recovery target `to` as chunks.
+
+    Attributes:
+        names: "db" and "db.table" names; empty for everything.
+        image, history: see `plan_from_vault`.
+        keys: return these documents of a single table instead.
+        scratch: the directory for the chunk files; None to send no rows.
+        is_dry_run: send no rows, but count those of another cluster, which cannot be compared with the present.
+        min_staged_entries: stage stored index entries if rows times indexes reach this number; None for never.
+    """
+
+    to: str
+    names: list[str] = []
+    image: str | None = None
+    history: str | None = None
+    keys: list[Any] | None = None
+    scratch: Path | None = None
+    is_dry_run: bool = False
+    min_staged_entries: int | None = None
+
+
+def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]) -> TablesRead:
+    planned = request.source.plan(request.to, request.names, request.image, request.history)
+    source = planned.source
+    source = replace(source, read=_with_heartbeats(source.read, pipe))
+    with suggesting_workarounds(planned):
+        scan = scan_to_target(source)
+        with _explaining_placeholder(planned.plan.image):
+            tables = select_tables(scan, [parse_name(name) for name in request.names])
+        if not tables:
+            raise NotFoundAtTarget("There were no tables at the recovery target.")
+        state = scan.state
+        definitions = [PastTable.of(state.catalog, table) for table in tables]
+        warnings = [*planned.notes, *planned.damage_warnings()]
+        pipe.send(TablesFound(plan=planned.as_plain(), lines=planned.describe(), tables=definitions, warnings=warnings))
+        names = {table.table_id: str(table.name) for table in definitions}
+        gaps = format_gaps(state.replication_gaps, names, resolve_target_time(planned, state, source.read))
+        documents = (
+            []
+            if request.keys is None
+            else _documents(source, scan, tables, request.keys, request.source.make_scratch())
+        )
+        read = TablesRead(log_index=state.log_index, time_ms=state.time_ms, not_in_step=gaps, documents=documents)
+        is_foreign = _is_foreign(request, planned.plan.image)
+        if request.keys is not None or request.scratch is None or (request.is_dry_run and not is_foreign):
+            return read
+        staging = EntryStaging(source)
+        total, chunks = table_chunks(source, scan, tables, request.scratch / "rebuilt", pipe.step, staging.changed)
+        if request.is_dry_run:
+            counts = dict.fromkeys(names, 0)
+            for chunk in chunks:
+                counts[chunk.table_id] += chunk.rows
+                pipe.send(Heartbeat())
+            return replace_fields(read, foreign_rows=counts)
+        pipe.send(RowsCounted(total))
+        send_chunks(pipe, request.scratch, chunks)
+        if _reuses_entries(request, source, total * max(len(table.indexes) for table in tables)):
+            staged = staging.stage(tables, request.scratch / "entries", lambda *_: pipe.send(Heartbeat()))
+            pipe.send(EntriesStaged(staged, staging.warnings))
+    return read
+
+
+def _reuses_entries(request: ReadTables, source: RestoreSource, max_entries: int) -> bool:
+    """Entries cannot be validated without computing them, so only those of this cluster's own vaults are used."""
+    vault, minimum = request.source.vault, request.min_staged_entries
+    is_own = source.is_own or (vault is not None and vault.cluster_id == source.plan.image.cluster_id)
+    return is_own and minimum is not None and max_entries >= minimum
+
+
+def _is_foreign(request: ReadTables, image: ImageManifest) -> bool:
+    """Whether the user has named a vault that another cluster wrote."""
+    source = request.source
+    return source.is_chosen and source.log is not None and image.cluster_id != source.log.cluster_id
+
+
+@contextmanager
+def _explaining_placeholder(image: ImageManifest) -> Iterator[None]:
+    """Turns NotFoundAtTarget into NoBaseImage if the table may simply be older than the local log."""
+    try:
+        yield
+    except NotFoundAtTarget as error:
+        if not is_placeholder(image):
+            raise
+        raise NoBaseImage(f"{error.message} {OLDER_TABLES_UNKNOWN}", error.hint) from error
+
+
+def _with_heartbeats(read: ReadEntries, pipe: WorkerPipe[Heartbeat, object]) -> ReadEntries:
+    def reading(plan: ReplayPlan) -> Iterator[tuple[int, int, int, bytes]]:
+        sent_s = time.monotonic()
+        for entry in read(plan):
+            if time.monotonic() - sent_s >= HEARTBEAT_S:
+                pipe.send(Heartbeat())
+                sent_s = time.monotonic()
+            yield entry
+
+    return reading
+
+
+def _documents(
+    source: RestoreSource, scan: TargetScan, tables: Sequence[Table], keys: Sequence[Any], scratch: Path | None
+) -> list[PastDocument]:
+    [table] = tables
+    encoded = [primary_key_bytes(key) for key in keys]
+    spilled = SpilledBytes(scratch)
+    handles = documents_at(source, scan, table, set(encoded), spilled.put)
+    check_result_size(handles.values(), "Restore fewer keys at a time, or the table under another name.")
+    rows = {key: handle and spilled.get(handle) for key, handle in handles.items()}
+    for key, row in rows.items():
+        if row is not None:
+            check_rows(scan.table_name(table), table.primary_key, (key,), (row,))
+    texts = [rows[key] for key in encoded]
+    return [PastDocument(key, None if text is None else text.decode()) for key, text in zip(keys, texts, strict=True)]
+
+
+class DocumentHistory(Struct, frozen=True, kw_only=True):
+    """A row of `rethinkdb.history`.
+
+    Attributes:
+        known_since: the start of the history that was searched.
+        more: whether there are older versions, or may be in a vault that was not searched. Set only with a limit.
+    """
+
+    table: str
+    key: Any
+    known_since: str | None
+    known_since_log_index: int | None
+    versions: list[VersionRow]
+    more: bool | UnsetType = UNSET
+    not_in_step: list[GapReport] | UnsetType = UNSET
+
+
+class FindVersions(SimpleHistoryRequest[DocumentHistory], tag="find_versions", frozen=True, kw_only=True):
+    """Lists the versions of the document `key` in `table` ("db.table"), oldest first.
+
+    With `limit`, it lists that many, newest first. With `is_local` too, it uses a vault only if the local history does
+    not have the table.
+    """
+
+    table: str
+    key: Any
+    limit: int | None = None
+    is_local: bool = False
+
+
+def find_versions(request: FindVersions, pipe: SimplePipe) -> DocumentHistory:
+    source = request.source
+    if source.vault is not None and source.log is not None and request.limit is not None:
+        history = replace_fields(source, vault=None).open()
+        with suppress(OutsideHistory, LogSegmentReleased, CheckpointDeleted):  # the vault may have it
+            found = _search_versions(request, history, spans := history.spans())
+            if _needs_no_older_history(found, spans, request.limit) or source.log.first_index == 1:
+                return _history_row(request, found)
+            if request.is_local:
+                return replace_fields(_history_row(request, found), more=True)
+    history = source.open(StopPoint(index=0))
+    with reporting_damaged_images(), reporting_damaged_manifests(history.vault, (NoBaseImage, OutsideHistory)):
+        return _history_row(request, _search_versions(request, history, history.spans()))
+
+
+class _FoundVersions(NamedTuple):
+    versions: list[DocumentVersion]  # oldest first; one more than the limit, if there is one
+    since: ImageManifest | None
+    gaps: list[GapReport]
+
+
+def _search_versions(request: FindVersions, history: CombinedHistory, spans: Sequence[HistorySpan]) -> _FoundVersions:
+    name, key, corrections = parse_name(request.table), primary_key_bytes(request.key), history.corrections
+    gaps: dict[int, list[ReplicationGap]] = {}
+
+    def on_span_end(walk: LogWalk, table_ids: Collection[int]) -> None:
+        for table_id in table_ids:
+            extend_gaps(gaps.setdefault(table_id, []), walk.replication_gaps.between(table_id, 0, MAX_TIME_MS))
+
+    found = document_versions(spans, name, key, on_span_end, None if request.limit is None else request.limit + 1)
+    return _FoundVersions(
+        [replace(one, time_ms=corrected_ms(corrections, one.log_index, one.time_ms)) for one in found],
+        spans[0].plan.image if spans else None,
+        [{"table": str(name), **format_gap(gap)} for table_id in sorted(gaps) for gap in gaps[table_id]],
+    )
+
+
+def _needs_no_older_history(found: _FoundVersions, spans: Sequence[HistorySpan], limit: int) -> bool:
+    """Whether the local history has more versions than requested after a checkpoint, with their origins."""
+    complete = [span.plan.image.log_index for span in spans if not is_placeholder(span.plan.image)]
+    if len(found.versions) <= limit or not complete or found.versions[0].log_index <= complete[0]:
+        return False
+    defined = spans[0].plan.image.log_index + WINDOW_ENTRIES
+    return all(one.log_index > defined or isinstance(one.origin, Origin) for one in found.versions[1:])
+
+
+def _history_row(request: FindVersions, found: _FoundVersions) -> DocumentHistory:
+    versions, since, limit = found.versions, found.since, request.limit
+    return DocumentHistory(
+        table=str(parse_name(request.table)),
+        key=request.key,
+        known_since=format_time(since.time_ms) if since and since.time_ms else None,
+        known_since_log_index=None if since is None else since.log_index,
+        versions=[version.as_row() for version in (versions if limit is None else versions[::-1][:limit])],
+        more=UNSET if limit is None else len(versions) > limit,
+        not_in_step=found.gaps or UNSET,
+    )
+
+
+class DiffTargets(SimpleHistoryRequest[DiffReport], tag="diff_targets", frozen=True, kw_only=True):
+    """Compares two recovery targets; see `diff.compare`."""
+
+    first: str
+    second: str
+    names: list[str] = []
+    page: DiffPage = ALL_KEYS
+
+
+def diff_targets(request: DiffTargets, pipe: SimplePipe) -> DiffReport:
+    source = request.source
+    targets = [parse_recovery_target(text, source.now_ms) for text in (request.first, request.second)]
+    history, local = source.vault_history(), None
+    if history is None:
+        assert source.log is not None
+        history = local_history(source.log, source.without)
+    elif source.log is not None:
+        history, local = extend_with_local_log(history, source.log, *targets), local_history(source.log)
+    with reporting_damaged_images(), reporting_damaged_manifests(history):
+        first, second = (resolve_stop(history.contents, target, history.read) for target in targets)
+        if local is not None:
+            check_same_history(history, local, history.plan(second).last_index)
+        with _explaining_placeholder(history.plan(first).image):
+            names = [parse_name(name) for name in request.names]
+            return compare(history, first, second, names, request.page, source.make_scratch()).report()

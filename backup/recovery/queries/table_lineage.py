@@ -1,0 +1,85 @@
+"""Tracks which tables in the log are, for a user, the same table: a restore in place gives it a new table ID."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple
+
+from rewinddb.backup.recovery.reading.query_scan import (
+    ScannedEntry,
+)
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect_types import AlterTable, CreateTable, PutSystem, named
+from rewinddb.model.scratch_databases import is_scratch
+
+RESTORES: Final = "restores"
+
+
+class InPlaceRestore(NamedTuple):
+    """A table took over at `log_index`, with the rows as of `source_index`, which is 0 if unknown."""
+
+    log_index: int
+    table_id: int
+    source_index: int = 0
+
+
+class TableFamily(NamedTuple):
+    """Tables that became the same present table, and the restores at which one of them took over."""
+
+    table_ids: frozenset[int]
+    restores: tuple[InPlaceRestore, ...] = ()
+
+
+class TableLineage:
+    """Collects the tables and in-place restores seen while reading the log."""
+
+    def __init__(self) -> None:
+        self._tables: dict[int, tuple[str, str]] = {}  # table ID -> (UUID, primary key)
+        self._restores: list[InPlaceRestore] = []
+        self._unfinished = 0  # position of the first restore whose job has not ended
+
+    def add_tables(self, catalog: Catalog) -> None:
+        """Records the tables of a catalog, except those that are still being restored."""
+        for table_id in catalog.tables:
+            self._add_table(table_id, catalog)
+
+    def add_entry(self, entry: ScannedEntry, catalog: Catalog) -> None:
+        """Processes an entry. `catalog` is the catalog after it."""
+        for effect in entry.catalog_effects:
+            change = named(effect)
+            if isinstance(change, CreateTable | AlterTable):
+                if self._add_table(change.table_id, catalog) and isinstance(change, AlterTable):
+                    self._restores.append(InPlaceRestore(entry.log_index, change.table_id))
+            elif isinstance(change, PutSystem) and change.collection == RESTORES and change.document.get("finished"):
+                source_index = change.document.get("log_index") or 0  # restores run one at a time
+                unfinished = self._restores[self._unfinished :]
+                self._restores[self._unfinished :] = [one._replace(source_index=source_index) for one in unfinished]
+                self._unfinished = len(self._restores)
+
+    def families(self, table_ids: Iterable[int], successors: Mapping[str, int]) -> dict[int, TableFamily]:
+        """Returns each table's family under its lowest ID in `table_ids`. `successors` maps UUIDs to current IDs."""
+        members: dict[tuple[int, str], set[int]] = {}
+        for table_id, (uuid, primary_key) in self._tables.items():
+            if uuid in successors:
+                members.setdefault((successors[uuid], primary_key), set()).add(table_id)
+        family_of = {table_id: family for family in members.values() for table_id in family}
+        found: dict[int, TableFamily] = {}
+        assigned: set[int] = set()
+        restores: dict[int, list[tuple[int, InPlaceRestore]]] = {}
+        for at, restore in enumerate(self._restores):
+            restores.setdefault(restore.table_id, []).append((at, restore))
+        for table_id in sorted(table_ids):
+            if table_id not in assigned:
+                family = frozenset(family_of.get(table_id, (table_id,)))
+                of_family = sorted(one for member in family for one in restores.get(member, ()))
+                found[table_id] = TableFamily(family, tuple(restore for _, restore in of_family))
+                assigned |= family
+        return found
+
+    def _add_table(self, table_id: int, catalog: Catalog) -> bool:
+        """Returns whether the table is visible for the first time."""
+        table = catalog.tables.get(table_id)
+        if table is None or table_id in self._tables or is_scratch(catalog.databases_by_uuid[table.database]):
+            return False
+        self._tables[table_id] = (table.uuid, table.primary_key)
+        return True

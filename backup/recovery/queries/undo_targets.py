@@ -1,0 +1,422 @@
+"""Finds in the log the writes that an undo targets: by query ID, or all of a user or an address.
+
+A query is known by its origin mark (model/origin). Writes without one are found only by their ID, and an
+undo by user or address counts them.
+"""
+
+from __future__ import annotations
+
+import mmap
+from collections import Counter
+from collections.abc import Hashable, Iterable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from msgspec import Struct
+
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.queries.table_lineage import TableLineage
+from rewinddb.backup.recovery.reading.history import HistorySpan
+from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
+from rewinddb.backup.recovery.reading.query_scan import (
+    PROGRESS_EVERY,
+    QueryScan,
+    ScannedEntry,
+    table_name,
+)
+from rewinddb.backup.recovery.reading.spill import SpilledNumbers
+from rewinddb.backup.vaults.format.key_filters import KeyFilter
+from rewinddb.backup.vaults.format.row_filter import MAX_HASHES, RowFilter
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.clock_steps import SkewedRange
+from rewinddb.model.effect_types import PutRows, SingleRowEffect
+from rewinddb.model.erasure import HIDDEN_KEY
+from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.formatting import format_time
+from rewinddb.model.origin import (
+    EXPIRY_USER,
+    UNMARKED,
+    WINDOW_ENTRIES,
+    Attribution,
+    Origin,
+    OriginReader,
+    QueryEffects,
+    QueryId,
+    UnknownOrigin,
+    attribute,
+    displayed,
+)
+from rewinddb.model.selection import TableName
+from rewinddb.server.jobs.messages import Event
+
+FILTER_SLOTS: Final = 1 << 24  # slots in the `TouchedKeys` filter; a million rows fill 6 % of them
+ENTRY_ROWS: Final = 1 << 24  # more than an entry can write
+MAX_SUMMARIES: Final = 1000  # origins that are summarized
+MAX_LISTED: Final = 20  # queries that are described one by one
+
+
+class NotInLog(RewindError):
+    """The available log does not contain the requested writes, or the rows before them."""
+
+    is_of_source = True
+
+
+@dataclass(frozen=True, slots=True)
+class UndoFilter:
+    """Selects the writes to undo: by query ID, or by user and/or address between two times.
+
+    Attributes:
+        tables, keys: only writes to these tables or databases, and to these rows.
+        table_uuids: the tables that have one of those names now, and those that they replaced.
+        owner: the queries must belong to this user.
+        atomic_rows: the most writes of atomic queries that may be selected. 0 treats them as ordinary writes.
+    """
+
+    names: tuple[QueryId, ...] = ()
+    user: str | None = None
+    address: str | None = None
+    from_ms: int = 0
+    to_ms: int = 0
+    tables: frozenset[TableName] = frozenset()
+    table_uuids: frozenset[str] = frozenset()
+    keys: frozenset[bytes] = frozenset()
+    owner: str | None = None
+    atomic_rows: int = 0
+
+    @property
+    def first_index(self) -> int:
+        """The first entry that can be targeted; 0 for a filter by time."""
+        return min((name.entry for name in self.names), default=0)
+
+
+class TouchedKeys:
+    """A fixed-size filter of the touched keys, with false positives but no false negatives.
+
+    Attributes:
+        exact: the keys themselves, or None if there are more than MAX_HASHES.
+    """
+
+    def __init__(self) -> None:
+        self.exact: set[bytes] | None = set()
+        self._slots = mmap.mmap(-1, FILTER_SLOTS)  # zeroed page by page, as it is used
+
+    def add(self, key: bytes) -> None:
+        self._slots[hash(key) % FILTER_SLOTS] = 1
+        if self.exact is not None:
+            self.exact.add(key)
+            if len(self.exact) > MAX_HASHES:
+                self.exact = None
+
+    def may_contain(self, key: bytes) -> bool:
+        """Always true for a key that was added."""
+        return self._slots[hash(key) % FILTER_SLOTS] == 1
+
+
+class WrittenTable(Struct, frozen=True):
+    """A table that the targeted queries wrote to, as it was then."""
+
+    uuid: str
+    database_uuid: str
+    name: TableName
+    primary_key: str
+
+
+class UndoneQuery(Struct, frozen=True):
+    """A `QuerySummary` as the field `taken_back` of an undo shows it."""
+
+    query: str
+    time: str
+    until: str
+    user: str
+    address: str
+    text: str
+    queries: int
+    rows: int
+
+
+class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
+    """What an undo will revert.
+
+    Attributes:
+        log_index: the last entry that was read.
+        more_queries: the number of queries that are not in `queries`.
+        changes: the number of targeted writes.
+        unattributed: the IDs of writes that have no recorded origin.
+        has_units: whether some of the writes belong to atomic queries.
+        is_widened: whether the limits of an ID were ignored, because they divide an atomic query.
+        divided: the IDs of the whole queries of which only some writes are targeted.
+        expired_tables: the IDs of the `tables` in which some of the writes are deletions by row expiry.
+        unknown_origin: table UUID -> the writes that are not targeted, but may be of the filter's user or address.
+    """
+
+    log_index: int
+    queries: list[UndoneQuery]
+    more_queries: int
+    tables: dict[int, WrittenTable]
+    changes: int
+    unattributed: list[str]
+    has_units: bool = False
+    is_widened: bool = False
+    divided: list[str] = []
+    expired_tables: list[int] = []
+    unknown_origin: dict[str, int] = {}
+
+
+@dataclass(slots=True)
+class QuerySummary:
+    """The summary of one query ID, or of all queries of one origin."""
+
+    query: str
+    origin: Origin | UnknownOrigin
+    first_ms: int
+    newest: QueryId
+    last_ms: int = 0
+    queries: int = 0
+    rows: int = 0
+
+    def as_row(self) -> UndoneQuery:
+        times = format_time(self.first_ms), format_time(self.last_ms)
+        return UndoneQuery(self.query, *times, *displayed(self.origin), self.queries, self.rows)
+
+
+class UndoTargets:
+    """Collects the targeted writes. `positions` is in log order; see `write_position`."""
+
+    def __init__(
+        self, undo_filter: UndoFilter, corrections: Sequence[SkewedRange], scratch: Path | None = None
+    ) -> None:
+        self.positions = SpilledNumbers(scratch)
+        self.units: dict[int, str] = {}  # position -> query ID, for the writes of atomic queries
+        self._is_widened = False
+        self._divided: set[QueryId] = set()
+        self._expired_tables: set[int] = set()
+        self._unknown_origin: Counter[str] = Counter()
+        self.touched = TouchedKeys()
+        self.tables: dict[int, WrittenTable] = {}
+        self.lineage = TableLineage()
+        self._summaries: dict[Hashable, QuerySummary] = {}
+        self._more_queries = 0  # queries beyond MAX_SUMMARIES, which are only counted
+        self._filter = undo_filter
+        self._corrections = corrections
+        self._singles: dict[QueryId, list[QueryId]] = {}  # query -> the IDs that name it
+        for name in undo_filter.names:
+            if not name.last:
+                self._singles.setdefault(QueryId(name.entry, name.position), []).append(name)
+        self._ranges = [name for name in undo_filter.names if name.last]
+        self._origins: dict[QueryId, Origin | UnknownOrigin] = {}  # of the first query of each range
+        self._seen: set[Hashable] = set()  # IDs whose queries are in the log
+        self._with_rows: set[Hashable] = set()  # IDs that wrote rows, whether or not the filter matches them
+        self._packed: set[Hashable] = set()  # IDs that wrote packed rows
+        self._selected: dict[int, bool] = {}  # cache: table ID -> whether the filter matches it
+
+    def read(self, spans: Iterable[HistorySpan], last_index: int, progress: Progress) -> None:
+        """Reads the log. Raises NotInLog unless every query ID refers to row writes."""
+        origins, first = OriginReader(), max(self._filter.first_index - WINDOW_ENTRIES, 0)
+        only = RowFilter(self._may_have_targets, with_origins=True)
+        for span in spans:
+            scan = QueryScan(span.plan, span.entries(only), origins, self._corrections, first_index=first)
+            self.lineage.add_tables(scan.catalog)
+            with rejecting_malformed_effects():
+                for entry in scan:
+                    if entry.catalog_effects:
+                        self.lineage.add_entry(entry, scan.catalog)
+                        self._selected.clear()
+                    self._match_entry(entry, scan.catalog)
+                    if entry.log_index % PROGRESS_EVERY == 0:
+                        progress("log", entry.log_index - first, last_index - first)
+        for name in self._filter.names:
+            if name not in self._with_rows or (name.last and name in self._packed):
+                raise self._not_found(name)
+
+    def _may_have_targets(self, run: KeyFilter) -> bool:
+        undo_filter = self._filter
+        if undo_filter.names:
+            return any(
+                name.entry <= run.last_index and run.oldest_query <= (name.last or name.entry)
+                for name in undo_filter.names
+            )
+        return bool(self._corrections) or (undo_filter.from_ms <= run.max_ms and run.min_ms <= undo_filter.to_ms)
+
+    def summary(self, last_index: int) -> TargetsFound:
+        summaries = list(self._summaries.values())
+        return TargetsFound(
+            log_index=last_index,
+            queries=[summary.as_row() for summary in summaries[:MAX_LISTED]],
+            more_queries=self._more_queries + sum(summary.queries for summary in summaries[MAX_LISTED:]),
+            tables=self.tables,
+            changes=len(self.positions),
+            unattributed=[summary.query for summary in summaries if summary.origin == UNMARKED][:MAX_LISTED],
+            has_units=bool(self.units),
+            is_widened=self._is_widened,
+            divided=list(map(str, sorted(self._divided))),
+            expired_tables=sorted(self._expired_tables),
+            unknown_origin=dict(self._unknown_origin),
+        )
+
+    def _match_entry(self, entry: ScannedEntry, catalog: Catalog) -> None:
+        parts, time_ms = entry.queries, entry.time_ms
+        matches = [self._matching_ids(part, entry, catalog) for part in parts]
+        if not any(matches):
+            return
+        position = write_position(entry.log_index, 0)
+        for part, names in zip(parts, matches, strict=True):
+            rows = list(enumerate(SingleRowEffect.among(part.effects), position))
+            position += len(rows)
+            rows = [row for row in rows if row[1].key != HIDDEN_KEY]
+            if names:
+                self._check_owner(part)
+            if self._filter.names:
+                self._seen.update(names)
+                if part.effects and PutRows.includes(part.effects[0]):
+                    self._packed.update(names)
+            targeted: dict[int, SingleRowEffect] = {}
+            for name in names:
+                found = self._matching_rows(name, rows, entry.log_index, catalog)
+                if found and part.is_atomic and self._filter.atomic_rows:
+                    found = self._whole_unit(part.query, rows, len(found), catalog)
+                if new := [(at, effect) for at, effect in found if at not in targeted]:  # IDs may overlap
+                    self._summarize(name, part, time_ms, len(new), entry.log_index)
+                    targeted.update(new)
+            if len(targeted) < len(rows) and len(self._divided) < MAX_LISTED:
+                self._divided.update(
+                    name._replace(tables=(), key="", entries=()) for name in names if isinstance(name, QueryId)
+                )
+                if targeted and not self._filter.names:
+                    self._divided.add(part.query)
+            self.positions.extend(sorted(targeted))
+            self._touch(targeted.values(), catalog, part.query)
+            if targeted and attribute(part.origin, EXPIRY_USER) is Attribution.MATCH:
+                self._expired_tables.update(effect.table_id for effect in targeted.values())
+
+    def _whole_unit(
+        self, query: QueryId, rows: list[tuple[int, SingleRowEffect]], selected: int, catalog: Catalog
+    ) -> list[tuple[int, SingleRowEffect]]:
+        """Selects all writes of an atomic query. Raises BadSetting if the filter's tables or keys exclude some."""
+        if selected < len(rows):
+            if len(self._matching_rows(None, rows, query.entry, catalog)) < len(rows):
+                raise BadSetting(
+                    f"Query {query} is atomic, and the given tables or keys select only a part of it.",
+                    "Leave them out to undo all of it, or use `--no-atomic` to undo that part.",
+                )
+            self._is_widened = True
+        self.units.update(dict.fromkeys((position for position, _ in rows), str(query)))
+        if len(self.units) > self._filter.atomic_rows:
+            raise too_large_for_one_entry(f"{self._filter.atomic_rows:,} rows", "atomic_rows")
+        return rows
+
+    def _matching_ids(self, part: QueryEffects, entry: ScannedEntry, catalog: Catalog) -> Sequence[Hashable]:
+        """Returns the IDs that cover a query or, for a filter by user or address, its origin if that matches."""
+        undo_filter = self._filter
+        if undo_filter.names:
+            names = self._singles.get(part.query, [])
+            for name in self._ranges:
+                if part.query[:2] == name[:2]:
+                    if isinstance(part.origin, UnknownOrigin) and part.origin.is_marked:
+                        raise NotInLog(
+                            f"The origin of query {part.query} is unknown, so the queries of {name} cannot be found.",
+                            "`rewinddb writes` lists them one by one.",
+                        )
+                    self._origins[name] = part.origin
+                if self._origins.get(name) == part.origin and name.covers(part.query):
+                    names = [*names, name]
+            return names
+        if not undo_filter.from_ms <= entry.time_ms <= undo_filter.to_ms:
+            return ()
+        attribution = attribute(part.origin, undo_filter.user, undo_filter.address)
+        if attribution is Attribution.UNKNOWN:
+            self._count_unknown(part, entry.log_index, catalog)
+        return (part.origin,) if attribution is Attribution.MATCH and displayed(part.origin).user else ()
+
+    def _count_unknown(self, part: QueryEffects, log_index: int, catalog: Catalog) -> None:
+        rows = [(0, effect) for effect in SingleRowEffect.among(part.effects) if effect.key != HIDDEN_KEY]
+        for _, effect in self._matching_rows(None, rows, log_index, catalog):
+            table = catalog.tables.get(effect.table_id)
+            self._unknown_origin["" if table is None else table.uuid] += 1
+
+    def _check_owner(self, part: QueryEffects) -> None:
+        attribution = attribute(part.origin, self._filter.owner)
+        if attribution is Attribution.OTHER:
+            raise BadSetting("Only `admin` may undo queries of others.")
+        if attribution is Attribution.UNKNOWN:
+            raise NotInLog(f"The user of query {part.query} is unknown.", "Only `admin` may undo it.")
+
+    def _matching_rows(
+        self, name: Hashable, rows: list[tuple[int, SingleRowEffect]], log_index: int, catalog: Catalog
+    ) -> list[tuple[int, SingleRowEffect]]:
+        """Filters a query's (position, effect) pairs by the limits of its ID and of the filter."""
+        undo_filter = self._filter
+        if isinstance(name, QueryId):
+            if name.tables or name.key or name.entries:
+                rows = [row for row in rows if name.includes(log_index, row[1].table_id, row[1].key)]
+            if rows:
+                self._with_rows.add(name)
+        if undo_filter.keys:
+            rows = [row for row in rows if row[1].key in undo_filter.keys]
+        return [row for row in rows if self._has_table(row[1].table_id, catalog)] if undo_filter.tables else rows
+
+    def _has_table(self, table_id: int, catalog: Catalog) -> bool:
+        if table_id not in self._selected:
+            table = catalog.tables.get(table_id)
+            self._selected[table_id] = (
+                table is None  # it may match; `_touch` reports that its rows are not known
+                or table.uuid in self._filter.table_uuids
+                or any(name in self._filter.tables for name in _names_of_table(catalog, table))
+            )
+        return self._selected[table_id]
+
+    def _summarize(self, name: Hashable, part: QueryEffects, time_ms: int, rows: int, log_index: int) -> None:
+        summary = self._summaries.get(name)
+        is_new = summary is None or part.query.entry == log_index or part.query > summary.newest
+        if summary is None:
+            if len(self._summaries) >= MAX_SUMMARIES and not self._filter.names:
+                self._more_queries += 1
+                return
+            query = str(name if isinstance(name, QueryId) else part.query)
+            summary = self._summaries[name] = QuerySummary(query, part.origin, time_ms, part.query)
+        summary.last_ms = time_ms
+        summary.newest = max(summary.newest, part.query)
+        summary.queries += is_new
+        summary.rows += rows
+
+    def _touch(self, rows: Iterable[SingleRowEffect], catalog: Catalog, query: QueryId) -> None:
+        for effect in rows:
+            self.touched.add(effect.key)
+            if effect.table_id not in self.tables:
+                table = catalog.tables.get(effect.table_id)
+                if table is None:
+                    raise NotInLog(f"The rows before query {query} are not in the available history.")
+                name = table_name(catalog, table)
+                self.tables[effect.table_id] = WrittenTable(table.uuid, table.database, name, table.primary_key)
+
+    def _not_found(self, name: QueryId) -> NotInLog:
+        if name in self._seen:
+            return NotInLog(
+                f"Query {name} did not write rows that an undo can revert.",
+                "`rewinddb undrop` restores dropped tables and databases, `rewinddb restore` any earlier state.",
+            )
+        return NotInLog(
+            f"Query {name} was not found in the log.", "`rewinddb writes` lists the queries that can be undone."
+        )
+
+
+def _names_of_table(catalog: Catalog, table: Table) -> tuple[TableName, TableName]:
+    """The names that select a table: its own, and that of its database."""
+    database = catalog.databases_by_uuid[table.database].name
+    return TableName(database, table.name), TableName(database)
+
+
+class TooLarge(BadSetting):
+    """An undo exceeds the limits of an atomic query."""
+
+
+def too_large_for_one_entry(limit: str, setting: str) -> TooLarge:
+    return TooLarge(
+        f"An atomic undo, as atomic queries need it, may write {limit} at most (setting `limits.{setting}`).",
+        "Nothing was changed. Undo fewer queries at a time, newest first, or use `--no-atomic`.",
+    )
+
+
+def write_position(log_index: int, number: int) -> int:
+    """Returns the global position of the `number`th row effect of an entry."""
+    return log_index * ENTRY_ROWS + number

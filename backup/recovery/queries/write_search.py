@@ -1,0 +1,368 @@
+"""Finds in the log who wrote what between two times. `write_groups` groups the queries and gives them their IDs."""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from itertools import chain, islice
+from typing import Final
+
+from msgspec import UNSET, Struct, UnsetType
+
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.queries.write_groups import QueryShape, WriteGroup, WriteGrouper
+from rewinddb.backup.recovery.reading.history import HistorySpan, is_placeholder, with_known_tables
+from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
+from rewinddb.backup.recovery.reading.image_rows import image_catalog
+from rewinddb.backup.recovery.reading.log_entries import LogEntry, rejecting_malformed_effects
+from rewinddb.backup.recovery.reading.query_scan import (
+    PROGRESS_EVERY,
+    QueryScan,
+    ScannedEntry,
+    count_rows,
+    table_name,
+    total_rows,
+)
+from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE, CatalogChange
+from rewinddb.model.clock_steps import SkewedRange, corrected_ms
+from rewinddb.model.effect import Effect, has_row_effects, written_tables
+from rewinddb.model.effect_types import AlterTable, CreateTable, PutRows, RenameDatabase, SingleRowEffect, named
+from rewinddb.model.errors import RewindError
+from rewinddb.model.formatting import format_time
+from rewinddb.model.origin import (
+    UNMARKED,
+    WINDOW_BYTES,
+    WINDOW_ENTRIES,
+    Attribution,
+    Origin,
+    OriginReader,
+    QueryEffects,
+    QueryId,
+    UnknownOrigin,
+    attribute,
+    displayed,
+)
+from rewinddb.model.scratch_databases import is_scratch
+from rewinddb.model.selection import TableName
+from rewinddb.model.table_definition import IndexDefinition
+from rewinddb.server.jobs.pipe import SimplePipe
+
+LOOKAHEAD_ENTRIES: Final = 4096  # entries read after the time range, to find queries that continued
+
+UNDOS: Final = "undos"  # an undo is listed by the rows that it writes; a dry run writes none
+
+
+@dataclass(frozen=True, slots=True)
+class WritesFilter:
+    """A request to `rethinkdb.writes`.
+
+    Attributes:
+        tables: table and database names; empty for all.
+        table_uuids: tables that are selected whatever their name was at the time.
+        readable: UUIDs of the tables that may be shown. None allows all, and catalog changes too.
+        is_each: one group per query.
+        largest: sort by rows instead of time.
+        only_drops: list only drops of tables and databases.
+    """
+
+    from_ms: int
+    to_ms: int
+    tables: tuple[TableName, ...] = ()
+    table_uuids: frozenset[str] = frozenset()
+    readable: frozenset[str] | None = None
+    user: str | None = None
+    address: str | None = None
+    key: bytes | None = None
+    is_each: bool = False
+    largest: bool = False
+    limit: int = 1000
+    only_drops: bool = False
+
+    def has_table(self, name: TableName) -> bool:
+        return not self.tables or name in self.tables or TableName(name.database) in self.tables
+
+
+class ChangeRow(Struct, frozen=True):
+    """A `CatalogChange`. The server replaces `definition` by `bring_back`, the command that reverses a drop.
+
+    For an index that is a query in JavaScript, and `bring_back_python` is the same in Python.
+    """
+
+    change: str
+    what: str
+    name: str
+    log_index: int
+    definition: IndexDefinition | UnsetType | None = UNSET
+    bring_back: str | None = None
+    bring_back_python: str | UnsetType = UNSET
+
+
+class WriteRow(Struct, frozen=True, kw_only=True):
+    """A `WriteGroup` as `rethinkdb.writes` shows it."""
+
+    query: str
+    time: str
+    until: str
+    user: str
+    address: str
+    text: str
+    queries: int
+    tables: list[str]
+    inserted: int
+    changed: int
+    deleted: int
+    changes: list[ChangeRow]
+
+
+class WritesReport(Struct, frozen=True):
+    since: str | None  # the start of the complete history, if that is later than requested
+    writes: list[WriteRow]
+    more: int  # groups that were omitted
+    unknown: list[str] | UnsetType = UNSET  # requested names that do not exist, such as "table shop.produts"
+    unknown_origin: int | UnsetType = UNSET  # omitted row writes that may be of the requested user or address
+
+
+class FindWrites(SimpleHistoryRequest[WritesReport], tag="find_writes", frozen=True, kw_only=True):
+    """Lists the queries that wrote in a time range. Fails with NoBaseImage if a table may predate the history."""
+
+    filter: WritesFilter
+
+
+def find_writes(request: FindWrites, pipe: SimplePipe) -> WritesReport:
+    writes_filter, history = request.filter, request.source.open()
+    spans = history.spans(StopPoint(time_ms=writes_filter.from_ms))
+    if first := spans[0].plan.image.log_index:
+        spans = history.spans_with_origins(first)
+    found = WriteSearch(writes_filter, history.corrections)
+    found.read(spans, pipe.step)
+    if renamed := found.renamed_tables():  # renamed, then dropped, so the server does not know them
+        writes_filter = replace(writes_filter, table_uuids=writes_filter.table_uuids | renamed)
+        found = WriteSearch(writes_filter, history.corrections)
+        found.read(spans, pipe.step)
+    if is_placeholder(spans[0].plan.image) and (unknown := found.unknown_table()):
+        raise NoBaseImage(f"Writes to {unknown} cannot be identified: the table may be older than this server's log.")
+    return found.report()
+
+
+def describe_name(name: TableName) -> str:
+    return f"{'database' if name.table is None else 'table'} {name}"
+
+
+class WriteSearch:
+    """Reads the log, and keeps what matches the filter."""
+
+    def __init__(self, writes_filter: WritesFilter, corrections: Sequence[SkewedRange] = ()) -> None:
+        self._filter = writes_filter
+        self._corrections = corrections
+        self._origins = OriginReader()
+        self._groups = WriteGrouper(writes_filter.limit, writes_filter.largest)
+        self._since_index = 0  # the first entry in the requested time range
+        self._complete_since_ms = 0  # the time since which the log has no gap
+        self._names: dict[int, TableName] = {}  # each table's last name
+        self._selected_names: Counter[TableName | None] = Counter()  # of those in `table_uuids`
+        self._unseen = set(writes_filter.tables)
+        self._uuids: dict[int, str] = {}
+        self._listed_tables: dict[int, bool] = {}
+        self._hidden_by_name: set[int] = set()  # tables whose writes were hidden because of their name
+        # The writer of each table's packed rows, which have no origin marks.
+        self._bulk: dict[int, tuple[QueryId | None, Origin | UnknownOrigin]] = {}
+        self._unknown_origin = 0
+
+    def read(self, spans: Iterable[HistorySpan], progress: Progress) -> None:
+        """Reads the log of the spans, which are in order."""
+        spans = list(spans)
+        first, last = spans[0].plan.image.log_index, spans[-1].plan.last_index
+        for span in reversed(spans):  # if the local log is truncated, only later base backups have the names
+            self._record_names(image_catalog(span.plan.image))
+        is_over, ended = False, Catalog()
+        for span in spans:
+            if not span.is_contiguous and not is_over:
+                self._complete_since_ms = span.plan.image.time_ms
+            if is_placeholder(span.plan.image):
+                span = with_known_tables(span, ended)
+            entries = self._skip_old_rows(span.read(span.plan))
+            scan = QueryScan(span.plan, entries, self._origins, self._corrections, describe_changes=True)
+            self._record_names(scan.catalog)
+            scanned = iter(scan)
+            with rejecting_malformed_effects():
+                for entry in scanned:
+                    if entry.catalog_effects:
+                        self._record_names(scan.catalog, _renamed_by(entry.catalog_effects, scan.catalog))
+                    if entry.time_ms > self._filter.to_ms:
+                        if not is_over:
+                            self._read_ahead(chain((entry,), scanned), last)
+                        is_over = True
+                        break
+                    self._process_entry(entry)
+                    if entry.log_index % PROGRESS_EVERY == 0:
+                        progress("log", entry.log_index - first, last - first)
+            ended = scan.catalog
+
+    def report(self) -> WritesReport:
+        groups, more = self._groups.ranked()
+        since = format_time(self._complete_since_ms) if self._complete_since_ms > self._filter.from_ms else None
+        changed = {change.name for group in groups for _, change in group.changes.values()}
+        unknown = sorted(describe_name(name) for name in self._unseen if str(name) not in changed)
+        return WritesReport(since, list(map(self._row, groups)), more, unknown, self._unknown_origin or UNSET)
+
+    def _row(self, group: WriteGroup) -> WriteRow:
+        inserted, changed, deleted = total_rows(group.tables.values())
+        return WriteRow(
+            query=str(group.query_id(self._filter.key)),
+            time=format_time(group.first_ms),
+            until=format_time(group.last_ms),
+            user=group.origin.user,
+            address=group.origin.address,
+            text=group.origin.text,
+            queries=group.queries,
+            tables=sorted({str(self._names[table_id]) for table_id in group.tables if table_id in self._names}),
+            inserted=inserted,
+            changed=changed,
+            deleted=deleted,
+            changes=[
+                ChangeRow(change.change, change.what, change.name, log_index, change.definition)
+                for log_index, change in group.changes.values()
+            ],
+        )
+
+    def renamed_tables(self) -> set[str]:
+        """The UUIDs of tables whose writes were hidden under an earlier name, though their last name is requested."""
+        names, writes_filter = self._names, self._filter
+        return {
+            self._uuids[one] for one in self._hidden_by_name if one in names and writes_filter.has_table(names[one])
+        }
+
+    def unknown_table(self) -> TableName | None:
+        """Returns a requested table whose name was never seen, if any."""
+        known = set(self._names.values())
+        return next((name for name in self._filter.tables if name.table and name not in known), None)
+
+    def _skip_old_rows(self, entries: Iterable[LogEntry]) -> Iterator[LogEntry]:
+        """Yields the entries, with row payloads emptied in those too old to define the origins of later queries."""
+        window: deque[LogEntry] = deque()
+        size = 0
+        entries = iter(entries)
+        for entry in entries:
+            window.append(entry)
+            size += len(entry[3])
+            if corrected_ms(self._corrections, entry[0], entry[2]) >= self._filter.from_ms and entry[3]:
+                break
+            while len(window) > WINDOW_ENTRIES or (size > WINDOW_BYTES and len(window) > 1):
+                log_index, raft_term, time_ms, payload = window.popleft()
+                size -= len(payload)
+                yield log_index, raft_term, time_ms, b"" if payload and has_row_effects(payload) else payload
+        yield from window
+        yield from entries
+
+    def _record_names(self, catalog: Catalog, tables: Iterable[Table] | None = None) -> None:
+        """Records the current names of some tables, or of all."""
+        for table in catalog.tables.values() if tables is None else tables:
+            table_id = table.table_id
+            if not is_scratch(catalog.databases_by_uuid[table.database]):
+                name = table_name(catalog, table)
+                if table.uuid in self._filter.table_uuids:
+                    self._selected_names[self._names.get(table_id)] -= 1
+                    self._selected_names[name] += 1
+                self._names[table_id] = name
+                if self._unseen and (self._filter.readable is None or table.uuid in self._filter.readable):
+                    self._unseen -= {name, TableName(name.database)}
+            self._uuids[table_id] = table.uuid
+            self._listed_tables.pop(table_id, None)
+
+    def _process_entry(self, entry: ScannedEntry) -> None:
+        is_within = entry.time_ms >= self._filter.from_ms
+        if is_within and not self._since_index:
+            self._since_index = entry.log_index
+        for part in entry.queries:
+            form = QueryShape.ONE_ROW if len(part.effects) == 1 else QueryShape.MANY_ROWS
+            if part.effects and (packed := PutRows.of(part.effects[0])):
+                query, origin = self._bulk.get(packed.table_id, (None, UNMARKED))
+                part = part._replace(query=query or part.query, origin=origin)
+                form = QueryShape.PACKED if query is None else QueryShape.ALONE
+            elif entry.catalog_effects or not displayed(part.origin).user:
+                self._record_bulk_writer(part)
+            if not is_within:
+                continue
+            attribution = attribute(part.origin, self._filter.user, self._filter.address)
+            if attribution is Attribution.MATCH:
+                is_alone = self._filter.is_each or entry.catalog_effects or isinstance(part.origin, UnknownOrigin)
+                self._count_query(part, entry, QueryShape.ALONE if is_alone else form)
+            elif attribution is Attribution.UNKNOWN and not self._filter.only_drops:
+                self._unknown_origin += sum(map(sum, count_rows(part, self._has_table, self._filter.key).values()))
+        self._groups.trim()
+
+    def _read_ahead(self, later: Iterator[ScannedEntry], last_index: int) -> None:
+        """Marks the groups whose queries wrote after the time range; all of them if too much log follows to check."""
+        reached = 0
+        with suppress(RewindError):  # the listing needs none of these entries, so damage only makes it conservative
+            for entry in islice(later, LOOKAHEAD_ENTRIES):
+                for part in entry.queries:
+                    self._groups.truncate(part.query, displayed(part.origin))
+                reached = entry.log_index
+        if reached < last_index:
+            self._groups.truncate_all()
+
+    def _record_bulk_writer(self, part: QueryEffects) -> None:
+        """Records who writes a table's packed rows: the restore that created it, or the replication that wrote it."""
+        for made in CreateTable.among(part.effects):
+            self._bulk[made.table_id] = part.query, part.origin
+        for table_id in written_tables(part.effects) if part.origin != UNMARKED else ():
+            self._bulk[table_id] = None, part.origin
+
+    def _count_query(self, part: QueryEffects, entry: ScannedEntry, form: QueryShape) -> None:
+        """Counts what a query did in an entry."""
+        writes_filter, log_index, time_ms = self._filter, entry.log_index, entry.time_ms
+        counts = {} if writes_filter.only_drops else count_rows(part, self._has_table, writes_filter.key)
+        origin = displayed(part.origin)
+        listed = [change for change in entry.changes if self._is_listed(change, origin)]
+        if counts or listed:
+            group = self._groups.group_for(part.query, origin, form, log_index, time_ms)
+            group.count(log_index, time_ms, counts, listed)
+            group.is_truncated |= part.query.entry < self._since_index
+        if writes_filter.tables or writes_filter.key is not None or writes_filter.readable is not None:
+            rows = sum(map(SingleRowEffect.includes, part.effects))
+            if sum(map(sum, counts.values())) < rows:
+                self._groups.hide(part.query, origin, part.query.entry == log_index and not counts and not listed)
+
+    def _has_table(self, table_id: int) -> bool:
+        if (cached := self._listed_tables.get(table_id)) is not None:
+            return cached
+        writes_filter, name, uuid = self._filter, self._names.get(table_id), self._uuids.get(table_id)
+        is_named = (
+            not writes_filter.tables
+            or uuid in writes_filter.table_uuids
+            or (name is not None and writes_filter.has_table(name))
+        )
+        if not is_named and name is not None:
+            self._hidden_by_name.add(table_id)
+        self._listed_tables[table_id] = has = is_named and (
+            writes_filter.readable is None or uuid in writes_filter.readable
+        )
+        return has
+
+    def _is_listed(self, change: CatalogChange, origin: Origin) -> bool:
+        """Whether a catalog change is listed. Of those that no user made, only drops are."""
+        writes_filter = self._filter
+        if writes_filter.readable is not None or writes_filter.key is not None or change.what == UNDOS:
+            return False
+        if not origin.user and (change.change != DROPPED or change.what not in (DATABASE, TABLE, INDEX)):
+            return False
+        parts = change.name.split(".")
+        name = TableName(parts[0], parts[1] if len(parts) > 1 else None)
+        if writes_filter.only_drops:
+            return change.change == DROPPED and change.what in (DATABASE, TABLE) and writes_filter.has_table(name)
+        return writes_filter.has_table(name) or self._selected_names[name] > 0
+
+
+def _renamed_by(effects: Iterable[Effect], catalog: Catalog) -> Iterator[Table]:
+    """Yields the tables of `catalog` that these effects may have given a name."""
+    for effect in effects:
+        match named(effect):
+            case CreateTable(table_id) | AlterTable(table_id) if table_id in catalog.tables:
+                yield catalog.tables[table_id]
+            case RenameDatabase(uuid) if uuid in catalog.databases_by_uuid:
+                yield from catalog.databases_by_uuid[uuid].tables.values()

@@ -1,0 +1,174 @@
+"""Hides erased rows in the two inputs of all recovery: log entries, and the rows of a base state.
+
+A hidden write stays in its entry as a delete of `HIDDEN_KEY`, because query IDs and undo records count effects.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from rewinddb.backup.images.blocks import BlockContent
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.reading.image_rows import SCRATCH_SETTINGS, CheckpointRows, ImageRows, RowReducer
+from rewinddb.backup.recovery.reading.log_entries import LogEntry
+from rewinddb.backup.vaults.format.manifest import ImageManifest, TableImage
+from rewinddb.model.catalog import Table
+from rewinddb.model.effect import (
+    Effect,
+    decode_stored,
+    encode,
+    packed_contents,
+)
+from rewinddb.model.effect_types import DeleteRow, PutRows, PutSystem, SingleRowEffect, named
+from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, Erasure, ErasureList
+from rewinddb.model.errors import Corrupt, UnfitArchive
+from rewinddb.model.packed_rows import pack_rows
+from rewinddb.server.data.disk_space import spare_bytes
+from rewinddb.storage.engine import WriteSet, scan
+from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, sindex_prefix, table_prefix
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.wiping import wipe_deleted
+
+PROGRESS_ROWS: Final = 100_000
+
+
+def hide_in_entries(erased: ErasureList, entries: Iterable[LogEntry]) -> Iterator[LogEntry]:
+    """Yields the entries without the erased rows. Raises UnfitArchive for one that cannot be decoded."""
+    for entry in entries:
+        log_index, raft_term, time_ms, payload = entry
+        if not payload or log_index >= erased.last_index:
+            yield entry
+            continue
+        try:
+            batch = decode_stored(payload)
+            effects = [_hide_in_effect(erased, log_index, effect) for effect in batch.effects]
+        except Corrupt as error:
+            raise UnfitArchive(f"Log entry {log_index} holds an invalid effect: {error!r}.") from error
+        yield entry if effects == batch.effects else (log_index, raft_term, time_ms, encode(effects, batch.time_ms))
+
+
+def _hide_in_effect(erased: ErasureList, log_index: int, effect: Effect) -> Effect:
+    match named(effect):
+        case SingleRowEffect(table_id, key) as write if erased.hides(table_id, key, log_index):
+            return (*DeleteRow(table_id, HIDDEN_KEY), *write.extra_items)
+        case PutRows(table_id) if erased.affects(table_id, log_index):
+            keys, rows = packed_contents(effect)
+            kept = [at for at, key in enumerate(keys) if not erased.hides(table_id, key, log_index)]
+            if len(kept) < len(keys):
+                return PutRows(table_id, pack_rows([keys[at] for at in kept], [rows[at] for at in kept]))
+    return effect
+
+
+def logged_erasures(entries: Iterable[LogEntry]) -> Iterator[Erasure]:
+    """Yields the erasures that the entries add to the list."""
+    collection = ERASURE_LIST.name.encode()
+    for _, _, _, payload in entries:
+        for effect in decode_stored(payload).effects if collection in payload else ():
+            if (put := PutSystem.of(effect)) and put.collection == ERASURE_LIST.name:
+                yield ERASURE_LIST.decode(put.document)
+
+
+def hide_in_rows(erased: ErasureList, image: ImageManifest, rows: ImageRows) -> ImageRows:
+    """Returns the rows of a base state without the erased ones."""
+    return ErasedRows(rows, erased, image.log_index) if image.log_index < erased.last_index else rows
+
+
+def count_visible(rows: ImageRows, table: TableImage) -> int:
+    """Returns the number of a table's rows in a base state. Its manifest counts the erased ones too."""
+    is_affected = isinstance(rows, ErasedRows) and rows.is_affected(table.table_id)
+    return sum(1 for _ in rows.keys(table)) if is_affected else table.rows
+
+
+class ErasedRows:
+    """The rows of a base state at `log_index`, without those that were erased later."""
+
+    def __init__(self, rows: ImageRows, erased: ErasureList, log_index: int) -> None:
+        self._rows = rows
+        self._erased = erased
+        self._log_index = log_index
+        self._removed: list[tuple[int, bytes]] | None = None
+
+    def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
+        self._rows.load_into(folder, tables, workers, progress)
+        is_new_directory = tables is None and not isinstance(self._rows, CheckpointRows)
+        self._removed = remove_erased(folder, self._erased, progress, wipes=is_new_directory)
+
+    def entries(self, table: TableImage, index_id: int) -> Iterator[bytes] | None:
+        return self._rows.entries(table, index_id)
+
+    def changed_keys(self, table: TableImage) -> Iterable[Collection[bytes]]:
+        yield from self._rows.changed_keys(table)
+        if self.is_affected(table.table_id):
+            assert self._removed is not None, "only loading a table finds its erased rows"
+            yield [key for table_id, key in self._removed if table_id == table.table_id]
+
+    @contextmanager
+    def prefetching(self, tables: Iterable[TableImage]) -> Iterator[ImageRows]:
+        with self._rows.prefetching(tables) as rows:
+            yield ErasedRows(rows, self._erased, self._log_index)
+
+    def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
+        return None if self.is_affected(table.table_id) else self._rows.blocks(table)
+
+    def find(self, table: TableImage, keys: Collection[bytes], keep: RowReducer = bytes) -> dict[bytes, bytes]:
+        found = self._rows.find(table, keys, keep)
+        return {key: row for key, row in found.items() if not self._is_hidden(table.table_id, key)}
+
+    def keys(self, table: TableImage) -> Iterator[bytes]:
+        return (key for key in self._rows.keys(table) if not self._is_hidden(table.table_id, key))
+
+    def is_affected(self, table_id: int) -> bool:
+        return self._erased.affects(table_id, self._log_index)
+
+    def _is_hidden(self, table_id: int, key: bytes) -> bool:
+        return self._erased.hides(table_id, key, self._log_index)
+
+
+def remove_erased(folder: Path, erased: ErasureList, progress: Progress, wipes: bool) -> list[tuple[int, bytes]]:
+    """Deletes the rows of a storage directory that later entries erase, and returns their (table ID, key).
+
+    Hashes every key of the affected tables, since the list has no keys to look up. With `wipes`, the files that hold
+    the rows and their index entries are rewritten.
+    """
+    with closing(RocksEngine(folder, replace(SCRATCH_SETTINGS, compacts=False))) as engine:
+        machine = Machine(engine)
+        if found := list(_erased_keys(machine, erased, progress)):
+            tables = [machine.catalog.tables[table_id] for table_id in dict(found)]
+            index_ids = {index.index_id for table in tables for index in table.indexes.values()}
+            _delete_rows(engine, found, bool(index_ids))
+            if wipes:
+                keys = [table_prefix(table_id) + key for table_id, key in found]
+                built = map(sindex_prefix, index_ids.difference(machine.indexes_waiting))
+                ranges = [(key, key + b"\0") for key in keys] + [(prefix, prefix_end(prefix)) for prefix in built]
+                wipe_deleted(engine, sorted(ranges), spare_bytes)
+    return found
+
+
+def _erased_keys(machine: Machine, erased: ErasureList, progress: Progress) -> Iterator[tuple[int, bytes]]:
+    log_index = machine.applied_index
+    for table_id in (one for one in machine.catalog.tables if erased.affects(one, log_index)):
+        prefix = table_prefix(table_id)
+        for done, (key, _) in enumerate(scan(machine.engine, prefix, prefix_end(prefix)), 1):
+            if erased.hides(table_id, key[PREFIX_BYTES:], log_index):
+                yield table_id, key[PREFIX_BYTES:]
+            if not done % PROGRESS_ROWS:
+                progress("checked", done, machine.store.count(table_id))
+
+
+def _delete_rows(engine: RocksEngine, rows: Iterable[tuple[int, bytes]], has_indexes: bool) -> None:
+    """Deletes (table ID, key) rows with their index entries, as if the last applied entry had done so."""
+    log_index = engine.applied_index
+    engine.write(WriteSet(), log_index - 1)
+    machine = Machine(engine)
+    if has_indexes:  # the import takes 0.3 s
+        from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
+        from rewinddb.reql.compilation.index_functions import index_function
+
+        machine.index_function = index_function
+    machine.apply([(log_index, encode([DeleteRow(*row) for row in rows], 0))])
+    machine.flush()

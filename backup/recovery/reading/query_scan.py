@@ -1,0 +1,137 @@
+"""Scans the log for which query wrote what. Undo, document history, `writes` and `activity` all read it this way."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final, NamedTuple, cast
+
+from rewinddb.backup.recovery.reading.log_entries import LogEntry
+from rewinddb.backup.vaults.format.plan import ReplayPlan
+from rewinddb.backup.vaults.planning.recovery_target import LogWalk
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.catalog_changes import CatalogChange, ChangeDescriber
+from rewinddb.model.clock_steps import SkewedRange, corrected_ms
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, packed_contents
+from rewinddb.model.effect_types import DropDatabase, DropTable, RawEffect, RowEffect
+from rewinddb.model.erasure import HIDDEN_KEY
+from rewinddb.model.origin import OriginReader, QueryEffects
+from rewinddb.model.scratch_databases import is_scratch
+from rewinddb.model.selection import TableName
+
+PROGRESS_EVERY: Final = 1000  # entries between progress reports
+INSERTED, CHANGED, DELETED = range(3)  # positions in the lists of `count_rows`
+
+
+class ScannedEntry(NamedTuple):
+    """A decoded log entry.
+
+    Attributes:
+        time_ms: corrected for clock steps. An entry without a timestamp has that of its predecessor.
+        catalog_effects: the subset of `effects` that changed the catalog.
+        queries: `effects`, split by the query that made them.
+        dropped: (table, its last name, whether it belonged to an unfinished restore) for each table that it dropped.
+        changes: descriptions of `catalog_effects`, if the scan was asked for them.
+    """
+
+    log_index: int
+    time_ms: int
+    effects: list[Effect]
+    catalog_effects: list[Effect]
+    queries: Sequence[QueryEffects]
+    dropped: Sequence[tuple[Table, TableName, bool]]
+    changes: Sequence[CatalogChange]
+
+
+class QueryScan:
+    """Iterates over the entries of one plan. Packed rows stay packed. `catalog` is as of the last entry yielded.
+
+    Args:
+        origins: shared by consecutive scans, since one may define the origins that the next uses.
+        first_index: earlier entries have no `queries`.
+    """
+
+    def __init__(
+        self,
+        plan: ReplayPlan,
+        entries: Iterable[LogEntry],
+        origins: OriginReader,
+        corrections: Sequence[SkewedRange] = (),
+        *,
+        first_index: int = 0,
+        describe_changes: bool = False,
+    ) -> None:
+        self.walk = LogWalk(plan, entries, expand_rows=False)
+        self.walk.before = self._before_catalog_effect
+        self.catalog = self.walk.catalog
+        self._origins = origins
+        self._corrections = corrections
+        self._first_index = first_index
+        self._describe_changes = describe_changes
+        self._dropped: list[tuple[Table, TableName, bool]] = []
+        self._describer = ChangeDescriber()
+
+    def __iter__(self) -> Iterator[ScannedEntry]:
+        walk, corrections, read_origins = self.walk, self._corrections, self._origins.read
+        following = walk.log_index + 1
+        for entry in walk:
+            log_index, effects = entry.log_index, entry.effects
+            if log_index != following:  # the plan has a row filter
+                self._origins.skip(following, log_index)
+            following = log_index + 1
+            time_ms = corrected_ms(corrections, log_index, walk.time_ms) if corrections else walk.time_ms
+            queries = read_origins(log_index, effects) if log_index >= self._first_index else ()
+            yield ScannedEntry(
+                log_index, time_ms, effects, entry.catalog_effects, queries, self._dropped, self._describer.changes
+            )
+            if entry.catalog_effects:
+                self._dropped, self._describer = [], ChangeDescriber()
+
+    def _before_catalog_effect(self, log_index: int, effect: Effect) -> None:
+        catalog = self.catalog
+        if self._describe_changes:
+            self._describer.add(catalog, effect)
+        if drop := DropTable.of(effect):
+            tables = [catalog.tables[drop.table_id]]
+        elif database_drop := DropDatabase.of(effect):
+            tables = list(catalog.databases_by_uuid[database_drop.uuid].tables.values())
+        else:
+            return
+        for table in tables:
+            was_scratch = is_scratch(catalog.databases_by_uuid[table.database])
+            self._dropped.append((table, table_name(catalog, table), was_scratch))
+
+
+def table_name(catalog: Catalog, table: Table) -> TableName:
+    return TableName(catalog.databases_by_uuid[table.database].name, table.name)
+
+
+def count_rows(query: QueryEffects, includes: Callable[[int], bool], key: bytes | None = None) -> dict[int, list[int]]:
+    """Returns table ID -> the rows that a query inserted, changed and deleted in one entry.
+
+    `includes` selects tables by ID, and `key` a single row. The log records only how many of the rows were new, so
+    inserts are attributed to the first ones.
+    """
+    counts: dict[int, list[int]] = {}
+    new = query.new
+    for effect in cast("list[RawEffect]", query.effects):
+        kind = effect[0]
+        if kind not in RowEffect.kinds:
+            continue
+        if not includes(effect[1]) or effect[2] == HIDDEN_KEY:
+            new -= (kind == PUT_ROW or effect[2] == HIDDEN_KEY) and new > 0
+            continue
+        if kind == PUT_ROWS:
+            keys = packed_contents(effect)[0]
+            rows, column = len(keys) if key is None else keys.count(key), INSERTED
+        else:
+            rows = key is None or effect[2] == key
+            column = DELETED if kind == DELETE_ROW else INSERTED if new else CHANGED
+            new -= column == INSERTED
+        if rows:
+            counts.setdefault(effect[1], [0, 0, 0])[column] += rows
+    return counts
+
+
+def total_rows(counts: Iterable[Sequence[int]]) -> list[int]:
+    """Sums the rows inserted, changed and deleted over tables."""
+    return [sum(column) for column in zip((0, 0, 0), *counts, strict=True)]

@@ -1,0 +1,282 @@
+"""Plans a restore from a vault, describes the plan, and handles damaged base backups.
+
+Restores and time-travel queries share this planning, so that a recovery target means the same everywhere.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from typing import Any, Final, Protocol, TypeVar
+
+from rewinddb.backup.images.integrity import damaged_ancestor
+from rewinddb.backup.recovery.reading.combined_log import extend_with_local_log
+from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
+from rewinddb.backup.recovery.reading.sources import (
+    AvailableHistory,
+    RestoreSource,
+    server_vault_history,
+    vault_history,
+)
+from rewinddb.backup.vaults.format.plan import NoBaseImage, ReplayPlan
+from rewinddb.backup.vaults.format.vault import NotInVault, Vault, VaultUnavailable
+from rewinddb.backup.vaults.format.vault_contents import (
+    VaultContents,
+    image_of,
+    list_contents,
+    manifest_name,
+    without_wrong_rows,
+)
+from rewinddb.backup.vaults.planning.history_choice import history_at
+from rewinddb.backup.vaults.planning.recovery_target import (
+    LogWalk,
+    RecoveryTarget,
+    describe_target,
+    find_image,
+    plan_recovery,
+)
+from rewinddb.backup.vaults.planning.replication_gaps import ReplicationGaps
+from rewinddb.backup.vaults.planning.restorable import (
+    older_base,
+    skipped_images,
+)
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.errors import RewindError, UnfitArchive
+from rewinddb.model.formatting import format_time
+
+MAX_SHOWN: Final = 8  # more segments than this are summarized in one line
+
+
+class DamagedImage(UnfitArchive):
+    """Part of a base backup is damaged or missing. `image` is its name if a retry without it may succeed."""
+
+    def __init__(self, message: str, hint: str = "", image: str = "") -> None:
+        super().__init__(message, hint)
+        self.image = image
+
+    def as_plain(self) -> dict[str, str | bool]:
+        return {**super().as_plain(), "image": self.image}
+
+
+class VanishedImage(DamagedImage):
+    """A base backup lacks an object. If it was deleted or consolidated during the read, a new plan succeeds."""
+
+
+def _image_error(error: RewindError, hint: str, image: str) -> DamagedImage:
+    return (VanishedImage if isinstance(error, NotInVault) else DamagedImage)(error.message, hint, image)
+
+
+@dataclass(frozen=True, slots=True)
+class RestorePlan:
+    """A restore plan with its target and source.
+
+    Attributes:
+        is_own: this cluster is known to have made the backup.
+        notes: those of `url_resolution`, if the plan's reader resolved the vault's URL.
+    """
+
+    target: RecoveryTarget
+    known: AvailableHistory
+    plan: ReplayPlan
+    is_own: bool = False
+    notes: tuple[str, ...] = ()
+
+    @property
+    def contents(self) -> VaultContents:
+        return self.known.contents
+
+    @property
+    def source(self) -> RestoreSource:
+        """The readers for this plan."""
+        return self.known.source(self.plan, self.is_own)
+
+    @property
+    def base(self) -> RestorePlan:
+        """This plan itself, for compatibility with `PartialRestorePlan`."""
+        return self
+
+    @property
+    def stored_bytes(self) -> int:
+        return self.plan.stored_bytes
+
+    def describe(self) -> list[str]:
+        """Describes the plan, one line per step."""
+        steps = self.plan.describe()
+        if len(self.plan.replays) > MAX_SHOWN:
+            first, last = self.plan.replays[0], self.plan.replays[-1]
+            count = len(self.plan.replays)
+            together = f"replay {count} log segments: entries {first.first_index} to {last.last_index}"
+            steps = [steps[0], together, *steps[1 + count :]]
+        lines = [f"recovery target: {describe_target(self.target.text)}", *steps]
+        lines += [f"skipped as damaged: {name} ({why})" for name, why in self._skipped()]
+        return lines
+
+    def as_plain(self) -> dict[str, Any]:
+        """Returns the plan as JSON."""
+        image = self.plan.image
+        segments = [replay.segment for replay in self.plan.replays]
+        return {
+            "moment": self.target.text,
+            "image": image.image,
+            "image_log_index": image.log_index,
+            "image_time": format_time(image.time_ms),
+            "image_rows": image.rows,
+            "image_bytes": image.row_bytes,
+            "last_log_index": self.plan.last_index,
+            "until_time": None if self.plan.until_ms is None else format_time(self.plan.until_ms),
+            "log_slices": len(segments),
+            "stored_bytes": self.plan.stored_bytes,
+            "damaged": [name for name, _ in self._skipped()],
+        }
+
+    def damage_warnings(self) -> list[str]:
+        """Describes the newer base backups that the plan avoids, newest first."""
+        skipped = reversed(skipped_images(self.contents, self.plan).items())
+        return [f"The base backup {image} is damaged, so an older one is used: {why}." for image, why in skipped]
+
+    def _skipped(self) -> list[tuple[str, str]]:
+        skipped = skipped_images(self.contents, self.plan)
+        return [*self.contents.damaged, *((manifest_name(image), why) for image, why in skipped.items())]
+
+
+def plan_from_vault(
+    vault: Vault,
+    target: RecoveryTarget,
+    base: str | None = None,
+    names: Collection[str] = (),
+    history: str | None = None,
+    without: Collection[str] = (),
+    own_log: LocalLogInfo | None = None,
+) -> RestorePlan:
+    """Plans a restore from a vault. Raises AmbiguousHistory or the errors of `plan_restore`.
+
+    Args:
+        base: name of the base backup to start from. One that is known to have wrong rows is used only by name.
+        names: "db" and "db.table" names; empty for everything.
+        history: the history to use if the log has forked.
+        without: base backups that are known to be damaged.
+        own_log: the local log of the server that writes to the vault.
+    """
+    contents = history_at(list_contents(vault), target, base, history)
+    if base is not None:
+        contents = replace(contents, images=(find_image(contents, base),))
+    else:
+        contents = (contents if target.image else without_wrong_rows(contents)).without(without)
+    if own_log is None:
+        return plan_from_history(vault_history(vault, contents), target, names)
+    known = server_vault_history(vault, contents, own_log.erasures, own_log.cluster_id)
+    return plan_from_history(extend_with_local_log(known, own_log, target), target, names)
+
+
+def plan_from_history(history: AvailableHistory, target: RecoveryTarget, names: Collection[str] = ()) -> RestorePlan:
+    """Plans a restore from a known history. Raises the errors of `plan_restore`."""
+    with reporting_damaged_manifests(history):
+        return RestorePlan(target, history, plan_recovery(history.contents, target, history.read, names))
+
+
+@contextmanager
+def reporting_damaged_manifests(
+    history: AvailableHistory | None, kinds: tuple[type[RewindError], ...] = (NoBaseImage,)
+) -> Iterator[None]:
+    """Adds any damaged manifests to errors of the given `kinds`, since they are the likely cause."""
+    damaged = () if history is None else history.contents.damaged
+    try:
+        yield
+    except kinds as error:
+        if damaged:
+            name, why = damaged[0]
+            error.message += f" (Damaged manifests: {len(damaged)}, first {name}: {why})"
+            error.hint = ""
+        raise
+
+
+class Planned(Protocol):
+    """A `RestorePlan` or a `PartialRestorePlan`."""
+
+    @property
+    def base(self) -> RestorePlan: ...
+
+
+P = TypeVar("P", bound=Planned)
+T = TypeVar("T")
+
+
+def retry_with_older_image(
+    plan: Callable[[Collection[str]], P], work: Callable[[P], T], on_retry: Callable[[str], None]
+) -> tuple[P, T]:
+    """Plans and runs `work`, again from an older base backup if it meets damage and one reaches the target.
+
+    `plan` receives the backups to exclude, and `on_retry` the reason for each one that is passed over. A missing
+    object first causes one new plan, because retention may have deleted it.
+    """
+    without: list[str] = []
+    is_replanned = False
+    while True:
+        planned = plan(without)
+        for warning in () if without or is_replanned else planned.base.damage_warnings():
+            on_retry(warning)
+        try:
+            with suggesting_workarounds(planned.base):
+                return planned, work(planned)
+        except (DamagedImage, NotInVault) as error:
+            if isinstance(error, VanishedImage | NotInVault) and not is_replanned:
+                is_replanned = True
+                continue
+            if isinstance(error, NotInVault) or not error.image:
+                raise
+            on_retry(f"{error.message} Retrying with the previous base backup.")
+            without.append(error.image)
+
+
+@contextmanager
+def suggesting_workarounds(planned: RestorePlan) -> Iterator[None]:
+    """Adds a workaround to errors caused by damage: another base backup, or the last target before the bad segment."""
+    try:
+        yield
+    except (UnfitArchive, VaultUnavailable) as error:
+        image = damaged_ancestor(planned.plan.image, error)
+        if image is not None and (other := older_base(planned.contents, planned.plan, [image])) is not None:
+            if planned.target.image is not None:  # the target itself would disappear in a retry
+                error.hint = f"An older base backup reaches the same state: `--to index:{planned.plan.last_index}`."
+                raise
+            hint = f"The base backup {other.image} also reaches the target: use it (--image {other.image})."
+            raise _image_error(error, hint, image) from error
+        for replay in planned.plan.replays:
+            if replay.segment.name == error.object_name:
+                error.hint = f"The log before it can be restored: `--to index:{replay.first_index - 1}`."
+        raise
+
+
+@contextmanager
+def reporting_damaged_images() -> Iterator[None]:
+    """Converts errors about a base backup's objects to DamagedImage, so that the job is retried without it."""
+    try:
+        yield
+    except (UnfitArchive, VaultUnavailable) as error:
+        if damaged := image_of(error.object_name):
+            raise _image_error(error, error.hint, damaged) from error
+        raise
+
+
+@dataclass(frozen=True, slots=True)
+class TargetState:
+    """The catalog and log position at a recovery target."""
+
+    catalog: Catalog
+    log_index: int
+    raft_term: int
+    time_ms: int
+    replication_gaps: ReplicationGaps
+
+
+def final_state(walk: LogWalk) -> TargetState:
+    """Finishes a walk and returns its final state."""
+    exhaust(walk)
+    return TargetState(walk.catalog, walk.log_index, walk.raft_term, walk.time_ms, walk.replication_gaps)
+
+
+def exhaust(steps: Iterable[object]) -> None:
+    """Consumes an iterator for its side effects."""
+    for _ in steps:
+        continue

@@ -1,0 +1,177 @@
+"""Scans the log up to a recovery target for its catalog, and for which parts of the log touch which table.
+
+Names are resolved at the target. In the base backup, tables may have had other names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from msgspec import Struct, ValidationError
+
+from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
+from rewinddb.backup.recovery.reading.query_scan import table_name
+from rewinddb.backup.recovery.reading.restore_plan import TargetState, final_state
+from rewinddb.backup.recovery.reading.sources import RestoreSource
+from rewinddb.backup.vaults.format.key_filters import KeyFilter
+from rewinddb.backup.vaults.format.plan import ReplayPlan
+from rewinddb.backup.vaults.format.row_filter import RowFilter, rows_of
+from rewinddb.backup.vaults.planning.recovery_target import LogWalk
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.effect import written_tables
+from rewinddb.model.effect_types import DropTable
+from rewinddb.model.errors import RewindError, UnfitArchive
+from rewinddb.model.scratch_databases import is_scratch
+from rewinddb.model.selection import TableName
+from rewinddb.model.suggestions import did_you_mean
+from rewinddb.model.table_definition import TableDefinition
+
+BUCKET_ENTRIES: Final = 256  # number of entries per bucket
+MAX_SUGGESTED: Final = 10
+
+
+class NotFoundAtTarget(RewindError):
+    """The table or database did not exist at the recovery target."""
+
+
+@dataclass(frozen=True, slots=True)
+class TargetScan:
+    """What one pass over the log shows about a recovery target, without rows.
+
+    Attributes:
+        touched: table_id -> buckets of entries that may change its rows; at least one does.
+        dropped: tables dropped on the way, including those that the base backup does not have.
+        catalog_buckets: buckets of entries that change the catalog.
+        last_written: table_id -> the last entry that changed its rows, for tables written since the base backup.
+    """
+
+    state: TargetState
+    touched: dict[int, set[int]]
+    dropped: set[int] = field(default_factory=set)
+    catalog_buckets: set[int] = field(default_factory=set)
+    last_written: dict[int, int] = field(default_factory=dict)
+
+    def table_name(self, table: Table) -> TableName:
+        """Returns a table's name at the target."""
+        return table_name(self.state.catalog, table)
+
+
+class PastTable(Struct, frozen=True, kw_only=True):
+    """A table at a recovery target. It may come from an untrusted vault; see `definitions.check_definitions`."""
+
+    table_id: int
+    uuid: str
+    name: TableName
+    database_uuid: str
+    definition: TableDefinition = TableDefinition()
+
+    @classmethod
+    def of(cls, catalog: Catalog, table: Table) -> PastTable:
+        """Raises UnfitArchive."""
+        name = table_name(catalog, table)
+        try:
+            definition = TableDefinition.of(table)
+        except ValidationError as error:
+            raise UnfitArchive(f"The unique indexes or the row expiry of {name} cannot be used: {error}.") from error
+        return cls(
+            table_id=table.table_id,
+            uuid=str(table.uuid),
+            name=name,
+            database_uuid=str(table.database),
+            definition=definition,
+        )
+
+
+def scan_to_target(source: RestoreSource) -> TargetScan:
+    """Scans the log up to the target. Raises UnfitArchive or VaultUnavailable."""
+    touched: dict[int, set[int]] = {}
+    dropped: set[int] = set()
+    catalog_buckets: set[int] = set()
+    last_written: dict[int, int] = {}
+    first_index = source.plan.image.log_index + 1
+
+    def needs(run: KeyFilter) -> bool:
+        for table_id, log_index in run.tables.items():
+            if log_index >= first_index:
+                buckets = range(max(run.first_index, first_index) // BUCKET_ENTRIES, log_index // BUCKET_ENTRIES + 1)
+                touched.setdefault(table_id, set()).update(buckets)
+                skipped_writes[table_id] = log_index
+        return False
+
+    skipped_writes: dict[int, int] = {}
+    walk = LogWalk(source.plan, source.read(replace(source.plan, only=RowFilter(needs))), expand_rows=False)
+    with rejecting_malformed_effects():
+        for step in walk:
+            if step.catalog_effects:
+                catalog_buckets.add(step.log_index // BUCKET_ENTRIES)
+            for table_id in written_tables(step.effects):
+                touched.setdefault(table_id, set()).add(step.log_index // BUCKET_ENTRIES)
+                last_written[table_id] = step.log_index
+            for drop in DropTable.among(step.effects):
+                dropped.add(drop.table_id)
+        for table_id, log_index in skipped_writes.items():
+            last_written[table_id] = max(last_written.get(table_id, 0), log_index)
+        return TargetScan(final_state(walk), touched, dropped, catalog_buckets, last_written)
+
+
+def select_tables(scan: TargetScan, requested: Collection[TableName]) -> list[Table]:
+    """Returns by ID the tables that `requested` selects at the target (all if empty). Raises NotFoundAtTarget."""
+    catalog = scan.state.catalog
+    databases = {name for name, database in catalog.databases.items() if not is_scratch(database)}
+    named = {scan.table_name(table): table for table in catalog.tables.values()}
+    tables = {name: table for name, table in named.items() if name.database in databases}
+    by_database: dict[str, list[Table]] = {}
+    for name, table in tables.items():
+        by_database.setdefault(name.database, []).append(table)
+    chosen = []
+    for name in requested:
+        if name.database not in databases:
+            known = sorted(databases)
+            raise NotFoundAtTarget(
+                f"There was no database {name.database} at the recovery target.",
+                _suggest("databases", known, name.database),
+            )
+        if name.table is not None and name not in tables:
+            known = sorted(str(other) for other in tables if other.database == name.database)
+            raise NotFoundAtTarget(
+                f"There was no table {name} at the recovery target.", _suggest("tables", known, str(name))
+            )
+        chosen += by_database.get(name.database, []) if name.table is None else [tables[name]]
+    found = {table.table_id: table for table in (chosen if requested else tables.values())}
+    return sorted(found.values(), key=lambda table: table.table_id)
+
+
+def _suggest(what: str, names: Sequence[str], given: str) -> str:
+    if near := did_you_mean(given, names):
+        return near
+    if not names:
+        return f"There were no {what}."
+    more = ", ..." if len(names) > MAX_SUGGESTED else ""
+    return f"Existing {what}: {', '.join(names[:MAX_SUGGESTED])}{more}."
+
+
+def narrow_plan(
+    source: RestoreSource, scan: TargetScan, table_ids: Collection[int], with_catalog: bool = False
+) -> ReplayPlan:
+    """Restricts the plan to the segments up to the target that change these tables' rows.
+
+    `with_catalog` also keeps the segments that change the catalog.
+    """
+    buckets: set[int] = set().union(*(scan.touched.get(table_id, set()) for table_id in table_ids))
+    if with_catalog:
+        buckets |= scan.catalog_buckets
+    last_index = scan.state.log_index
+    kept = []
+    for step in source.plan.replays:
+        last = min(step.last_index, last_index)
+        span = range(step.first_index // BUCKET_ENTRIES, last // BUCKET_ENTRIES + 1)
+        is_touched = (
+            any(bucket in buckets for bucket in span)
+            if len(span) < len(buckets)
+            else any(bucket in span for bucket in buckets)
+        )
+        if is_touched and step.first_index <= last:
+            kept.append(replace(step, last_index=last))
+    return replace(source.plan, replays=tuple(kept), until_ms=None, only=rows_of(table_ids))

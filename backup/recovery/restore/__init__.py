@@ -1,0 +1,1 @@
+"""Builds the rows and indexes of a past state, as a storage directory or as chunks for a running server."""

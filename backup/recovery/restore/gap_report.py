@@ -1,0 +1,94 @@
+"""Reports which replicated tables were out of sync with their source at a recovery target, or between two.
+
+The log after the target is read too, because a dead connection or a server's downtime is recorded only afterwards.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping, Sequence
+from contextlib import closing
+from dataclasses import replace
+from typing import Any, Final, cast
+
+from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, TargetState
+from rewinddb.backup.recovery.reading.sources import RestoreSource
+from rewinddb.backup.recovery.restore.rebuild import RebuildResult
+from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
+from rewinddb.backup.vaults.format.plan import ReadEntries, ReplayPlan
+from rewinddb.backup.vaults.planning.recovery_target import plan_contiguous_replay
+from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES, GapReport, ReplicationGap, ReplicationGaps
+from rewinddb.model.effect import decode_stored
+from rewinddb.model.errors import RewindError
+from rewinddb.model.formatting import format_time
+from rewinddb.model.table_definition import GapPeriod
+
+log = logging.getLogger("rewinddb.backup")
+
+LOOKAHEAD_MS: Final = 60_000  # an outage is recorded within this time of the next entry
+_STATES_KEY: Final = COPY_STATES.encode()
+
+
+def scan_ahead_for_gaps(
+    gaps: ReplicationGaps,
+    image: ImageManifest,
+    segments: Sequence[SliceName],
+    log_index: int,
+    time_ms: int,
+    read: ReadEntries,
+) -> None:
+    """Adds to `gaps` what the log records shortly after the entry `log_index`. `image` is an earlier base backup."""
+    if not gaps.tables:
+        return
+    steps = plan_contiguous_replay(image, segments).replays
+    later = [replace(step, first_index=max(step.first_index, log_index + 1)) for step in steps]
+    plan = ReplayPlan(image, tuple(step for step in later if step.first_index <= step.last_index), None)
+    until_ms = 0
+    try:
+        with closing(cast(Any, iter(read(plan)))) as entries:
+            for _, _, entry_ms, payload in entries:
+                until_ms = until_ms or (max(entry_ms, time_ms) + LOOKAHEAD_MS if entry_ms else 0)
+                if entry_ms > until_ms:
+                    return
+                if _STATES_KEY in payload:
+                    gaps.note(entry_ms, decode_stored(payload).effects)
+    except RewindError as error:  # the target itself was read and can be restored
+        log.warning("replication gaps are known only up to log entry %s: %s", log_index, error)
+
+
+def resolve_target_time(planned: RestorePlan, reached: TargetState, read: ReadEntries) -> int:
+    """Completes the gaps of a reached target from the later log, and returns the target's time."""
+    plan = planned.plan
+    scan_ahead_for_gaps(
+        reached.replication_gaps, plan.image, planned.contents.segments, reached.log_index, reached.time_ms, read
+    )
+    return reached.time_ms if plan.until_ms is None else plan.until_ms
+
+
+def gaps_at_restore(rebuilt: RebuildResult, source: RestoreSource, segments: Sequence[SliceName]) -> list[GapReport]:
+    """Returns the replication gaps at the target of a full restore."""
+    catalog, plan = rebuilt.catalog, source.plan
+    gaps = ReplicationGaps(catalog)
+    scan_ahead_for_gaps(gaps, plan.image, segments, rebuilt.log_index, rebuilt.time_ms, source.read)
+    databases = catalog.databases_by_uuid
+    names = {key: f"{databases[table.database].name}.{table.name}" for key, table in catalog.tables.items()}
+    return format_gaps(gaps, names, rebuilt.time_ms if plan.until_ms is None else plan.until_ms)
+
+
+def format_gaps(
+    gaps: ReplicationGaps, names: Mapping[int, str], first_ms: int, last_ms: int | None = None
+) -> list[GapReport]:
+    """Formats the gaps at or between the given times for the tables in `names` (ID -> name)."""
+    last_ms = first_ms if last_ms is None else last_ms
+    return [
+        {"table": name, **format_gap(gap)}
+        for table_id, name in sorted(names.items(), key=lambda item: item[1])
+        for gap in gaps.between(table_id, first_ms, last_ms)
+    ]
+
+
+def format_gap(gap: ReplicationGap) -> GapPeriod:
+    return {
+        "since": format_time(gap.since_ms) if gap.since_ms else None,
+        "until": None if gap.until_ms is None else format_time(gap.until_ms),
+    }

@@ -1,0 +1,259 @@
+"""Rebuilds the state at a recovery target: loads a base backup, then replays the log with the live state machine.
+
+Restores, time-travel queries, synthetic backups, verification and branches all use this, with vaults or local
+checkpoints, for all tables or some. The directory gets its final name only when the target is reached, and the next
+attempt removes the leftovers of an interrupted one.
+"""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final, cast
+
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.reading.image_rows import SCRATCH_SETTINGS
+from rewinddb.backup.recovery.reading.log_entries import LogEntry, rejecting_malformed_effects
+from rewinddb.backup.recovery.reading.sources import RestoreSource
+from rewinddb.backup.recovery.reading.target_scan import TargetScan, narrow_plan
+from rewinddb.backup.recovery.restore.changed_keys import ChangedKeys
+from rewinddb.model import datum as d
+from rewinddb.model.catalog import Catalog, Index, Table
+from rewinddb.model.effect import Effect, decode_stored
+from rewinddb.model.effect_types import RawEffect, RowEffect, SingleRowEffect
+from rewinddb.model.errors import Overloaded, ReqlError, UnfitArchive
+from rewinddb.model.index_function import IndexFunction
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.selection import TableName
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks_options import RocksSettings
+
+FULL_SETTINGS: Final = RocksSettings(cache_bytes=256 << 20)
+LINKED_SETTINGS: Final = RocksSettings(
+    cache_bytes=128 << 20, compacts=False
+)  # compaction would copy the hard-linked files
+MERGED_ROWS: Final = 20_000  # changed rows applied in one batch
+MERGED_BYTES: Final = 32 << 20
+STALL_RETRY_S: Final = 0.005
+MERGED: Final = b"merged"  # placeholder payload of a merged batch
+
+IndexFunctions = Callable[[Table, Index], IndexFunction]
+
+
+@dataclass(frozen=True, slots=True)
+class TableSubset:
+    """A subset of the tables at a surveyed target."""
+
+    survey: TargetScan
+    tables: Sequence[Table]
+
+
+@dataclass(frozen=True, slots=True)
+class RebuildResult:
+    """The result of a rebuild. `counts` maps the ID of each requested table to its row count."""
+
+    log_index: int
+    raft_term: int
+    time_ms: int
+    entries: int
+    catalog: Catalog
+    counts: dict[int, int]
+
+    @property
+    def rows(self) -> int:
+        return sum(self.counts.values())
+
+
+def rebuild(
+    source: RestoreSource,
+    folder: Path,
+    progress: Progress,
+    chosen: TableSubset | None = None,
+    workers: int = 0,
+    index_functions: IndexFunctions | None = None,
+    changed: ChangedKeys | None = None,
+) -> RebuildResult:
+    """Atomically creates the storage directory `folder` with the state at a planned target.
+
+    Args:
+        chosen: rebuild only these tables, and validate their rows unless this server wrote them.
+        workers: number of processes for loading a large base backup.
+        index_functions: maintain the existing indexes; without it they must be built again.
+        changed: receives the keys that the log writes.
+
+    Raises UnfitArchive, Corrupt, VaultUnavailable or DiskFull.
+    """
+    loading = folder.with_name(folder.name + ".rebuilding")
+    shutil.rmtree(loading, ignore_errors=True)
+    try:
+        with rejecting_malformed_effects():
+            source.rows.load_into(loading, None if chosen is None else chosen.tables, workers, progress)
+            rebuilt = _replay(source, loading, progress, chosen, index_functions, changed)
+        if chosen is not None and not source.is_trusted:
+            _validate_rows(loading, chosen, progress)
+        loading.rename(folder)
+        return rebuilt
+    finally:
+        shutil.rmtree(loading, ignore_errors=True)
+
+
+def _replay(
+    source: RestoreSource,
+    folder: Path,
+    progress: Progress,
+    chosen: TableSubset | None,
+    index_functions: IndexFunctions | None,
+    changed: ChangedKeys | None,
+) -> RebuildResult:
+    plan = source.plan
+    table_ids: Collection[int] | None = None
+    if chosen is not None:
+        table_ids = {table.table_id for table in chosen.tables}
+        plan = narrow_plan(source, chosen.survey, table_ids, with_catalog=True)
+    engine = RocksEngine(
+        folder, LINKED_SETTINGS if source.is_trusted else FULL_SETTINGS if chosen is None else SCRATCH_SETTINGS
+    )
+    try:
+        machine = Machine(engine, index_functions)
+        machine.replaced.disable()
+        replay = LogReplay(machine, table_ids, plan.last_index, progress, changed=changed)
+        with closing(cast(Any, iter(source.read(plan)))) as entries:  # stops its threads even if applying fails
+            replay.apply(entries)
+        machine.flush()
+        requested = machine.catalog.tables if table_ids is None else table_ids
+        counts = {one: machine.store.count(one) if one in machine.catalog.tables else 0 for one in requested}
+    finally:
+        engine.close()
+    return RebuildResult(
+        replay.log_index,
+        replay.raft_term or plan.image.raft_term,
+        replay.time_ms or plan.image.time_ms,
+        replay.entries,
+        machine.catalog,
+        counts,
+    )
+
+
+def replay_more_tables(
+    source: RestoreSource,
+    folder: Path,
+    progress: Progress,
+    chosen: TableSubset,
+    index_functions: IndexFunctions | None = None,
+) -> None:
+    """Brings further tables to the target in a directory that `rebuild` made from the same checkpoint for others.
+
+    Its catalog is at the target already, and these tables still have the rows of the checkpoint. Their writes are
+    applied as new entries.
+    """
+    table_ids = {table.table_id for table in chosen.tables}
+    plan = narrow_plan(source, chosen.survey, table_ids)
+    with closing(RocksEngine(folder, LINKED_SETTINGS)) as engine, rejecting_malformed_effects():
+        machine = Machine(engine, index_functions)
+        machine.replaced.disable()
+        first = machine.applied_index + 1
+        replay = LogReplay(machine, table_ids, first + plan.last_index - plan.image.log_index, progress, only_rows=True)
+        replay.apply((log_index, *entry[1:]) for log_index, entry in enumerate(source.read(plan), first))
+        machine.flush()
+
+
+class LogReplay:
+    """Applies log entries to a storage directory that has no readers yet.
+
+    Only the last write to a row matters, so the row changes of many entries are merged and applied in key order, which
+    takes a third of the time. Any other entry is applied alone, after those before it. Rows of tables outside
+    `table_ids` are skipped, and with `only_rows` so is everything but rows.
+    """
+
+    def __init__(
+        self,
+        machine: Machine,
+        table_ids: Collection[int] | None,
+        last_index: int,
+        progress: Progress,
+        only_rows: bool = False,
+        changed: ChangedKeys | None = None,
+    ) -> None:
+        self.log_index = self._first_index = machine.applied_index
+        self.raft_term = self.time_ms = self.entries = 0
+        self._machine = machine
+        self._table_ids = table_ids
+        self._only_rows = only_rows
+        self._changed = changed
+        self._total = last_index - self._first_index
+        self._progress = progress
+        self._rows: dict[tuple[int, bytes], Effect] = {}
+        self._bytes = 0
+
+    def apply(self, entries: Iterable[LogEntry]) -> None:
+        for log_index, raft_term, time_ms, payload in entries:
+            effects = decode_stored(payload).effects if payload else []
+            if self._table_ids is not None:
+                effects = [effect for effect in effects if self._is_selected(effect)]
+            if all(map(SingleRowEffect.includes, effects)):
+                for effect in cast("list[RawEffect]", effects):
+                    self._rows[effect[1], effect[2]] = effect
+                self._bytes += len(payload)
+            else:
+                self._apply_merged()
+                self._apply(log_index, effects)
+            self.log_index, self.raft_term, self.time_ms = log_index, raft_term, time_ms or self.time_ms
+            self.entries += 1
+            if len(self._rows) >= MERGED_ROWS or self._bytes >= MERGED_BYTES:
+                self._apply_merged()
+        self._apply_merged()
+
+    def _is_selected(self, effect: RawEffect) -> bool:
+        assert self._table_ids is not None
+        return effect[1] in self._table_ids if effect[0] in RowEffect.kinds else not self._only_rows
+
+    def _apply_merged(self) -> None:
+        rows, self._rows, self._bytes = self._rows, {}, 0
+        self._apply(self.log_index, [rows[key] for key in sorted(rows)])
+        self._progress("log", self.log_index - self._first_index, self._total)
+
+    def _apply(self, log_index: int, effects: list[Effect]) -> None:
+        """Applies `effects` as the entry `log_index`, treating earlier unapplied entries as empty."""
+        machine = self._machine
+        if self._changed is not None:
+            self._changed.add_effects(effects)
+        entries = [(index, b"") for index in range(machine.applied_index + 1, log_index)]
+        if log_index > machine.applied_index:
+            entries.append((log_index, MERGED))
+            machine.note_proposed(log_index, MERGED, (0, effects))
+        while True:
+            try:
+                return machine.apply(entries)
+            except Overloaded:  # a write stall on a slow disk
+                time.sleep(STALL_RETRY_S)
+
+
+def _validate_rows(folder: Path, chosen: TableSubset, progress: Progress) -> None:
+    """Checks that every row is an object stored under its own primary key, since drivers receive it unchanged."""
+    with CheckpointReader(folder) as image:
+        for table in chosen.tables:
+            name, total, count = chosen.survey.table_name(table), image.count(table.table_id), 0
+            for block in image.blocks(table.table_id):
+                check_rows(name, table.primary_key, block.keys, block.rows)
+                count += len(block.rows)
+                progress("checked", count, total)
+            if count != total:
+                raise UnfitArchive(f"Table {name} has {count} rows, but {total} were counted.")
+
+
+def check_rows(name: TableName, primary_key: str, keys: Sequence[bytes], rows: Sequence[bytes]) -> None:
+    """Raises UnfitArchive unless each row is an object stored under its own primary key."""
+    loads, is_object = d.loads, d.is_object
+    try:
+        for key, row in zip(keys, rows, strict=True):
+            datum = loads(row)
+            if not is_object(datum) or primary_key_bytes(datum[primary_key]) != key:
+                raise UnfitArchive(f"Table {name} has a row stored under the wrong primary key.")
+    except (ValueError, KeyError, ReqlError, RecursionError) as error:
+        raise UnfitArchive(f"Table {name} has an invalid row: {error!r}.") from error

@@ -1,0 +1,127 @@
+"""Produces compressed chunks of rows for restoring tables into a running server.
+
+A table that the log does not change is passed on as the base backup's blocks. Others are rebuilt in a scratch directory
+and then compressed.
+
+Every row of a block is validated before the block is yielded, and a table's key order and row count before its chunks
+end. Blocks of this cluster's own backups need no row checks: the log holds the hash of their manifest, which holds
+theirs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from operator import lt
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from rewinddb.backup.images.blocks import BlockContent, check_count
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
+from rewinddb.backup.recovery.reading.sources import RestoreSource
+from rewinddb.backup.recovery.reading.target_scan import TargetScan
+from rewinddb.backup.recovery.restore.changed_keys import ChangedKeys
+from rewinddb.backup.recovery.restore.rebuild import TableSubset, check_rows, rebuild
+from rewinddb.backup.vaults.format.manifest import TableImage
+from rewinddb.model.catalog import Table
+from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.packed_rows import compress_rows, encode_rows
+from rewinddb.model.selection import TableName
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+
+CHUNK_BYTES: Final = 4 << 20  # bytes of rows, as in a base backup's blocks
+MAX_CHUNK_BYTES: Final = 8 << 20  # a larger block is split into several chunks
+
+
+class RowChunk(NamedTuple):
+    """Rows of a table in key order. `packed` has the format of model/packed_rows; `plain` is its uncompressed form."""
+
+    table_id: int
+    packed: bytes
+    plain: bytes
+    rows: int
+    row_bytes: int
+
+
+def table_chunks(
+    source: RestoreSource,
+    scan: TargetScan,
+    tables: Sequence[Table],
+    scratch: Path,
+    progress: Progress,
+    changed: ChangedKeys | None = None,
+) -> tuple[int, Iterator[RowChunk]]:
+    """Returns the total row count and an iterator over the chunks, table by table.
+
+    Any rebuild finishes before this returns. The call and the iterator raise UnfitArchive, VaultUnavailable or
+    DiskFull.
+    """
+    images = {(image.table_id, image.uuid): image for image in source.plan.image.tables}
+    untouched = []
+    for table in tables:
+        image = images.get((table.table_id, table.uuid))
+        if table.table_id not in scan.touched and image is not None and source.rows.blocks(image) is not None:
+            untouched.append((table, image))
+    passed_on = {table.table_id for table, _ in untouched}
+    others = [table for table in tables if table.table_id not in passed_on]
+    total = sum(image.rows for _, image in untouched)
+    if others:
+        total += rebuild(source, scratch, progress, TableSubset(scan, others), changed=changed).rows
+
+    def chunks() -> Iterator[RowChunk]:
+        with rejecting_malformed_effects(), source.rows.prefetching(image for _, image in untouched) as rows:
+            for table, image in untouched:
+                blocks = rows.blocks(image)
+                assert blocks is not None
+                yield from _chunks_from_blocks(scan.table_name(table), table, image, blocks, source.is_own)
+        if others:
+            with CheckpointReader(scratch) as rebuilt:
+                for table in others:
+                    for block in rebuilt.blocks(table.table_id, block_bytes=CHUNK_BYTES):
+                        yield from _split_into_chunks(table.table_id, block.keys, block.rows)
+
+    return total, chunks()
+
+
+def _chunks_from_blocks(
+    name: TableName, table: Table, image: TableImage, blocks: Iterator[BlockContent], is_own: bool
+) -> Iterator[RowChunk]:
+    """Yields a base backup's blocks as chunks, without recompressing unless they are too large."""
+    last_key, count = b"", 0
+    for content in blocks:
+        packed, plain, block = content.packed, content.plain, content.block
+        count += block.rows
+        if is_own and packed is not None and 0 < block.row_bytes <= MAX_CHUNK_BYTES:
+            yield RowChunk(table.table_id, packed, plain, block.rows, block.row_bytes)
+            continue
+        keys, rows = content.rows()
+        if not rows:
+            continue
+        if keys[0] <= last_key or not all(map(lt, keys, islice(keys, 1, None))):
+            raise UnfitArchive(f"Table {name} has rows that are not in key order.")
+        check_rows(name, table.primary_key, keys, rows)
+        last_key = keys[-1]
+        row_bytes = sum(map(len, rows))
+        if packed is not None and row_bytes <= MAX_CHUNK_BYTES:
+            yield RowChunk(table.table_id, packed, plain, len(rows), row_bytes)
+        else:
+            yield from _split_into_chunks(table.table_id, keys, rows)
+    check_count(image, count)
+
+
+def _split_into_chunks(table_id: int, keys: list[bytes], rows: list[bytes]) -> Iterator[RowChunk]:
+    """Splits rows into chunks of at most CHUNK_BYTES, or of a single row."""
+    begin = size = 0
+    for at, row in enumerate(rows):
+        if at > begin and size + len(row) > CHUNK_BYTES:
+            yield _chunk(table_id, keys[begin:at], rows[begin:at], size)
+            begin, size = at, 0
+        size += len(row)
+    if begin < len(rows):
+        yield _chunk(table_id, keys[begin:], rows[begin:], size)
+
+
+def _chunk(table_id: int, keys: list[bytes], rows: list[bytes], row_bytes: int) -> RowChunk:
+    plain = encode_rows(keys, rows)
+    return RowChunk(table_id, compress_rows(plain), plain, len(rows), row_bytes)

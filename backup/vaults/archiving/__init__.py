@@ -1,0 +1,1 @@
+"""Writes the log to a vault under the writer lease, and compacts and repairs it there."""

@@ -1,0 +1,203 @@
+"""Merges small segments into large ones, as `compaction_plan` chooses them, and deletes their parts later.
+
+Invariant: the log in the vault is contiguous after every request. A part is deleted only right after the merged segment
+was read from the vault and found to hold the same entries. Until then, readers fall back on the parts if the merged
+segment is damaged; afterwards, on the merged segment if their listing is old (`segment_reader`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import chain, pairwise
+from typing import Final
+
+from rewinddb.backup.vaults.archiving.compaction_plan import LARGE_BYTES, Run, due_merges, find_runs, is_large
+from rewinddb.backup.vaults.archiving.filter_writer import FilterWriter
+from rewinddb.backup.vaults.archiving.segment_listing import SegmentListing
+from rewinddb.backup.vaults.archiving.write_guard import WriteGuard
+from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment, merged_name
+from rewinddb.backup.vaults.format.sealing import digest, seal
+from rewinddb.backup.vaults.format.segment_ranges import group_by_cover
+from rewinddb.backup.vaults.format.vault import VaultUnavailable
+from rewinddb.backup.vaults.format.vault_contents import is_truncated
+from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.model.clocks import MonotonicClock
+from rewinddb.model.errors import UnfitArchive
+
+REMOVAL_DELAY_S: Final = 600.0  # most readers that listed the parts have finished by then
+ROUND_S: Final = 30.0  # a backlog is merged in rounds, so that repairs need not wait for all of it
+MAX_CONTENT_BYTES: Final = 32 << 20  # of a merged segment in memory; readers hold several
+ENTRY_BYTES: Final = 128  # overhead of one entry in memory
+
+
+class HistoryMismatch(UnfitArchive):
+    """The vault holds a different log history from this server's."""
+
+
+class Compactor:
+    """Compacts the log of one vault. All methods block."""
+
+    def __init__(
+        self,
+        vault: WritableVault,
+        listing: SegmentListing,
+        guard: WriteGuard,
+        filters: FilterWriter,
+        cluster_id: str,
+        seconds: MonotonicClock,
+    ) -> None:
+        self._vault = vault
+        self._listing = listing
+        self._guard = guard
+        self._filters = filters
+        self._cluster_id = cluster_id
+        self._seconds = seconds
+        self._merged: dict[str, tuple[str, set[SliceName]]] = {}  # by this process: name -> its hash and its parts
+        self._covered_s: dict[SliceName, float] = {}  # part -> when it was first seen to be covered
+        self._kept: set[SliceName] = set()  # parts whose entries differ from the merged segment's
+        self._full: set[SliceName] = set()  # small in the vault, but too large in memory to be merged again
+        self._rejected: set[str] = set()  # names of merges that must not be made
+
+    def compact(self, last_index: float, should_yield: Callable[[], bool]) -> SliceName | None:
+        """Does what is due among the segments up to an entry. Returns the last segment that it merged, if any."""
+        until_s, merged = self._seconds() + ROUND_S, None
+
+        def should_stop() -> bool:
+            return self._listing.is_invalid or self._seconds() >= until_s or should_yield()
+
+        self._remove_parts(should_stop)
+        full_bytes = float("inf")  # once one is found, others of its size are not fetched just to find the same
+
+        def is_final(segment: SliceName) -> bool:
+            return is_large(segment) or segment in self._full or segment.stored_bytes >= full_bytes
+
+        while True:
+            settled = self._listing.settled_index
+            segments = [one for one in self._usable() if settled <= one.last_index <= last_index]
+            runs = find_runs(segments, is_final)
+            groups = [group for run in runs for group in due_merges(run)]
+            groups = [group for group in groups if merged_name(group).name not in self._rejected]
+            if not groups:
+                self._settle(runs, segments[-1:])
+                return merged
+            for group in groups:
+                if should_stop():
+                    return merged
+                if (result := self._merge(group)) is not None:
+                    merged = result
+                elif sizes := [one.stored_bytes for one in group if one in self._full]:
+                    full_bytes = min(sizes) / 2
+                    break
+
+    def _usable(self) -> list[SliceName]:
+        unreadable = self._listing.damaged | self._listing.undecryptable
+        segments = [one for one in self._listing.segments() if not is_truncated(one)]
+        return [one for one in segments if one.name not in unreadable] if unreadable else segments
+
+    def _settle(self, runs: list[Run], newest: list[SliceName]) -> None:
+        """Records that only the parts that await deletion, their runs and the last run may need more work."""
+        waiting = [run for run in runs if not self._kept.issuperset(chain(*run.parts.values()))]
+        growing = [run for run in runs[-1:] if not run.is_closed]
+        unsettled = [*(run.segments[0] for run in waiting + growing), *self._covered_s, *newest]
+        index = min((one.first_index for one in unsettled), default=self._listing.settled_index)
+        self._listing.settled_index = index
+        self._full = {one for one in self._full if one.last_index >= index}
+
+    # -- merging
+
+    def _merge(self, group: Sequence[SliceName]) -> SliceName | None:
+        """Merges as many of the first segments as fit in memory. Returns None if one must be left out."""
+        if not self._vault.exists(group[0].name):  # expired, oldest first; its copy in memory must not bring it back
+            self._listing.invalidate()
+            return None
+        parts: list[ArchivedSegment] = []
+        size = 0
+        for segment in group:
+            part = self._listing.take(segment)
+            if part is None:
+                return None
+            part_size = sum(len(data) + ENTRY_BYTES for _, _, _, data in part.entries)
+            if part_size > MAX_CONTENT_BYTES // 2:
+                self._full.add(segment)
+                return None
+            if size + part_size > MAX_CONTENT_BYTES:
+                break
+            parts.append(part)
+            size += part_size
+        if any(part.cluster_id != self._cluster_id for part in parts):
+            raise HistoryMismatch(f"The vault {self._vault.url} holds segments of another cluster's log.")
+        name = merged_name(group[: len(parts)]).name
+        # raft_term never decreases, so otherwise two servers wrote these (see `histories`).
+        is_one_log = all(after.entries[0][1] >= before.entries[-1][1] for before, after in pairwise(parts))
+        if not is_one_log or name in self._listing.undecryptable:
+            self._rejected.add(merged_name(group).name)
+            return None
+        merged = self._store(group[: len(parts)], [entry for part in parts for entry in part.entries])
+        if size > MAX_CONTENT_BYTES // 2:
+            self._full.add(merged)
+        return merged
+
+    def _store(self, group: Sequence[SliceName], entries: list[tuple[int, int, int, bytes]]) -> SliceName:
+        merged, vault = merged_name(group), self._vault
+        content = ArchivedSegment(self._cluster_id, entries)
+        sealed = seal(merged.name, encode_segment(content), vault.keyring, vault.level)
+        self._guard.verify()
+        if self._listing.has(merged):
+            self._listing.delete([merged])  # it is damaged, or its parts would not have been chosen
+        try:
+            vault.put_stored(merged.name, sealed.stored, True, True)
+        except (VaultUnavailable, UnfitArchive) as error:
+            self._listing.invalidate()  # it may exist now, or someone else has written it
+            raise VaultUnavailable(f"Could not store a merged segment. {error}") from error
+        self._merged[merged.name] = (sealed.sha256, set(group))
+        self._covered_s |= dict.fromkeys(group, self._seconds())
+        merged = self._listing.add(merged, sealed.stored, is_final=len(sealed.stored) >= LARGE_BYTES)
+        self._filters.write(merged, content)
+        return merged
+
+    # -- deleting
+
+    def _remove_parts(self, should_stop: Callable[[], bool]) -> None:
+        """Deletes the segments that a merged one has covered for REMOVAL_DELAY_S."""
+        now_s = self._seconds()
+        groups = [(cover, parts) for cover, parts in group_by_cover(self._usable()) if parts]
+        covered = [part for _, parts in groups for part in parts]
+        self._kept.intersection_update(covered)
+        self._covered_s = {part: self._covered_s.get(part, now_s) for part in covered if part not in self._kept}
+        self._merged = {cover.name: self._merged[cover.name] for cover, _ in groups if cover.name in self._merged}
+        for cover, parts in groups:
+            due = [part for part in parts if now_s - self._covered_s.get(part, now_s) >= REMOVAL_DELAY_S]
+            if due and not should_stop():
+                self._remove_covered(cover, due)
+
+    def _remove_covered(self, cover: SliceName, parts: list[SliceName]) -> None:
+        stored = self._listing.fetch(cover)
+        content = None if stored is None else self._listing.decode_if_intact(cover, stored)
+        if stored is None or content is None:  # the parts are the only readable copy
+            if cover.name in self._listing.damaged and _make_up(parts, cover):
+                self._merge(parts)
+            return
+        sha256, own = self._merged.get(cover.name, ("", set()))
+        own = own if sha256 == digest(stored) else set()
+        held = [part for part in parts if part in own or self._is_held_by(part, content)]
+        if held:
+            self._guard.verify()
+            self._listing.delete(held)
+        for part in held:
+            self._covered_s.pop(part, None)
+
+    def _is_held_by(self, segment: SliceName, cover: ArchivedSegment) -> bool:
+        """Compares a part with its merged segment. One that differs came from another server and is kept."""
+        part = self._listing.read_if_intact(segment)
+        if part is None:
+            return False
+        start = segment.first_index - cover.entries[0][0]
+        if cover.entries[start : start + len(part.entries)] == part.entries:
+            return True
+        self._kept.add(segment)
+        return False
+
+
+def _make_up(parts: Sequence[SliceName], whole: SliceName) -> bool:
+    is_contiguous = all(after.first_index == before.last_index + 1 for before, after in pairwise(parts))
+    return is_contiguous and merged_name(parts).name == whole.name

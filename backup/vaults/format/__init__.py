@@ -1,0 +1,1 @@
+"""The objects of a vault: their names, encoding and encryption, and how they are opened, listed, read and written."""

@@ -1,0 +1,136 @@
+"""The only type through which a vault's objects can be written or deleted.
+
+Invariant: every write is preceded by a call of its `WritePermit`, except that of the label, without which no lease can
+exist. `writers` has the permits of jobs and tools, and `lease.WriterLease` is that of the log archiver.
+"""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections.abc import Callable, Iterable
+from contextlib import nullcontext
+from operator import methodcaller
+from pathlib import Path
+from typing import Protocol
+
+from rewinddb.backup.stores.store import PARTIAL_MARKER, ObjectStore
+from rewinddb.backup.vaults.format.sealing import seal
+from rewinddb.backup.vaults.format.vault import FORMAT, LABEL, Label, Vault
+from rewinddb.model.errors import UnfitArchive
+from rewinddb.os_calls import locked_directory
+
+
+class WritePermit(Protocol):
+    @property
+    def data_dir(self) -> Path | None:
+        """The data directory of the server that writes, if it is a server."""
+
+    def confirm(self) -> None:
+        """Raises LeaseHeld unless its holder may write now."""
+
+
+class WritableVault(Vault):
+    """An open vault with the permit to write to it. Each method also raises the errors of the permit."""
+
+    def __init__(self, vault: Vault, permit: WritePermit) -> None:
+        vars(self).update(vars(vault))
+        self.permit = permit
+
+    def claim(self, cluster_id: str, time_ms: int) -> None:
+        """Claims a new vault for this cluster. Raises UnfitArchive if it belongs to another.
+
+        The label gets a random ID, by which servers can check that they see the same vault. A server's archiver and
+        jobs may all find the vault new, and stores have no exclusive creation, so they lock their data directory.
+        """
+        if (label := self.label()) is None:
+            data_dir = self.permit.data_dir
+            with nullcontext() if data_dir is None else locked_directory(data_dir):
+                label = self.label() or self._write_label(cluster_id, time_ms)
+        if label["cluster_id"] != cluster_id:
+            raise UnfitArchive(
+                f"The vault {self.url} belongs to the cluster {label['cluster_id']}, not to {cluster_id}.",
+                "Every cluster needs a vault of its own: choose another directory. If this cluster has lost its "
+                f"data, restore them: start all servers with empty data directories and --bootstrap-vault {self.url}.",
+            )
+
+    def put(self, name: str, content: bytes, threads: int = 0) -> tuple[str, int]:
+        """Seals and stores an object, and returns its stored hash and size. Never overwrites."""
+        sealed = seal(name, content, self.keyring, self.level, threads)
+        self.put_stored(name, sealed.stored)
+        return sealed.sha256, len(sealed.stored)
+
+    def put_marker(self, name: str) -> None:
+        """Stores an empty object of which only the name counts. It may exist, and others may be writing it too."""
+        stored = seal(name, b"", self.keyring, self.level).stored
+        if not self.exists(name):
+            self._write(f"write {name}", lambda store: store.write(self._path(name), stored, True))
+
+    def put_stored(self, name: str, stored: bytes, sync_directory: bool = True, is_new: bool = False) -> None:
+        """Stores sealed bytes. Unless `sync_directory`, a power loss before `sync` may lose the object.
+
+        `is_new` states that nobody else writes this name, which saves a remote store the request that checks it.
+        """
+        path = self._path(name)
+
+        def put(store: ObjectStore) -> None:
+            if (is_new and not store.traits.is_local) or store.size(path) is None:
+                store.write(path, stored, sync_directory)
+            elif store.read(path) != stored:
+                raise UnfitArchive(f"{name} exists in {self.url} with other content; objects are written once.")
+            elif sync_directory:  # retry of an upload that may have stopped before the directory was synced
+                store.sync(path.rpartition("/")[0])
+
+        self._write(f"write {name}", put)
+
+    def replace(self, name: str, content: bytes) -> None:
+        """Seals an object, puts it in the place of the existing one atomically, and reads it back."""
+        stored = seal(name, content, self.keyring, self.level).stored
+        self._write(f"replace {name}", lambda store: store.write(self._path(name), stored, True))
+        self.read_back(name, stored)
+
+    def sync(self, directory: str) -> None:
+        """Makes the objects in a directory durable."""
+        self._write(f"sync {directory}", lambda store: store.sync(self._path(directory)))
+
+    def delete(self, name: str) -> None:
+        """Deletes an object if it exists."""
+        self._write(f"delete {name}", lambda store: store.delete(self._path(name)))
+
+    def delete_many(self, names: Iterable[str]) -> None:
+        """Deletes those of the objects that exist, in as few requests as the store allows."""
+        self._delete_paths([(name, self._path(name)) for name in names])
+
+    def delete_directory(self, directory: str) -> None:
+        """Deletes a directory with its objects, incomplete uploads and the files of other programs."""
+        names = [name for name in self.files(directory) if ".." not in name.split("/")]
+        self._delete_paths([(name, f"{self._root}/{name}") for name in names])
+        self.delete_empty(directory)
+
+    def _delete_paths(self, paths: list[tuple[str, str]]) -> None:
+        """Deletes objects, given as (name, path)."""
+        limit = self.traits.max_deletes
+        for at in range(0, len(paths), limit):
+            batch = paths[at : at + limit]
+            self._write(f"delete {batch[0][0]}", methodcaller("delete", *(path for _, path in batch)))
+
+    def sweep(self, directory: str) -> int:
+        """Deletes the leftovers of interrupted uploads and returns their number."""
+        left = [name for name, _ in self._listed(directory) if PARTIAL_MARKER in name]
+        for name in left:
+            self.delete(name)
+        return len(left)
+
+    def delete_empty(self, directory: str) -> None:
+        """Recursively removes empty directories, including `directory` itself."""
+        self._write(f"remove {directory}", lambda store: store.delete_empty(self._path(directory)))
+
+    def _write_label(self, cluster_id: str, time_ms: int) -> Label:
+        label = {"format": FORMAT, "id": secrets.token_hex(8), "cluster_id": cluster_id, "created_ms": time_ms}
+        text = json.dumps(label).encode()
+        self._with_retries(f"write {LABEL}", lambda store: store.write(self._path(LABEL), text, True))
+        return label
+
+    def _write(self, what: str, request: Callable[[ObjectStore], object]) -> None:
+        self.permit.confirm()
+        self._with_retries(what, request)

@@ -1,0 +1,232 @@
+"""Copies base backups and the archived log from one vault to another.
+
+Objects are verified and copied in their stored, encrypted form, so both vaults need the same keys. A backup's manifest
+is copied after its blocks, and after the backups that it depends on. Damage in the source is reported, and stops only
+the copying of what needs the damaged object.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from rewinddb.backup.vaults.format.access import check_still_mounted
+from rewinddb.backup.vaults.format.erasure_list import add_erasures, read_erasures
+from rewinddb.backup.vaults.format.manifest import ImageBlock, ImageManifest, SliceName, decode
+from rewinddb.backup.vaults.format.sealing import MIN_OBJECT_BYTES, digest, key_for, seal, unseal
+from rewinddb.backup.vaults.format.segment_ranges import covered_segments
+from rewinddb.backup.vaults.format.vault import LABEL, NotInVault, Vault
+from rewinddb.backup.vaults.format.vault_contents import (
+    HOLDS,
+    IMAGES,
+    LOG,
+    MARKS,
+    VaultContents,
+    dependency_problem,
+    finished_name,
+    list_contents,
+    list_segments,
+    manifest_name,
+    mark_name,
+    noting_start,
+    record_expired_index,
+    without_wrong_rows,
+    wrong_entries_name,
+)
+from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.lifecycle.tombstones import TOMBSTONES
+from rewinddb.backup.vaults.planning.restorable import (
+    Restorable,
+    survey,
+)
+from rewinddb.model.errors import UnfitArchive
+
+log = logging.getLogger("rewinddb.backup")
+
+Progress = Callable[[str, int, int], None]
+
+
+@dataclass(frozen=True, slots=True)
+class CopyResult:
+    """What one run copied, not counting existing objects. `problems` describes what could not be copied."""
+
+    images: int
+    objects: int
+    bytes: int
+    problems: tuple[str, ...] = ()
+
+
+def copy_vault(
+    source: Vault,
+    target: WritableVault,
+    progress: Progress,
+    images: Collection[str] | None = None,
+    running_since_ms: int | None = None,
+) -> CopyResult:
+    """Copies what the target lacks: the log, and all base backups or those in `images` with their chains.
+
+    `running_since_ms` is the start time of a running backup. That one is left out, since the server may be writing it
+    to the target. Raises UnfitArchive if the source's erasure list is damaged, or if the target is unreliable.
+    """
+    label = source.label()
+    if label is None:
+        raise UnfitArchive(f"{source.url} holds no {LABEL}: it is not a vault.")
+    target.claim(label["cluster_id"], label.get("created_ms", 0))
+    with check_still_mounted(target):
+        add_erasures(target, read_erasures(source))  # first, so that no row is ever there without its erasure
+        contents = without_wrong_rows(list_contents(source))
+        requested = [
+            image
+            for image in contents.images
+            if (images is None or image.image in images)
+            and (running_since_ms is None or image.time_ms < running_since_ms)
+        ]
+        needed = {one.image: one for image in requested for one in image.chain}  # parents first
+        return _Copier(source, target, progress).run(replace(contents, images=tuple(needed.values())))
+
+
+class _Unreadable(Exception):
+    """An object of the source is damaged or missing."""
+
+
+class _Copier:
+    def __init__(self, source: Vault, target: WritableVault, progress: Progress) -> None:
+        self._source = source
+        self._target = target
+        self._progress = progress
+        self._existing = {name: size for one in (IMAGES, LOG, MARKS, HOLDS) for name, size in target.names(one)}
+        self._left_out: dict[str, str] = {}  # object name -> reason
+        self._objects = self._bytes = self._total = 0
+
+    def run(self, contents: VaultContents) -> CopyResult:
+        existing, had_log = self._existing, any(name.startswith(f"{LOG}/") for name in self._existing)
+        chosen = [image for image in contents.images if manifest_name(image.image) not in existing]
+        blocks = [block for image in chosen for block in (*image.blocks, *image.index_blocks)]
+        for name in _delete_differing(self._target, [one for one in blocks if one.name in existing], self._progress):
+            del existing[name]
+        for segment in contents.segments:
+            if existing.get(segment.name, MIN_OBJECT_BYTES) < MIN_OBJECT_BYTES:  # truncated, and so of no use
+                self._target.delete(segment.name)
+                del existing[segment.name]
+        markers = [*map(mark_name, contents.marks), *(f"{HOLDS}/{image}" for image in contents.held)]
+        markers += [name for one in contents.images if (name := wrong_entries_name(one.image)) in contents.sizes]
+        markers = [name for name in markers if name not in existing]
+        self._total = len(chosen) + len(markers) + sum(block.name not in existing for block in blocks)
+        self._total += sum(segment.name not in existing for segment in contents.segments)
+        self._copy_log(contents.segments)  # first: a backup without the log after it would look like a loss
+        copied = sum([self._copy_image(image, finished_name(image.image) in contents.sizes) for image in chosen])
+        for name in markers:
+            self._copy_marker(name)
+        if contents.expired_index and not had_log:  # a target that already had log follows its own retention
+            record_expired_index(self._target, contents.expired_index)
+        return CopyResult(copied, self._objects, self._bytes, tuple(self._problems(contents)))
+
+    def _copy_image(self, image: ImageManifest, is_marked_finished: bool) -> bool:
+        """Returns False if the base backup is left out."""
+        name = manifest_name(image.image)
+        if image.depends_on is not None and manifest_name(image.depends_on) in self._left_out:
+            self._left_out[name] = dependency_problem(image.image, image.depends_on)
+            return False
+        with noting_start(self._target, image.image):
+            try:
+                for block in image.blocks:
+                    if block.name not in self._existing:
+                        self._store(block.name, self._read(block.name, block.sha256))
+                stored = self._read(name)
+                if decode(unseal(name, stored, self._source.keyring), name) != image:
+                    raise _Unreadable("it was consolidated meanwhile")
+            except _Unreadable as error:
+                self._left_out[name] = str(error)
+                self._target.delete_many(block.name for block in image.blocks)
+                return False
+            for block in image.index_blocks:
+                if block.name not in self._existing:
+                    try:
+                        self._store(block.name, self._read(block.name, block.sha256))
+                    except _Unreadable as error:
+                        log.warning("%s is not copied, so a restore rebuilds that index: %s", block.name, error)
+            self._target.delete(f"{TOMBSTONES}/{image.image}")  # the target may have had it before
+            self._store(name, stored)
+            if is_marked_finished:
+                self._target.put(finished_name(image.image), b"")
+        return True
+
+    def _copy_log(self, segments: Sequence[SliceName]) -> None:
+        """Copies the segments that the target lacks, or the merged ones that have replaced them since the listing."""
+        done = set(self._existing)
+        while segments:
+            unreadable: dict[SliceName, str] = {}
+            for segment in segments:
+                if segment.name not in done:
+                    done.add(segment.name)
+                    try:
+                        self._store(segment.name, self._read(segment.name))
+                    except _Unreadable as error:
+                        unreadable[segment] = str(error)
+            listed = {one.name: one for one in (*list_segments(self._source), *unreadable)} if unreadable else {}
+            covers = covered_segments(listed.values())
+            self._left_out |= {one.name: reason for one, reason in unreadable.items() if one.name not in covers}
+            segments = [covers[one.name] for one in unreadable if one.name in covers]
+
+    def _copy_marker(self, name: str) -> None:
+        """Copies a mark or a hold. Only its name counts, so a damaged one is written again."""
+        try:
+            self._store(name, self._read(name))
+        except _Unreadable:
+            if self._source.exists(name):  # otherwise it was replaced or released after the listing
+                self._store(name, seal(name, b"", self._target.keyring).stored)
+
+    def _read(self, name: str, sha256: str | None = None) -> bytes:
+        """Returns the verified bytes of an object in the source."""
+        try:
+            stored = self._source.get_stored(name, sha256)
+            if sha256 is None:
+                unseal(name, stored, self._source.keyring)
+        except (NotInVault, UnfitArchive) as error:
+            raise _Unreadable(str(error)) from error
+        return stored
+
+    def _store(self, name: str, stored: bytes) -> None:
+        target = self._target
+        key_for(name, stored, target.keyring)  # it must be readable with the target's keys
+        try:
+            target.put_stored(name, stored)
+        except UnfitArchive:
+            if not name.startswith(f"{IMAGES}/") and target.get(name) == unseal(name, stored, self._source.keyring):
+                return  # the target's own archiver stored the same content first, sealed differently
+            raise
+        target.read_back(name, stored)
+        self._objects += 1
+        self._bytes += len(stored)
+        self._progress("objects", self._objects, self._total)
+
+    def _problems(self, contents: VaultContents) -> Iterator[str]:
+        """Describes what was left out, and what else the source restores but the target does not."""
+        url, copy = self._target.url, survey(self._target)
+        truncated = {one.name: "it is truncated" for one in contents.truncated if one.name not in self._existing}
+        for name, reason in (dict(contents.damaged) | truncated | self._left_out).items():
+            if not name.startswith(f"{IMAGES}/") or copy.obstacle(name.split("/")[1]):
+                yield f"{name} is not copied: {reason}"
+        left_out = [image.image for image in contents.images if manifest_name(image.image) in self._left_out]
+        segments = [segment for segment in contents.segments if segment.name in self._left_out]
+        original = Restorable(replace(contents, histories=()), None).after_deleting(left_out, segments)
+        damaged = {one.image: reason for one in original.contents.images if (reason := copy.obstacle(one.image))}
+        for name, reason in damaged.items():
+            yield f"{name} cannot be restored from {url}: {reason}; delete it there, and copy again"
+        for first, last in () if damaged else original.lacking_in(copy):
+            yield f"the log indexes {first} to {last} cannot be restored from {url}"
+
+
+def _delete_differing(target: WritableVault, blocks: Sequence[ImageBlock], progress: Progress) -> set[str]:
+    """Deletes those of the blocks that have other content in the target, and returns their names.
+
+    A backup has the same name in every vault, but not the same blocks. One that failed in the target left its own.
+    """
+    deleted = set()
+    for done, block in enumerate(blocks, 1):
+        if digest(target.get_stored(block.name)) != block.sha256:
+            target.delete(block.name)
+            deleted.add(block.name)
+        progress("files", done, len(blocks))
+    return deleted

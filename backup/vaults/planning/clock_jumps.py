@@ -1,0 +1,199 @@
+"""Resolves a recovery target time to a log index when the server's clock has jumped.
+
+Timestamps are first corrected with the clock steps recorded in the log (`model.clock_steps`). Logs of older versions
+record none; there, a jump and its reversal are recognized by their similar size.
+
+An ambiguous time is an error that names both candidate entries.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from itertools import accumulate, pairwise
+from typing import Final
+
+from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
+from rewinddb.backup.vaults.format.plan import LogEndsEarly, ReadEntries, ReplayPlan, ReplayStep, StopPoint
+from rewinddb.backup.vaults.format.vault import NotInVault
+from rewinddb.backup.vaults.format.vault_contents import VaultContents
+from rewinddb.model.clock_steps import ClockStep, SkewedRange, corrected_ms, merge_steps, skewed_ranges
+from rewinddb.model.effect import decode_stored
+from rewinddb.model.errors import RewindError, UnfitArchive
+
+JUMP_THRESHOLD_MS: Final = 2000  # timestamps that are out of order by less than this do not count as a jump
+JUMP_SIZE_RATIO: Final = 2.0  # a jump and its reversal may differ by this factor, because they include idle time
+
+
+class AmbiguousTime(RewindError):
+    """The target time occurs twice in the log."""
+
+
+@dataclass(frozen=True, slots=True)
+class _DatedSegment:
+    """An archived segment and the bounds of its corrected timestamps."""
+
+    segment: SliceName
+    first_ms: int
+    last_ms: int
+
+
+def resolve_time(contents: VaultContents, target_ms: int, read: ReadEntries) -> StopPoint:
+    """Returns the stop for a target time: a log index, or the time itself if the timestamps are in order."""
+    newest = max(
+        (image for image in contents.images if image.is_whole_server), key=lambda one: one.log_index, default=None
+    )
+    chain = _chain(contents.segments)
+    if newest is None or not chain:
+        return StopPoint(time_ms=target_ms)
+    steps = {*merge_steps(newest.catalog), *contents.clock_steps}
+    if contents.has_all_clock_steps:
+        corrections = skewed_ranges(sorted(steps))
+        dated_segments = [_dated(segment, corrections) for segment in chain]
+    else:
+        since = next((at for at, dated in enumerate(chain) if dated.last_index >= newest.log_index), len(chain) - 1)
+        found, end_ms = _steps_logged_since(newest, chain[since:], read)
+        corrections = skewed_ranges(sorted(steps | found))
+        dated_segments = [_dated(segment, corrections) for segment in chain]
+        dated_segments[-1] = replace(dated_segments[-1], first_ms=min(dated_segments[-1].first_ms, end_ms))
+    needed = _segments_to_read(dated_segments, target_ms)
+    entries = [(index, time_ms) for index, _, time_ms, _ in read(_plan(newest, needed)) if time_ms] if needed else []
+    times = [corrected_ms(corrections, index, time_ms) for index, time_ms in entries]
+    if times == [time_ms for _, time_ms in entries] == sorted(times):
+        return StopPoint(time_ms=target_ms)
+    at = last_entry_at(times, target_ms, lambda at: entries[at][0])
+    if at is None:
+        return StopPoint(time_ms=target_ms)
+    _check_end(contents, entries[at][0], times[at], target_ms)
+    following = entries[at + 1][0] if at + 1 < len(entries) else entries[at][0] + 1
+    return StopPoint(index=following - 1)  # entries without a timestamp change nothing, and a base backup may be at one
+
+
+# -- selecting the segments to read
+
+
+def _chain(segments: Iterable[SliceName]) -> list[SliceName]:
+    """Returns the segments in order, without those contained in others."""
+    chain: list[SliceName] = []
+    for dated in sorted(segments, key=lambda dated: (dated.first_index, -dated.last_index)):
+        if not chain or dated.last_index > chain[-1].last_index:
+            chain.append(dated)
+    return chain
+
+
+def _steps_logged_since(
+    image: ImageManifest, chain: Sequence[SliceName], read: ReadEntries
+) -> tuple[set[ClockStep], int]:
+    """Returns the clock steps logged since time first went backwards, and the earliest time in the last segment.
+
+    The jump may be inside a segment, and the step that reverses it looks like idle time, so all later segments are
+    read. Unreadable segments are skipped; an operation that needs them reports the error.
+    """
+    steps: set[ClockStep] = set()
+    end_ms = chain[-1].first_ms
+    back = (
+        at for at, (dated, after) in enumerate(pairwise(chain)) if after.first_ms < dated.last_ms - JUMP_THRESHOLD_MS
+    )
+    for segment in chain[next(back, -1) :]:
+        with suppress(UnfitArchive, NotInVault):
+            for _, _, time_ms, payload in read(_plan(image, [segment])):
+                if payload:
+                    steps.update(merge_steps(decode_stored(payload).effects))
+                    end_ms = min(end_ms, time_ms) if segment is chain[-1] else end_ms
+    return steps, end_ms
+
+
+def _dated(segment: SliceName, corrections: Iterable[SkewedRange]) -> _DatedSegment:
+    first, last = segment.first_index, segment.last_index
+    by = [0, *(-one.ahead_ms for one in corrections if one.first_index <= last and one.last_index >= first)]
+    return _DatedSegment(segment, segment.first_ms + min(by), segment.last_ms + max(by))
+
+
+def _segments_to_read(dated_segments: Sequence[_DatedSegment], target_ms: int) -> list[SliceName]:
+    """Returns the segments to read in order to resolve a time, or none if their names suffice.
+
+    Segments are grouped for as long as a later one contains an earlier timestamp.
+    """
+    highest = list(accumulate((dated.last_ms for dated in dated_segments), max))
+    lowest = list(accumulate((dated.first_ms for dated in reversed(dated_segments)), min))[::-1]
+    ends = [at for at in range(1, len(dated_segments)) if highest[at - 1] <= lowest[at]] + [len(dated_segments)]
+    chosen = next((at for at, end in enumerate(ends) if end == len(dated_segments) or lowest[end] > target_ms), 0)
+    begin, end = ends[chosen - 1] if chosen else 0, ends[chosen]
+    following = ends[chosen + 1] if end < len(dated_segments) else end
+    if following - end > 1 and highest[end - 1] < target_ms:
+        end = following  # the clock may have jumped right after this group
+    is_moved = dated_segments[begin].first_ms != dated_segments[begin].segment.first_ms
+    if end - begin == 1 and end < len(dated_segments) and not is_moved:
+        return []
+    return [dated.segment for dated in dated_segments[max(begin - 1, 0) : end + 1]]
+
+
+def _plan(image: ImageManifest, dated_segments: Iterable[SliceName]) -> ReplayPlan:
+    replays = tuple(ReplayStep(dated, dated.first_index, dated.last_index) for dated in dated_segments)
+    return ReplayPlan(image, replays, None)
+
+
+def _check_end(contents: VaultContents, log_index: int, time_ms: int, target_ms: int) -> None:
+    """Raises LogEndsEarly if entries before the target time may be missing from the end of the archived log."""
+    end = max(dated.last_index for dated in contents.segments)
+    idle_until_ms = max((mark.time_ms for mark in contents.marks if mark.index == end), default=0)
+    if log_index == end and max(time_ms, idle_until_ms) < target_ms:
+        raise LogEndsEarly(
+            f"The log is known up to entry {end}; changes between it and the target time may be missing.",
+            "Restore to `latest`, or wait until the log is archived.",
+        )
+
+
+# -- out-of-order timestamps
+
+
+def last_entry_at(times: Sequence[int], target_ms: int, name: Callable[[int], int]) -> int | None:
+    """Returns the position in `times` of the last entry at or before a time, or None.
+
+    `name` maps a position to its log index. Raises AmbiguousTime if the time is ambiguous.
+    """
+    corrected, unknown = remove_jumps(times)
+    later = next((at for at, time_ms in enumerate(corrected) if time_ms > target_ms), len(corrected))
+    earlier = next((at for at in reversed(range(len(corrected))) if corrected[at] <= target_ms), -1)
+    if any(later < at <= earlier for at in unknown):
+        first, second = name(max(later - 1, 0)), name(earlier)
+        raise AmbiguousTime(
+            f"The server's clock jumped, so the log has the target time twice: at entry {first} and at entry {second}.",
+            f"Choose one: index:{first} or index:{second}.",
+        )
+    return earlier if earlier >= 0 else None
+
+
+def remove_jumps(times: Sequence[int]) -> tuple[list[int], list[int]]:
+    """Returns the times with reversed jumps removed, and the positions of unexplained backward jumps."""
+    corrected, unknown = list(times), []
+    ahead = [at for at in range(1, len(corrected)) if corrected[at] - corrected[at - 1] > JUMP_THRESHOLD_MS]
+    for at in range(1, len(corrected)):
+        by_ms = corrected[at - 1] - corrected[at]
+        if by_ms <= JUMP_THRESHOLD_MS:
+            continue
+        middle = bisect_left(ahead, at)
+        there = next(
+            (
+                one
+                for one in reversed(ahead[:middle])
+                if corrected[one] - corrected[one - 1] >= by_ms - JUMP_THRESHOLD_MS
+            ),
+            None,
+        )
+        back = next(
+            (one for one in ahead[middle:] if corrected[one] - corrected[one - 1] >= by_ms - JUMP_THRESHOLD_MS), None
+        )
+        was_ahead = there is not None and corrected[there] - corrected[there - 1] <= JUMP_SIZE_RATIO * by_ms
+        was_behind = back is not None and corrected[back] - corrected[back - 1] <= JUMP_SIZE_RATIO * by_ms
+        if was_ahead == was_behind:
+            unknown.append(at)
+        elif was_ahead:
+            assert there is not None
+            corrected[there:at] = [time_ms - by_ms for time_ms in corrected[there:at]]
+        else:
+            assert back is not None
+            corrected[at:back] = [time_ms + by_ms for time_ms in corrected[at:back]]
+    return corrected, unknown

@@ -1,0 +1,118 @@
+"""Summarizes a vault: base backups, restorable ranges, sizes and damage.
+
+System tables and `--json` show these structs, so their field names are public. Times are in Unix milliseconds.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec import Struct, structs
+
+from rewinddb.backup.vaults.format.locations import local_directory
+from rewinddb.backup.vaults.format.manifest import ImageSummary, summarize_image
+from rewinddb.backup.vaults.format.plan import RestorableRange
+from rewinddb.backup.vaults.format.vault import DamagedLabel, Vault
+from rewinddb.backup.vaults.planning.restorable import (
+    survey,
+)
+from rewinddb.server.host.disks import disks_of
+
+
+class ListedImage(ImageSummary, frozen=True, kw_only=True):
+    """`damage` says why the backup cannot be restored, if that is known."""
+
+    held: bool = False
+    damage: str | None = None
+
+
+class ListedHistory(Struct, frozen=True):
+    """One branch of a forked log, with the base backups that were taken after the fork."""
+
+    history: str
+    after_index: int
+    last_index: int
+    last_ms: int
+    images: list[str]
+
+
+class SelectionWindow(Struct, frozen=True):
+    """The oldest time from which a selection can be restored up to the end of the log."""
+
+    selection: list[str]
+    since_ms: int
+
+
+class ListedLog(Struct, frozen=True):
+    slices: int = 0
+    bytes: int = 0
+    first_index: int | None = None
+    last_index: int | None = None
+
+
+class DamagedManifest(Struct, frozen=True):
+    """A manifest, a segment or the erasure list that cannot be read."""
+
+    name: str
+    why: str
+
+
+class VaultListing(Struct, frozen=True, kw_only=True):
+    url: str
+    cluster_id: str | None = None
+    encrypted: bool = False
+    histories: list[ListedHistory] = []
+    images: list[ListedImage] = []
+    ranges: list[RestorableRange] = []
+    reaches: list[SelectionWindow] = []
+    log: ListedLog = ListedLog()
+    stored_bytes: int = 0
+    damaged: list[DamagedManifest] = []
+    disks: list[str] | None = None  # those of the listing machine that hold the vault
+
+
+def list_vault(vault: Vault) -> VaultListing:
+    """Raises VaultUnavailable."""
+    restorable = survey(vault)
+    contents, label = restorable.contents, None
+    with suppress(DamagedLabel):  # the backups may still be intact; `verify` reports the label
+        label = vault.label()
+    log = ListedLog(
+        len(contents.segments),
+        sum(segment.stored_bytes for segment in contents.segments),
+        min((segment.first_index for segment in contents.segments), default=None),
+        max((segment.last_index for segment in contents.segments), default=None),
+    )
+    directory = local_directory(vault.url)
+    return VaultListing(
+        url=vault.url,
+        cluster_id=None if label is None else label["cluster_id"],
+        encrypted=vault.keyring.encrypts,
+        histories=[
+            ListedHistory(
+                history.history,
+                history.after_index,
+                history.last_index,
+                history.last_ms,
+                [image.image for image in history.images if image.log_index > history.after_index],
+            )
+            for history in contents.histories
+        ],
+        images=[
+            ListedImage(
+                **structs.asdict(summarize_image(image)),
+                held=image.image in contents.held,
+                damage=restorable.obstacle(image.image) or None,
+            )
+            for image in contents.images
+        ],
+        ranges=restorable.ranges(),
+        reaches=[
+            SelectionWindow(list(selection), since_ms) for selection, since_ms in restorable.oldest_times().items()
+        ],
+        log=log,
+        stored_bytes=log.bytes + sum(image.stored_bytes for image in contents.images),
+        damaged=[DamagedManifest(name, reason) for name, reason in restorable.unreadable_objects()],
+        disks=[] if directory is None else disks_of(Path(directory)),
+    )

@@ -1,0 +1,120 @@
+"""Resolves a vault's URL that a user gave to the location of one of its clusters (see `lineage`).
+
+    VAULT                the current cluster, or an earlier one if that has the recovery target
+    VAULT/cluster=ID     the cluster whose ID begins with ID
+
+A server's own vaults are never resolved: their rows name exact locations.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from rewinddb.backup.vaults.format.access import VaultAccess, open_vault
+from rewinddb.backup.vaults.format.vault import Vault
+from rewinddb.backup.vaults.planning.lineage import (
+    CLOCK_SLACK_MS,
+    ID_DIGITS,
+    AmbiguousLineage,
+    ClusterArchive,
+    base_url,
+    check_not_replaced,
+    find_archive,
+    later_writers,
+    list_cluster_archives,
+    nested_locations,
+    succession,
+)
+from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget
+from rewinddb.model.formatting import format_time
+
+RUNNING_MS: Final = 30_000  # a running cluster writes into its vault more often than this
+CLUSTER_CHOICE: Final = re.compile(r"/cluster=([0-9A-Za-z-]+)/?\Z")
+
+
+class ResolvedUrl(NamedTuple):
+    """The location to read.
+
+    Attributes:
+        notes: warnings that name the other clusters which the user may have meant.
+        passed: the URLs of the clusters that the URL led past.
+    """
+
+    access: VaultAccess
+    notes: tuple[str, ...] = ()
+    passed: tuple[str, ...] = ()
+
+
+def resolve_url(access: VaultAccess, target: RecoveryTarget, image: str | None, now_ms: int) -> ResolvedUrl:
+    """Finds the cluster that has a target or the base backup `image`. Raises AmbiguousLineage or VaultUnavailable."""
+
+    def open_at(url: str) -> Vault:
+        return open_vault(replace(access, url=url))
+
+    choice, url = CLUSTER_CHOICE.search(access.url), CLUSTER_CHOICE.sub("", access.url).rstrip("/")
+    if choice is None and not nested_locations(url, open_at):
+        return ResolvedUrl(access)
+    archives = list_cluster_archives(url, open_at)
+    if choice is None and url != base_url(url) and all(one.url != url for one in archives):
+        return ResolvedUrl(access)  # there is no vault, which the caller reports
+    try:
+        if choice is not None:
+            return ResolvedUrl(replace(access, url=find_archive(archives, url, choice[1]).url))
+        *passed, chosen = _path_to(archives, url, target, image, now_ms)
+    except AmbiguousLineage as error:
+        error.hint = f"Choose one with {_as_options(archives)}." if archives else "Check the URL."
+        raise
+    notes = []
+    if passed:
+        notes.append(
+            f"Using the cluster {chosen.cluster_id[:ID_DIGITS]} at {chosen.url}, which was recovered from this vault. "
+            f"For the data before that, use {_as_options(passed)}."
+        )
+    for other in later_writers(chosen, archives):
+        if _is_running(chosen, now_ms) and not other.predecessor and other.end_ms - chosen.end_ms <= CLOCK_SLACK_MS:
+            continue  # a copy that runs beside it
+        notes.append(
+            f"The cluster at {other.url} was written later, until {format_time(other.end_ms)}. "
+            f"For its data, use {_as_options([other])}."
+        )
+    return ResolvedUrl(replace(access, url=chosen.url), tuple(notes), tuple(map(exact_url, passed)))
+
+
+def exact_url(archive: ClusterArchive) -> str:
+    """Returns a URL that leads to this cluster, whatever its successors."""
+    return f"{base_url(archive.url)}/cluster={archive.cluster_id[:ID_DIGITS]}"
+
+
+def _path_to(
+    archives: Sequence[ClusterArchive], url: str, target: RecoveryTarget, image: str | None, now_ms: int
+) -> list[ClusterArchive]:
+    """Returns the clusters from the one at `url` to the first that has the target, or else to the current one."""
+    path = []
+    for archive in succession(find_archive(archives, url), archives):
+        path.append(archive)
+        if _has(archive, target, image):
+            return path
+    if url == base_url(url) and not _is_running(path[-1], now_ms):  # any other URL already says which copy is meant
+        check_not_replaced(path[-1], archives)
+    return path
+
+
+def _has(archive: ClusterArchive, target: RecoveryTarget, image: str | None) -> bool:
+    if name := image or target.image:
+        return name in archive.images
+    if (index := target.drop_index if target.index is None else target.index) is not None:
+        return archive.has_backup and index <= archive.last_index
+    is_absolute = target.time_ms is not None and not target.is_relative
+    return is_absolute and archive.has_backup and (target.time_ms or 0) <= archive.end_ms
+
+
+def _is_running(archive: ClusterArchive, now_ms: int) -> bool:
+    return abs(now_ms - archive.end_ms) <= RUNNING_MS
+
+
+def _as_options(archives: Sequence[ClusterArchive]) -> str:
+    return " or ".join(f"--vault {shlex.quote(exact_url(archive))}" for archive in archives)

@@ -1,0 +1,1 @@
+"""Compiles a term tree into closures. It knows terms only through the registry and their traits."""

@@ -1,0 +1,187 @@
+"""Compiles a stored index definition to a function from a row to its index keys, for use outside queries.
+
+Invariant: index functions are deterministic and see only the row, so every replica computes the same keys.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from rewinddb.model.catalog import Index, Table
+from rewinddb.model.errors import ReqlError, ReqlNonExistenceError, ReqlResourceLimitError
+from rewinddb.model.index_function import (
+    OMITTED_MISSING,
+    OMITTED_NULL,
+    OMITTED_OTHER,
+    Decode,
+    Fields,
+    IndexFunction,
+    lists_omitted_rows,
+)
+from rewinddb.model.keys import index_key_bytes
+from rewinddb.model.keys import index_keys as keys_of_value
+from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.env import Env, World
+from rewinddb.reql.context.no_fibers import NoFiber
+from rewinddb.reql.geo.index import index_keys_of
+from rewinddb.reql.runtime.partial_decoding import decode_all, decoder, fields_read
+from rewinddb.reql.runtime.row_code import MIN_ROWS
+from rewinddb.reql.runtime.values import MAX_YIELDS_PER_ROW, Func, begin_row
+
+
+class DeterministicWorld:
+    """A `World` without data, time or randomness, none of which deterministic terms use."""
+
+    data: Any = None
+    system: Any = None
+    feeds: Any = None
+    http: Any = None
+    javascript: Any = None
+    threads: Any = None
+    disk: Any = None
+    server_name = ""
+    server_uuid = ""
+    array_limit = 100_000
+    durability = "hard"
+    runs_write_hooks = False
+
+    def now_s(self) -> float:
+        raise AssertionError("a deterministic function cannot read the clock")
+
+    def random(self) -> Any:
+        raise AssertionError("a deterministic function cannot use random numbers")
+
+    def new_uuid(self) -> str:
+        raise AssertionError("a deterministic function cannot generate a UUID")
+
+
+def _too_many_steps() -> ReqlResourceLimitError:
+    return ReqlResourceLimitError("The function takes too many steps for one row.")
+
+
+def compile_function(raw: Any, world: World | None = None) -> Func:
+    """Compiles a standalone raw FUNC term, such as an index function or a write hook."""
+
+    compiler = Compiler()
+    node = compiler.compile(raw)
+    fibers = NoFiber(_too_many_steps, MAX_YIELDS_PER_ROW)
+    env = Env(world if world is not None else DeterministicWorld(), fibers, "admin", compiler.slot_count)  # type: ignore[arg-type]
+    function = node.run(env)
+    assert isinstance(function, Func)
+    return function
+
+
+def index_values(function: Func, multi: bool, row: Any) -> list[Any]:
+    """The indexed values of a row: none if the function fails, one, or one per element of a multi index."""
+    begin_row(function)
+    try:
+        value = function.datum(row)
+    except ReqlError:
+        return []
+    if multi and value.__class__ is list:
+        return value
+    return [value]
+
+
+def values_in_index(function: Func, rows: list[Any], multi: bool) -> list[list[Any]]:
+    """Returns the indexed values of each row."""
+    return [
+        [] if value is FAILED else _indexable(value) if multi and value.__class__ is list else _indexable([value])
+        for value in _values(function, rows)
+    ]
+
+
+def _indexable(values: list[Any]) -> list[Any]:
+    """Returns the values that are valid index keys."""
+    if {value.__class__ for value in values} <= _SCALAR_KEY_TYPES:
+        return values
+    out = []
+    for value in values:
+        try:
+            index_key_bytes(value)
+        except ReqlError:
+            continue
+        out.append(value)
+    return out
+
+
+_SCALAR_KEY_TYPES: Final = frozenset({str, int, float, bool})
+
+FAILED: Final = object()
+"""Stands for the value of an index function that failed."""
+
+_MISSING: Final = object()
+
+
+def index_function(table: Table, index: Index) -> IndexFunction:
+    """Builds the key function that the state machine uses for an index. Invalid keys are skipped."""
+    definition = index.definition
+    function = compile_function(definition["function"])
+    is_multi, is_geo = bool(definition.get("multi")), bool(definition.get("geo"))
+
+    def keys_of(rows: list[Any]) -> list[list[bytes]]:
+        out: list[list[bytes]] = []
+        for value in _values(function, rows):
+            if value is FAILED:
+                out.append([])
+            elif is_geo:
+                out.append(index_keys_of(value if is_multi and value.__class__ is list else [value]))
+            elif is_multi and value.__class__ is list:
+                out.append(keys_of_value(value, multi=True))
+            else:
+                try:
+                    out.append([index_key_bytes(value)])
+                except ReqlError:
+                    out.append([])  # a value that cannot be a key: the row is not in the index
+        return out
+
+    def keys_or_none(rows: list[Any]) -> list[list[bytes]]:
+        """Runs while the log is applied, where an exception would stop every member, also after a restart."""
+        try:
+            return keys_of(rows)
+        except RecursionError:  # the function built a value that is nested too deeply
+            return [keys_or_none([row])[0] for row in rows] if len(rows) > 1 else [[]]
+
+    def keys_or_omitted(rows: list[Any]) -> list[list[bytes]]:
+        try:
+            return list(map(_stored_keys, _values(function, rows, _MISSING)))
+        except RecursionError:
+            return [keys_or_omitted([row])[0] for row in rows] if len(rows) > 1 else [[OMITTED_OTHER]]
+
+    stored = keys_or_omitted if lists_omitted_rows(definition) else None
+    return IndexFunction(keys_or_none, fields_read(function), row_decoder, stored)
+
+
+def _stored_keys(value: Any) -> list[bytes]:
+    if value is _MISSING:
+        return [OMITTED_MISSING]
+    if value is None:
+        return [OMITTED_NULL]
+    try:
+        return [OMITTED_OTHER if value is FAILED else index_key_bytes(value)]
+    except ReqlError:
+        return [OMITTED_OTHER]
+
+
+def row_decoder(fields: Fields | None) -> Decode:
+    """Returns a decoder for these fields of JSON rows; None selects all fields."""
+    return decode_all if fields is None else decoder(fields)
+
+
+def _values(function: Func, rows: list[Any], on_missing: Any = FAILED) -> list[Any]:
+    """Evaluates an index function on each row. A non-existence error gives `on_missing`, and any other FAILED."""
+
+    def value_of(row: Any) -> Any:
+        begin_row(function)
+        try:
+            return function.datum(row)
+        except ReqlNonExistenceError:
+            return on_missing
+        except ReqlError:
+            return FAILED
+
+    code = function.row_code(MIN_ROWS)  # always worthwhile: it runs for every row written
+    if code is None or code.needs_yields:  # the step limit is counted per row
+        return [value_of(row) for row in rows]
+    values: list[Any] = code.each(rows, function.env, value_of, on_missing)[0]
+    return values

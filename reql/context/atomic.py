@@ -1,0 +1,41 @@
+"""The query engine's side of atomic queries: the run option, and how an error aborts one.
+
+`server/data/transactions` runs them, and docs/atomic-queries.md describes them.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from rewinddb.model.errors import ReqlCompileError, ReqlError
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.responses import QueryAborted
+
+ATOMIC_OPTION: Final = "atomic"  # the name of the run option, and a value of `read_mode`
+
+
+class AtomicAbort(QueryAborted):
+    """Ends an atomic query with `error`. Neither `default` nor the error counter of a write can catch it."""
+
+
+def abort_if_atomic(env: Env, error: ReqlError) -> None:
+    """Must be called with each error that interrupts a write, or that its result would only count."""
+    if env.is_atomic:
+        raise AtomicAbort(error)
+
+
+def split_atomic_option(optargs: dict[str, Any]) -> tuple[bool, dict[str, Any]]:
+    """Returns whether a query's raw global optargs make it atomic, and the other optargs.
+
+    `read_mode="atomic"` serves drivers that refuse unknown options.
+    """
+    others = dict(optargs)
+    is_atomic = others.pop(ATOMIC_OPTION, False)
+    if is_atomic.__class__ is not bool:
+        raise ReqlCompileError("The global optional argument `atomic` must be `true` or `false`.", ())
+    if others.get("read_mode") == ATOMIC_OPTION:
+        del others["read_mode"]
+        is_atomic = True
+    if is_atomic and ("at" in others or "view" in others):
+        raise ReqlCompileError("An atomic query cannot use `at` or `view`, which already read one fixed state.", ())
+    return is_atomic, others

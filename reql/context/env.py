@@ -1,0 +1,405 @@
+"""The environment of a running query, and its interfaces to data, time, randomness, permissions and limits.
+
+Terms use nothing else. `app/assembly` provides the implementations; tests use fakes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Sequence
+from contextlib import AbstractContextManager, ExitStack
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
+
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.catalog import Table as CatalogTable
+from rewinddb.model.clocks import MonotonicSeconds, WallSeconds
+from rewinddb.model.effect import Effect
+from rewinddb.model.errors import ReqlError
+from rewinddb.model.origin import WritingQuery
+from rewinddb.reql.context.commit import RowBatch, Subscribe
+from rewinddb.reql.context.disk import Disk
+from rewinddb.reql.context.permissions import ADMIN, PermissionsCache
+from rewinddb.reql.context.responses import DoneCallback, Fibers, Response
+from rewinddb.reql.context.trace import Trace
+from rewinddb.reql.context.traffic import TableCounters
+
+if TYPE_CHECKING:
+    from rewinddb.reql.context.query_stats import Call, QueryStats
+
+T = TypeVar("T")
+
+
+class Resource(Protocol):
+    """Something that a query holds, such as a subscription or a snapshot. It may be closed more than once."""
+
+    def close(self) -> None: ...
+
+
+_R = TypeVar("_R", bound=Resource)
+
+CatalogChange = Callable[[Catalog, Callable[[], int]], tuple[list[Effect], Any]]
+"""Plans a catalog change: (latest catalog, ID allocator) -> (effects, result)."""
+
+
+class RowReader(Protocol):
+    """Read access to the rows of a current or historical state.
+
+    A read of a table or index that the state no longer has raises ReqlOpFailedError.
+    """
+
+    @property
+    def catalog(self) -> Catalog: ...
+    def get(self, table_id: int, key: bytes) -> bytes | None: ...
+    def get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]: ...
+    def scan_rows(
+        self, table_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
+    ) -> tuple[list[bytes], bytes]: ...
+    def scan_index_chunk(
+        self, index_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
+    ) -> tuple[list[bytes], list[bytes]]: ...
+    def scan_index_rows(
+        self, index_id: int, table_id: int, low: bytes, high: bytes, limit: int, reverse: bool = False
+    ) -> tuple[list[bytes], int, bytes]:
+        """Returns (the rows of at most `limit` entries, the entry count, the last index key if more may follow)."""
+
+    def count(self, table_id: int) -> int: ...
+    def index_ready(self, index_id: int) -> bool: ...
+    def index_progress(self, index_id: int) -> float: ...
+
+
+class Data(RowReader, Protocol):
+    """The stored data. Reads see the applied state, and every write that was acknowledged before they began."""
+
+    @property
+    def applied_index(self) -> int: ...
+    @property
+    def newest_soft(self) -> tuple[int, int]:
+        """(log index, Raft term) of the newest soft write that was acknowledged; it may not be applied yet."""
+
+    def run_atomically(self, execute: Callable[[Data], T], may_write: bool) -> tuple[T, Subscribe | None]:
+        """Calls `execute(data)`, repeatedly after conflicts, and proposes all that it committed as one entry.
+
+        `data` reads one state and its own writes. Returns the last result, and how to wait for the entry.
+        """
+
+    def finish_unique(
+        self, table_id: int, index_id: int, query: WritingQuery, pause: Callable[[float], None], may_read: bool
+    ) -> None:
+        """Completes the request to make an index unique, or withdraws it and raises ReqlOpFailedError.
+
+        The error names duplicates if the user `may_read` them.
+        """
+
+    def verifying_schema(self, table_id: int, text: str) -> AbstractContextManager[Callable[[], list[Effect]]]:
+        """Checks a table's rows against a schema, and follows its writes until the context ends. May take long.
+
+        Its value returns the effects that set the schema, to be proposed at once. Both steps raise ReqlOpFailedError
+        with the keys of some rows that do not match.
+        """
+
+    def require_feature(self, feature: str, /) -> None:
+        """Raises ReqlOpFailedError with the reason unless a feature of `model/features` may be used now."""
+
+    def log_first_index(self) -> int:
+        """Returns the index of the oldest retained log entry."""
+
+    def read_log(self, low: int, high: int, max_bytes: int) -> list[tuple[int, bytes]]:
+        """Returns (log index, payload) for entries low to high: at least one, and about `max_bytes` at most."""
+
+    def replaced(self, table_id: int, log_index: int) -> tuple[int, dict[tuple[int, bytes], list[bytes]]]:
+        """Returns the old rows that entries from `log_index` on overwrote.
+
+        The result is (the first entry with complete information, old rows by (log index, key)). An entry may write a
+        row several times; there is one old row for each write that found one.
+        """
+
+    def get_pending(self, table_id: int, key: bytes) -> bytes | None:
+        """Returns a row including all proposed writes. Leader only; call it with a batch open."""
+
+    def get_pending_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
+        """`get_pending` for many keys."""
+
+    def writing(self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None) -> RowBatch:
+        """Waits until a table may be written, and opens a batch for it. Raises TableDropped.
+
+        `prepare` is called after each wait. It may yield, which the caller must not do until it commits the batch.
+        """
+
+    def write_row(
+        self,
+        table_id: int,
+        key: bytes,
+        old: bytes | None,
+        new: bytes | None,
+        durability: str,
+        query: WritingQuery,
+        is_last: bool,
+    ) -> Subscribe | None:
+        """A batch of one row that is admitted at once or raises WriteDeclined.
+
+        It ends with `RowBatch.promise` if it `is_last`, and otherwise with `RowBatch.commit`.
+        """
+
+    def confirm(self) -> None:
+        """Waits until the results of `get_pending` can no longer be lost. For a write that changed nothing."""
+
+    def change_catalog(self, change: CatalogChange, query: WritingQuery) -> Any:
+        """Runs `change` exclusively of other catalog changes, commits its effects and returns its result."""
+
+    def note(self, query: WritingQuery, done: Sequence[str]) -> None:
+        """Logs a query's change to an object outside the catalog, as (change, what, name)."""
+
+    def prepare_read(self, read_mode: str) -> None:
+        """Waits until a read in this mode ("single", "majority", "outdated") may use the applied state."""
+
+    def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
+        """Like `prepare_read`, for one row. Returns whether other rows may also be read without a further check."""
+
+    def can_read(self, log_index: int) -> bool:
+        """Whether a "single" read that must see `log_index` can proceed without waiting. False if in doubt."""
+
+    def can_write(self) -> bool:
+        """Whether a write would be accepted now. It may still be rejected later."""
+
+    def sync(self, table_id: int) -> None:
+        """Returns when all acknowledged writes are on disk."""
+
+    def view(self) -> Any:
+        """Returns a read-only view of the current state. The caller must close it."""
+
+    def hold(self) -> HeldData:
+        """Returns a `Data` that reads from a view of the current state but writes normally. The caller closes it."""
+
+
+class HeldData(Data, Protocol):
+    """The result of `Data.hold`."""
+
+    def close(self) -> None: ...
+
+
+class TableSource(Protocol):
+    """One table as terms see it: a stored table or a system table. Keys are data, rows JSON texts."""
+
+    uuid: str
+    primary_key: str
+
+    def get(self, env: Env, key: Any) -> bytes | None: ...
+    def get_many(self, env: Env, keys: Sequence[Any]) -> list[bytes | None]: ...
+    def count(self, env: Env) -> int: ...
+
+    def doc_counts(self, env: Env) -> list[int]:
+        """Returns the estimated row count of each shard."""
+
+    def stream(self, env: Env, table: Any, part: Any) -> Any:
+        """The rows of a TableSlice as a Stream."""
+
+    def get_all(self, env: Env, table: Any, keys: list[Any], index_name: str | None) -> Any:
+        """Returns the rows that match any of the keys, as a Stream."""
+
+
+class SystemTables(Protocol):
+    """The tables of database `rethinkdb`."""
+
+    def names(self) -> list[str]: ...
+
+    def table_config_row(self, env: Env, table: CatalogTable) -> dict[str, Any]:
+        """The row of `table_config` for a stored table, identified by names."""
+
+    def planned_config_row(self, env: Env, table: CatalogTable, shards: int) -> dict[str, Any]:
+        """The row of `table_config` that a stored table would have with this number of shards."""
+
+    def table_status_row(self, env: Env, table: CatalogTable) -> dict[str, Any]:
+        """The row of `table_status` for a stored table, identified by names."""
+
+    def servers(self, catalog: Catalog) -> Sequence[Any]:
+        """The servers that tables can be put on (layouts.TaggedServer)."""
+
+    def is_complete(self, catalog: Catalog) -> bool:
+        """Whether all replicas of all tables are available."""
+
+    def has_leader(self, catalog: Catalog) -> bool:
+        """Whether writes and up-to-date reads are possible."""
+
+    def source(self, env: Env, name: str, identifier_format: str) -> TableSource | None: ...
+
+
+class World(Protocol):
+    """The services and settings shared by all queries of a server."""
+
+    data: Data
+
+    def data_at(self, env: Env, view: str) -> Data:
+        """Returns the data of a view (a row of `rethinkdb.views`)."""
+
+    def past_data(self, env: Env, at: Any) -> Data:
+        """Returns the data at a past point in time, given as a time value or a string."""
+
+    system: SystemTables
+    permissions: PermissionsCache
+    feeds: Any
+    http: Any
+    javascript: Any
+    disk: Disk
+    threads: Any  # runs long GIL-releasing calls off the reactor thread; None runs them inline
+    server_name: str
+    lineage: str  # identifies the log's history; changes with every restore
+    server_uuid: str
+    array_limit: int  # default for queries
+    durability: str  # default for tables and writes
+    runs_write_hooks: bool
+    query_stats: QueryStats
+    plans_filters: bool  # whether filters, sorts and joins may use an index that they do not name
+
+    def traffic(self, table_id: int) -> TableCounters:
+        """Returns a table's read and write counters."""
+
+    def now_s(self) -> WallSeconds: ...
+    def seconds(self) -> MonotonicSeconds:
+        """Reads a monotonic clock for durations, at a tenth of the cost of `now_s`."""
+
+    def random(self) -> Any:
+        """A source of random numbers, like random.Random."""
+
+    def new_uuid(self) -> str: ...
+
+    def pause(self, env: Env, seconds: float) -> None:
+        """Suspends the query while others run."""
+
+
+class Env:
+    """The state of one query execution. `slots` holds all variable values, at positions assigned by the compiler."""
+
+    __slots__ = (
+        "_now",
+        "array_limit",
+        "batch_error",
+        "call",
+        "checks_text_size",
+        "data",
+        "feeds",
+        "fibers",
+        "has_copies",
+        "index_used",
+        "is_atomic",
+        "is_live",
+        "javascript",
+        "may_be_slow_per_row",
+        "may_defer_response",
+        "options",
+        "params",
+        "parts",
+        "permissions",
+        "profile",
+        "projection",
+        "promise",
+        "query",
+        "read_mode",
+        "read_prepared",
+        "resolved",
+        "resources",
+        "rows_read",
+        "slots",
+        "stored",
+        "user",
+        "value_sets",
+        "world",
+    )  # fmt: skip
+
+    def __init__(self, world: World, fibers: Fibers, user: str, slot_count: int) -> None:
+        self.world = world
+        self.data = world.data
+        self.fibers = fibers
+        self.user = user
+        self.permissions = None if user == ADMIN else world.permissions.of(user)
+        self.slots: list[Any] = [None] * slot_count
+        self.params: Sequence[Any] = ()
+        self.parts: Any = None  # see `parallel_scan.ScanStrategy`
+        self.array_limit = world.array_limit
+        self.read_mode = "single"
+        self.read_prepared = False
+        self.resolved: dict[Hashable, Any] = {}  # the tables and indexes that its names stood for when first used
+        self.resources: list[Resource] | None = None  # see `own`
+        self.rows_read = 0  # from stored tables, so far
+        self.index_used = ""  # the name of the last index through which it found rows
+        self.call: Call | None = None  # records it in the statistics
+        self.value_sets: dict[int, tuple[list[Any], frozenset[Any] | None]] | None = None  # see `value_sets`
+        self.options: dict[str, Any] = {}
+        self.batch_error: ReqlError | None = None  # from invalid batch options; raised when rows are read
+        self.profile: Trace | None = None  # of a query that is profiled
+        self._now: float | None = None
+        self.feeds: list[Any] = []  # the changefeeds that this query opened
+        self.is_atomic = self.is_live = False  # `data` is an attempt of an atomic query, or a run of a live query
+        self.checks_text_size = False  # see model/json_size
+        self.stored: Any = None  # `partial.PartialRows` of the current chunk, if its rows are fully decoded
+        self.has_copies = False  # an array was repeated, so static size bounds do not hold
+        self.projection: Hashable = None  # feeds with an equal key produce the same output for the same changes
+        self.javascript: Any = None  # the JavaScript session, once a script has run
+        self.may_be_slow_per_row = False  # for a single row
+        self.query: Any = None  # for a write, its origin as recorded in the log (`model/origin.WritingQuery`)
+        self.may_defer_response = False  # waiting for the last commit may be left to the sender of the response
+        self.promise: Callable[[DoneCallback], object] | None = None  # what the sender then has to wait for
+
+    @property
+    def records_reads(self) -> bool:
+        """Whether each read has a cost later on: it can cause a conflict, or make the query run again."""
+        return self.is_atomic or self.is_live
+
+    def divide(self, parts: Any) -> None:
+        """Sets how the query's scans are parallelized (`parallel_scan.ScanStrategy`)."""
+        self.parts = parts
+        self._now = parts.now_s
+
+    def own(self, resource: _R) -> _R:
+        """Makes the query the owner of a resource that outlives the term which acquires it."""
+        if self.resources is None:
+            self.resources = []
+        self.resources.append(resource)
+        return resource
+
+    def respond(self, build: Callable[..., Response], *arguments: Any) -> Response:
+        """Builds a response. On every exit but a response with a cursor, the query ends and releases what it owns."""
+        response = None
+        try:
+            response = build(*arguments)
+            response.rows_read, response.index_used = self.rows_read, self.index_used
+            return response
+        except BaseException:
+            if self.call is not None:
+                self.call.note_failure(self.rows_read, self.index_used)
+            raise
+        finally:
+            if self.resources is not None and (response is None or response.cursor is None):
+                self.release()
+
+    def release(self) -> None:
+        """Closes what the query owns. A cursor calls it when it is closed."""
+        resources, self.resources = self.resources, None
+        if resources is not None:
+            with ExitStack() as stack:  # closes all of them, even if one fails
+                for resource in resources:
+                    stack.callback(resource.close)
+
+    def now_s(self) -> float:
+        """Returns the query's timestamp in Unix seconds; constant within the query."""
+        if self._now is None:
+            self._now = self.world.now_s()
+        return self._now
+
+    def maybe_yield(self) -> None:
+        self.fibers.maybe_yield()
+
+    def change_catalog(self, change: CatalogChange) -> Any:
+        """See `Data.change_catalog`. The query's later terms see what its names stand for after the change."""
+        try:
+            return self.data.change_catalog(change, self.query)
+        finally:
+            self.resolved.clear()
+
+    def prepare_read(self) -> None:
+        """Must be called before the first read of stored rows."""
+        if not self.read_prepared:
+            self.data.prepare_read(self.read_mode)
+            self.read_prepared = True
+
+
+NO_ENV: Final = cast(Env, None)
+"""For converting values that are already datums, which needs no query state."""

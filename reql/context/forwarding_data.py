@@ -1,0 +1,61 @@
+"""The base of every `Data` that changes some operations of another one.
+
+Each operation is named here, so the type checker reports a wrapper that lacks a new one.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from rewinddb.model.catalog import Catalog
+
+if TYPE_CHECKING:
+    from rewinddb.reql.context.env import Data
+
+
+class ForwardingData:
+    """Passes all operations to `data` without an extra call. A subclass assigns those that it changes."""
+
+    def __init__(self, data: Data) -> None:
+        self._data = data
+        self.get = data.get
+        self.get_many = data.get_many
+        self.scan_rows = data.scan_rows
+        self.scan_index_chunk = data.scan_index_chunk
+        self.scan_index_rows = data.scan_index_rows
+        self.count = data.count
+        self.index_ready = data.index_ready
+        self.index_progress = data.index_progress
+        self.prepare_read = data.prepare_read
+        self.prepare_get = data.prepare_get
+        self.can_read = data.can_read
+        self.view = data.view
+        self.hold = data.hold
+        self.log_first_index = data.log_first_index
+        self.read_log = data.read_log
+        self.replaced = data.replaced
+        self.can_write = data.can_write
+        self.get_pending = data.get_pending
+        self.get_pending_many = data.get_pending_many
+        self.writing = data.writing
+        self.write_row = data.write_row
+        self.confirm = data.confirm
+        self.sync = data.sync
+        self.run_atomically = data.run_atomically
+        self.change_catalog = data.change_catalog
+        self.finish_unique = data.finish_unique
+        self.verifying_schema = data.verifying_schema
+        self.note = data.note
+        self.require_feature = data.require_feature
+
+    @property
+    def catalog(self) -> Catalog:
+        return self._data.catalog
+
+    @property
+    def applied_index(self) -> int:
+        return self._data.applied_index
+
+    @property
+    def newest_soft(self) -> tuple[int, int]:
+        return self._data.newest_soft

@@ -1,0 +1,148 @@
+"""Query profiles: the task tree with timings that the `profile` option returns (rdb_protocol/profile.cc).
+
+Other queries pay nothing for this. A profiled query is compiled separately, with a timer around each term, and accesses
+data through `TimedData`. Terms inside functions are not timed, since they may run for every row, but their reads and
+writes are. Besides RethinkDB's keys, a read task has `table`, `index` and `rows`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, NoReturn, ParamSpec, TypeVar, cast
+
+from rewinddb.model.origin import WritingQuery
+from rewinddb.reql.context.commit import JobEffects, RowBatch, WriteDeclined
+from rewinddb.reql.context.env import Data, HeldData
+from rewinddb.reql.context.forwarding_data import ForwardingData
+from rewinddb.reql.context.trace import Trace
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import MISSING, Node
+from rewinddb.reql.syntax.registry import TERMS
+
+READ: Final = "Perform read."
+SCAN: Final = "Do range scan on primary index."
+INDEX_SCAN: Final = "Do range scan on secondary index."
+WRITE: Final = "Perform write."
+STREAM: Final = "Evaluating stream."
+
+
+def is_profile_requested(optargs: dict[str, Any]) -> bool:
+    """Whether the global optargs request a profile. Only a literal `true` does (static_optarg_as_bool)."""
+    raw = optargs.get("profile")
+    return raw is True or (raw.__class__ is list and len(raw) == 2 and raw[0] == Term.DATUM and raw[1] is True)
+
+
+def add_timer(node: Node) -> None:
+    """Wraps a term so that it is recorded as a task. Literals and functions are skipped."""
+    if node.constant is not MISSING or node.term in (Term.DATUM, Term.FUNC):
+        return
+    run, description = node.run, describe(node)
+
+    def run_as_task(env: Any) -> Any:
+        trace = env.profile
+        assert trace is not None
+        with trace.task(description):
+            return run(env)
+
+    node.run = run_as_task
+
+
+def describe(node: Node) -> str:
+    """The description of a term's task."""
+    spec = TERMS.get(node.term)
+    return f"Evaluating {'datum' if spec is None else spec.name}."
+
+
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
+
+
+class _TimedBatch(RowBatch):
+    """Passes the commit of `batch` to `timed`, with its number of rows."""
+
+    def __init__(self, batch: RowBatch, timed: Callable[[int, Callable[[], None]], None]) -> None:
+        self._batch = batch
+        self._timed = timed
+        self.effects, self.rows, self.size, self.new = batch.effects, batch.rows, 0, 0
+
+    def put(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
+        self._batch.put(key, old, new)
+        self.size, self.new = self._batch.size, self._batch.new
+
+    def commit(self, durability: str = "hard", job: JobEffects | None = None) -> None:
+        self._timed(len(self.effects), partial(self._batch.commit, durability, job))
+
+    def promise(self, durability: str) -> None:
+        self.commit(durability)
+
+
+class TimedData(ForwardingData):
+    """Wraps `Data` and times its row reads and writes."""
+
+    def __init__(self, data: Data, trace: Trace) -> None:
+        super().__init__(data)
+        self.untimed = data
+        self._trace = trace
+        self.get = self._timed(READ, data.get, lambda row: row is not None)
+        self.get_pending = self._timed(READ, data.get_pending, lambda row: row is not None)
+        self.get_many = self.timed_get_many(data.get_many)
+        self.get_pending_many = self._timed(READ, data.get_pending_many, _count_found)
+        self.scan_rows = self._timed(SCAN, data.scan_rows, lambda found: len(found[0]))
+        self.scan_index_chunk = self.timed_index_scan(data.scan_index_chunk)
+        self.scan_index_rows = self.timed_index_scan(data.scan_index_rows)
+        self.hold = lambda: _HeldTimedData(data.hold(), trace)
+        self.writing = self._writing
+        self.write_row = _decline
+
+    def timed_get_many(self, get_many: Callable[_P, Any]) -> Callable[_P, Any]:
+        return self._timed(READ, get_many, _count_found)
+
+    def timed_index_scan(self, scan: Callable[_P, Any]) -> Callable[_P, Any]:
+        return self._timed(INDEX_SCAN, scan, lambda found: len(found[0]))
+
+    def _timed(self, description: str, read: Callable[_P, _T], count: Callable[[_T], int]) -> Callable[_P, _T]:
+        """`read` takes the ID of a table first, or that of an index for an index scan."""
+
+        def timed(*args: _P.args, **kwargs: _P.kwargs) -> _T:
+            source_id = cast(int, args[0])
+            table, index = self._index(source_id) if description == INDEX_SCAN else (self._table(source_id), None)
+            found: _T
+            found, task = self._trace.access(description, table, index, partial(read, *args, **kwargs))
+            task["rows"] += count(found)
+            return found
+
+        return timed
+
+    def _writing(self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None) -> RowBatch:
+        return _TimedBatch(self._data.writing(table_id, query, prepare), partial(self._write, table_id))
+
+    def _write(self, table_id: int, rows: int, commit: Callable[[], None]) -> None:
+        self._trace.access(WRITE, self._table(table_id), None, commit)[1]["rows"] += rows
+
+    def _index(self, index_id: int) -> tuple[str, str | None]:
+        """Returns the names of an index's table and of the index. If it was dropped, the read reports that."""
+        for table in self._data.catalog.tables.values():
+            for index in table.indexes.values():
+                if index.index_id == index_id:
+                    return self._table(table.table_id), index.name
+        return "", None
+
+    def _table(self, table_id: int) -> str:
+        catalog = self._data.catalog
+        table = catalog.tables.get(table_id)
+        return "" if table is None else f"{catalog.databases_by_uuid[table.database].name}.{table.name}"
+
+
+class _HeldTimedData(TimedData):
+    def __init__(self, data: HeldData, trace: Trace) -> None:
+        super().__init__(data, trace)
+        self.close = data.close
+
+
+def _count_found(rows: list[bytes | None]) -> int:
+    return len(rows) - rows.count(None)
+
+
+def _decline(*args: object, **kwargs: object) -> NoReturn:
+    raise WriteDeclined  # so that the write is timed as a batch

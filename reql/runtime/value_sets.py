@@ -1,0 +1,32 @@
+"""Tests whether an array has a value, through a set if a query searches the same array repeatedly."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from rewinddb.model.order import equal, hashable_key
+from rewinddb.reql.context.env import Env
+
+MIN_ITEMS: Final = 8  # a shorter array is searched
+MAX_ARRAYS: Final = 8  # that a query remembers
+
+
+def has_value(env: Env, items: list[Any], value: Any) -> bool:
+    if len(items) >= MIN_ITEMS:
+        if env.value_sets is None:
+            env.value_sets = {}
+        recent = env.value_sets  # an entry keeps its array alive, so no other array can have its `id`
+        known = recent.pop(id(items), None)
+        if known is not None:
+            keys = known[1] or frozenset(map(hashable_key, items))
+            recent[id(items)] = items, keys
+            return hashable_key(value) in keys
+        if len(recent) >= MAX_ARRAYS:
+            del recent[next(iter(recent))]
+        recent[id(items)] = items, None
+    return search(items, value)
+
+
+def search(items: list[Any], value: Any) -> bool:
+    """Like `has_value`, for an array that is searched once."""
+    return value in items if value.__class__ is str else any(equal(value, item) for item in items)

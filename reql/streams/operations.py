@@ -1,0 +1,128 @@
+"""Base classes of stream processing: row-to-row operations and terminal aggregations.
+
+Both work on whole chunks, and retain no row longer than needed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from math import inf
+from typing import Any, Final
+
+from rewinddb.model.errors import Path
+from rewinddb.model.index_function import Fields
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.partial_decoding import fields_read
+from rewinddb.reql.syntax.output_size import growth_of
+
+Rows = list[Any]
+
+NO_ROWS: Final = object()
+"""An accumulator that has received no rows; its group does not exist yet."""
+
+
+class Operation:
+    """One step of a stream. `kind` and `func` are inspected by `changes` and the planner; `path` is the term's.
+
+    Attributes:
+        expands: One row may produce any number of rows, so `expand` yields them in chunks.
+        keeps_rows: The operation only filters or groups; its output rows are its input rows.
+        pairs_stored_rows: Each output row holds at most two unmodified stored rows, so its size needs no check.
+    """
+
+    __slots__ = ("func", "kind", "path")
+    expands = False
+    keeps_rows = False
+    pairs_stored_rows = False
+
+    def __init__(self, kind: str, path: Path, func: Any = None) -> None:
+        self.kind = kind
+        self.path = path
+        self.func = func
+
+    @property
+    def is_deterministic_filter(self) -> bool:
+        """Whether it only filters, and a row passes or not regardless of when, and how often, it is tested."""
+        return False
+
+    def apply(self, env: Env, rows: Rows) -> Any:
+        raise NotImplementedError
+
+    def expand(self, env: Env, rows: Rows) -> Iterator[Rows]:
+        raise NotImplementedError
+
+    def reads(self) -> Fields | None:
+        """Returns the row fields that it reads; None for all or unknown."""
+        return None
+
+    def growth(self, env: Env) -> float:
+        """Returns the maximum size of an output row as a multiple of its input row (see `growth`)."""
+        return 1.0 if self.keeps_rows else function_growth(self.func, env)
+
+
+def function_growth(func: Any, env: Env) -> float:
+    """Returns the growth factor of a row function."""
+    if func is None or func.compiled_body is None or len(func.slots) != 1:
+        return inf
+    return growth_of(func.compiled_body, func.slots[0], env.params)
+
+
+class MapRows(Operation):
+    """Applies `func` to each row."""
+
+    __slots__ = ()
+
+    def __init__(self, func: Any, path: Path) -> None:
+        super().__init__("map", path, func)
+
+    def apply(self, env: Env, rows: Rows) -> Rows:
+        return self.func.each(rows)  # type: ignore[no-any-return]
+
+    def reads(self) -> Fields | None:
+        return fields_read(self.func)
+
+
+class RowOperation(Operation):
+    """Any operation given as a Python function from (env, rows) to rows."""
+
+    __slots__ = ("_apply",)
+
+    def __init__(self, kind: str, path: Path, apply: Callable[[Any, Rows], Any], func: Any = None) -> None:
+        super().__init__(kind, path, func)
+        self._apply = apply
+
+    def apply(self, env: Env, rows: Rows) -> Any:
+        return self._apply(env, rows)
+
+
+class Terminal:
+    """An aggregation: `begin` creates an accumulator, `step` adds rows, `end` returns the value. One per group.
+
+    An accumulator may be NO_ROWS until it receives a row; a group that stays NO_ROWS is omitted.
+    """
+
+    __slots__ = ()
+
+    def reads(self) -> Fields | None:
+        """Returns the row fields that it reads; None for all or unknown."""
+        return None
+
+    def attach(self, stream: Any) -> None:
+        """Receives the source stream, for terminals that retain some of its rows."""
+
+    def begin(self, env: Env) -> Any:
+        raise NotImplementedError
+
+    def step(self, env: Env, accumulator: Any, rows: Rows) -> Any:
+        raise NotImplementedError
+
+    def end(self, env: Env, accumulator: Any) -> Any:
+        return accumulator
+
+    def split_for_parallel_scan(self) -> tuple[Terminal, Terminal] | None:
+        """Splits the aggregation for a parallel scan, or returns None if it cannot be split.
+
+        The first terminal reduces a subset of the rows to a list. The second consumes those lists as if they were rows,
+        and can continue from this terminal's accumulator.
+        """
+        return None

@@ -1,0 +1,148 @@
+"""Constant folding: converts raw trees that contain only literals to datums.
+
+Invalid literals are left to the compiler, which knows the path to report.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from rewinddb.model import datum as d
+from rewinddb.model.errors import ReqlError
+from rewinddb.model.pseudo_time import from_iso8601
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import MISSING
+
+MAX_INT: Final = d.MAX_INT
+VALUES_PER_YIELD: Final = 1000
+_DATUM, _MAKE_ARRAY, _ISO8601 = int(Term.DATUM), int(Term.MAKE_ARRAY), int(Term.ISO8601)  # plain ints for the hot path
+
+
+def literal(raw: Any) -> Any:
+    """Returns the canonical datum for a raw tree of scalars, arrays, objects and ISO 8601 times.
+
+    Returns MISSING if the tree has other terms or is invalid; compiling it then locates the error. `raw` is not
+    modified.
+    """
+    kind = raw.__class__
+    if kind is str or kind is bool or raw is None:
+        return raw
+    if kind is dict:
+        return _literal_object(raw)
+    if kind is int:
+        return raw if -MAX_INT <= raw <= MAX_INT else _canonical(raw)
+    if kind is float:
+        return _canonical(raw)
+    if len(raw) != 2:
+        return MISSING
+    term = raw[0]
+    if term == _DATUM:
+        return _canonical(copy_json(raw[1]))
+    if raw[1].__class__ is not list:
+        return MISSING
+    if term == _MAKE_ARRAY:
+        if len(raw[1]) > 100_000:
+            return MISSING  # the array limit is checked per query
+        items = []
+        for value in raw[1]:
+            kind = value.__class__
+            if kind is not str and not (kind is int and -MAX_INT <= value <= MAX_INT):
+                value = _literal_object(value) if kind is dict else literal(value)
+                if value is MISSING:
+                    return MISSING
+            items.append(value)
+        return items
+    if term == _ISO8601 and len(raw[1]) == 1 and raw[1][0].__class__ is str:
+        try:
+            return from_iso8601(raw[1][0])
+        except ReqlError:
+            return MISSING
+    return MISSING
+
+
+def _literal_object(raw: dict[str, Any]) -> Any:
+    if "$reql_type$" in raw:
+        return MISSING if any(map(has_terms, raw.values())) else _canonical(dict(raw))
+    out = raw
+    for key, value in raw.items():
+        kind = value.__class__
+        if kind is str:
+            continue
+        if kind is int:
+            if -MAX_INT <= value <= MAX_INT:
+                continue
+            value = _canonical(value)
+        elif kind is float:
+            if -MAX_INT < value < MAX_INT and not value.is_integer():
+                continue
+            value = _canonical(value)
+        elif kind is dict:
+            value = _literal_object(value)
+            if value is raw[key]:
+                continue
+        elif kind is bool or value is None:
+            continue
+        else:  # a list, or a Parameter, which is not a literal
+            value = literal(value)
+        if value is MISSING:
+            return MISSING
+        if out is raw:
+            out = raw.copy()
+        out[key] = value
+    return out
+
+
+def mixed_containers(raw: Any, maybe_yield: Callable[[], object]) -> set[int]:
+    """Returns the `id()` of each object and MAKE_ARRAY in a raw tree that contains terms, and so is not a literal.
+
+    Each is visited once, whereas calling `literal` at every level would be quadratic in the depth. The arguments of
+    other terms are not examined.
+    """
+    inside: list[tuple[Any, int]] = [(raw, -1)]  # (container, index of its parent in this list)
+    mixed: list[int] = []  # indexes of the containers that directly contain a term
+    count = 0
+    for at, (container, _) in enumerate(inside):
+        for value in container.values() if container.__class__ is dict else container[1]:
+            count += 1
+            if not count % VALUES_PER_YIELD:
+                maybe_yield()
+            if value.__class__ is dict or (value.__class__ is list and is_make_array(value)):
+                inside.append((value, at))
+            elif (not mixed or mixed[-1] != at) and isinstance(value, list) and literal(value) is MISSING:
+                mixed.append(at)
+    found: set[int] = set()
+    for at in mixed:
+        while at >= 0 and id(inside[at][0]) not in found:
+            container, at = inside[at]
+            found.add(id(container))
+    return found
+
+
+def is_make_array(raw: list[Any]) -> bool:
+    return len(raw) == 2 and raw[0] == _MAKE_ARRAY and raw[1].__class__ is list
+
+
+def _canonical(raw: Any) -> Any:
+    try:
+        return d.canonical(raw)
+    except ReqlError:
+        return MISSING
+
+
+def has_terms(raw: Any) -> bool:
+    return raw.__class__ in (list, dict)
+
+
+def copy_json(raw: Any) -> Any:
+    """Returns a deep copy of the containers."""
+    if raw.__class__ is dict:
+        return {key: copy_json(value) if has_terms(value) else value for key, value in raw.items()}
+    if raw.__class__ is list:
+        return [copy_json(value) if has_terms(value) else value for value in raw]
+    return raw
+
+
+def is_func(raw: Any) -> bool:
+    """Whether a raw term is a function. Its body may contain `r.literal` only if the calling term allows it."""
+    return raw.__class__ is list and bool(raw) and raw[0] == Term.FUNC

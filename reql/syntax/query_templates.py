@@ -1,0 +1,92 @@
+"""Recognizes lookups of one key and single-row writes by the text around their literals, without lifting them.
+
+Invariant: a template is used only after the parser has confirmed that the gaps in it are the query's literals.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Any, Final, Generic, TypeVar
+
+import orjson
+
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.literals import literal
+from rewinddb.reql.syntax.nodes import MISSING
+
+Shape = TypeVar("Shape")
+
+MAX_TEMPLATES: Final = 1000
+MAX_WRITE_BYTES: Final = 16 << 10  # a document that contains terms is parsed twice
+_TRIAL_KEY: Final = 738_105_264_917
+_KEY: Final = rb'(?:(0|-?[1-9][0-9]{0,14})|"([ !#-\[\]-~]*)")'  # an exact integer, or a string without escapes
+_DB: Final = rb'\[%d,\["[\w-]+"\]\]' % Term.DB
+_TABLE: Final = rb'\[%d,\[(?:%b,)?"[\w-]+"\]\]' % (Term.TABLE, _DB)
+
+_split_get: Final = re.compile(
+    rb"(\[1,\[(?:%d|%d),\[\[%d,.*\],)%b(\].*\])" % (Term.GET, Term.GET_ALL, Term.TABLE, _KEY)
+).fullmatch
+"""Its groups are the text before the key, the two of `_KEY`, and the text after it."""
+
+_INSERT: Final = rb"(\[1,\[%d,\[%b,)" % (Term.INSERT, _TABLE)
+_CHANGE: Final = rb"(\[1,\[(?:%d|%d),\[\[%d,\[%b,)%b\]\]," % (Term.UPDATE, Term.REPLACE, Term.GET, _TABLE, _KEY)
+_split_write: Final = re.compile(
+    rb'(?s)(?:%b|%b)(\{.*\})(\]\](?:,\{(?:"db":%b)?\})?\])' % (_INSERT, _CHANGE, _DB)
+).fullmatch
+"""Its groups are the start of an insert or else of a change by key, the two of `_KEY`, the document, and the rest."""
+
+
+class QueryTemplates(Generic[Shape]):
+    """Wraps `parse`, which returns a query's compiled shape and its literals, or None if that is not compiled yet."""
+
+    def __init__(self, parse: Callable[[bytes], tuple[Shape, list[Any]] | None]) -> None:
+        self._parse = parse
+        self._shapes: dict[tuple[bytes, bytes], Shape | None] = {}  # None if the gap is not the only literal
+
+    def parse(self, body: bytes) -> tuple[Shape, list[Any]] | None:
+        match = _split_get(body)
+        if match is None:
+            match = _split_write(body) if len(body) <= MAX_WRITE_BYTES else None
+            return self._parse(body) if match is None else self._parse_write(body, *match.groups())
+        before, number, text, after = match.groups()
+        shape = self._shapes.get((before, after))
+        if shape is not None:
+            return shape, [int(number) if text is None else text.decode()]
+        parsed = self._parse(body)
+        if parsed is not None and (before, after) not in self._shapes:
+            trial = self._parse(b"%b%d%b" % (before, _TRIAL_KEY, after))
+            is_key = trial is not None and trial[0] is parsed[0] and trial[1] == [_TRIAL_KEY] != parsed[1]
+            self._add((before, after), parsed[0] if is_key else None)
+        return parsed
+
+    def _parse_write(
+        self,
+        body: bytes,
+        insert: bytes | None,
+        change: bytes,
+        number: bytes,
+        text: bytes | None,
+        document_text: bytes,
+        after: bytes,
+    ) -> tuple[Shape, list[Any]] | None:
+        try:
+            document = literal(orjson.loads(document_text))
+        except orjson.JSONDecodeError:  # the gap is not one value
+            document = MISSING
+        if document is MISSING:
+            return self._parse(body)
+        literals = [document] if insert else [int(number) if text is None else text.decode(), document]
+        template = insert or change, after
+        shape = self._shapes.get(template)
+        if shape is not None:
+            return shape, literals
+        parsed = self._parse(body)
+        if parsed is not None and parsed[1] == literals:
+            self._add(template, parsed[0])
+        return parsed
+
+    def _add(self, template: tuple[bytes, bytes], shape: Shape | None) -> None:
+        if len(self._shapes) >= MAX_TEMPLATES:
+            self._shapes.clear()
+        self._shapes[template] = shape

@@ -1,0 +1,432 @@
+"""Executes row writes: validates new rows, and builds effects, statistics and changes (table_common.cc, val.cc).
+
+Invariant: a row is read (including pending writes), updated and added to the batch without a fiber switch, so it is
+still current when the batch is proposed. Nothing blocks before `flush`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container
+from contextlib import suppress
+from typing import Any, Final
+
+from rewinddb.model import datum as d
+from rewinddb.model import order
+from rewinddb.model.constraints import UNIQUE
+from rewinddb.model.datum_types import TIME
+from rewinddb.model.errors import (
+    ReqlError,
+    ReqlOpFailedError,
+    ReqlOpIndeterminateError,
+    ReqlQueryLogicError,
+    ReqlResourceLimitError,
+    ReqlRuntimeError,
+)
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.pseudo_time import make_time
+from rewinddb.reql.context.atomic import abort_if_atomic
+from rewinddb.reql.context.commit import RowBatch, TableDropped
+from rewinddb.reql.context.disk import RowChange
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.no_fibers import ATOMIC
+from rewinddb.reql.context.prefetch import plan_old_rows, plan_unique, wait_for_load
+from rewinddb.reql.runtime.values import Func, Table, begin_row
+from rewinddb.reql.tables.stored_tables import StoredTable
+
+RowUpdate = Callable[[Any], Any]
+"""Maps the old row (None if missing) to the new row (None to delete it)."""
+
+MAX_BATCH_ROWS: Final = 500
+MAX_BATCH_BYTES: Final = 4 << 20
+MAX_BATCH_S: Final = 0.02  # bounds expensive functions, since a batch cannot yield until it is proposed
+MAX_STORED_ARRAY: Final = 100_000
+_TIME_TEXT: Final = b'"%b"' % TIME.encode()
+
+NO_CHANGES: Final = 0
+CHANGES: Final = 1
+ALWAYS_CHANGES: Final = 2
+
+
+class WriteStats:
+    """The result of a write: counters, the first error, changes and warnings."""
+
+    __slots__ = (
+        "_has_validation_error", "changes", "counts", "first_error", "limit", "return_changes", "truncated", "warnings",
+        "was_used",
+    )  # fmt: skip
+
+    def __init__(self, return_changes: int, array_limit: int) -> None:
+        self.counts = {"deleted": 0, "errors": 0, "inserted": 0, "replaced": 0, "skipped": 0, "unchanged": 0}
+        self.first_error: str | None = None
+        self._has_validation_error = False
+        self.return_changes = return_changes
+        self.changes: list[dict[str, Any]] = []
+        self.limit = array_limit
+        self.truncated = False
+        self.warnings: list[str] = []
+        self.was_used = False  # whether any row was processed; if not, the result has no `changes`
+
+    def add_error(self, message: str) -> None:
+        self.counts["errors"] += 1
+        if self.first_error is None:
+            self.first_error = message
+
+    def add_validation_error(self, message: str) -> None:
+        """Counts a validation error. RethinkDB finds these before writing, so they take precedence as first error."""
+        self.counts["errors"] += 1
+        if not self._has_validation_error:
+            self._has_validation_error = True
+            self.first_error = message
+
+    def add_change(self, change: dict[str, Any]) -> None:
+        if len(self.changes) < self.limit:
+            self.changes.append(change)
+        else:
+            self.truncated = True
+
+    def result(self) -> dict[str, Any]:
+        out: dict[str, Any] = self.counts.copy()
+        if self.first_error is not None:
+            out["first_error"] = self.first_error
+        if self.return_changes and self.was_used:
+            out["changes"] = self.changes
+        warnings = [f"Too many changes, array truncated to {self.limit}."] if self.truncated else []
+        warnings += self.warnings
+        if len(warnings) > self.limit:
+            raise ReqlResourceLimitError(
+                f"Warnings would exceed array size limit {self.limit}; increase it to see warnings"
+            )
+        if warnings:
+            out["warnings"] = warnings
+        return out
+
+
+def check_primary_key_unchanged(primary_key: str, old: Any, new: Any) -> None:
+    """RethinkDB's rcheck_valid_replace: the new row has the primary key, and the same as the old one."""
+    if primary_key not in new:
+        raise ReqlQueryLogicError(f"Inserted object must have primary key `{primary_key}`:\n{d.print_datum(new)}")
+    if old is None:
+        return
+    old_key, new_key = old[primary_key], new[primary_key]
+    if new_key is not old_key and not order.equal(old_key, new_key):
+        raise ReqlQueryLogicError(
+            f"Primary key `{primary_key}` cannot be changed (`{d.print_datum(old)}` -> `{d.print_datum(new)}`)."
+        )
+
+
+def check_new_row(primary_key: str, key: bytes, old: Any, new: Any) -> None:
+    """Raises unless `new` is a row for this key; `old` is what was read there, None if nothing was."""
+    d.expect(new, "OBJECT")
+    check_primary_key_unchanged(primary_key, old, new)
+    if old is None and primary_key_bytes(new[primary_key]) != key:
+        raise ReqlQueryLogicError(f"Primary key `{primary_key}` cannot be changed (`null` -> `{d.print_datum(new)}`).")
+
+
+def check_row(primary_key: str, key: bytes, old: Any, new: Any) -> None:
+    """Raises unless `new` may replace `old` under this key (rcheck_row_replacement)."""
+    if (
+        old is not None
+        and new.__class__ is dict
+        and d.PTYPE_KEY not in new
+        and new.get(primary_key) is old[primary_key]
+    ):
+        return  # the common case for updates
+    if not d.is_object(new):
+        raise ReqlQueryLogicError(f"Inserted value must be an OBJECT (got {d.type_name(new)}):\n{d.print_datum(new)}")
+    check_primary_key_unchanged(primary_key, old, new)
+    if old is None and primary_key_bytes(new[primary_key]) != key:
+        raise ReqlQueryLogicError(f"Primary key `{primary_key}` cannot be changed (null -> {d.print_datum(new)})")
+
+
+def stored_text(new: Any) -> bytes:
+    """The row as it is stored; raises RethinkDB's errors for what cannot be written to disk."""
+    try:
+        text = d.dumps(new)
+    except ReqlError as error:
+        if "r.minval" in error.message or "r.maxval" in error.message:
+            raise ReqlQueryLogicError("`r.minval` and `r.maxval` cannot be written to disk.") from None
+        raise
+    if len(text) > 2 * MAX_STORED_ARRAY and _has_long_array(new):
+        raise ReqlQueryLogicError(f"Array too large for disk writes (limit {MAX_STORED_ARRAY:,} elements).")
+    return text
+
+
+def is_changed(old: Any, old_text: bytes | None, new: Any, new_text: bytes | None) -> bool:
+    """Whether the row changed, and so must be written and reported to feeds.
+
+    Equal values may have different texts: 1 and 1.0, or one instant in two time zones.
+    """
+    if old_text == new_text:
+        return False
+    if old_text is None or new_text is None:
+        return True
+    # The native comparison detects nearly all changes.
+    return not ((old == new or _TIME_TEXT in new_text) and order.equal(old, new))
+
+
+def _has_long_array(value: Any) -> bool:
+    if value.__class__ is list:
+        return len(value) > MAX_STORED_ARRAY or any(map(_has_long_array, value))
+    if value.__class__ is dict:
+        return any(map(_has_long_array, value.values()))
+    return False
+
+
+class RowWriter:
+    """Collects the effects of one query on one stored table, and commits them in batches."""
+
+    def __init__(
+        self, env: Env, table: Table, durability: str | None, stats: WriteStats, use_hook: bool = True
+    ) -> None:
+        source = table.source
+        assert isinstance(source, StoredTable)
+        self._env = env
+        self._source = source
+        self._table_id = source.table.table_id
+        self._primary_key = source.primary_key
+        self._durability = durability or source.table.options.get("durability") or "hard"
+        self._stats = stats
+        self._disk = env.world.disk
+        self._has_unique = UNIQUE in source.table.options
+        self._runs_functions = self._has_unique  # then the time of a row is not bounded by its size
+        self._loaded: Container[bytes] = ()  # the keys of the last `prefetch`
+        self._checked: Container[bytes] = ()  # the keys of the rows whose unique index entries were prefetched last
+        self._hook = write_hook(env, source) if use_hook else None
+        self._batch: RowBatch | None = None  # the open one
+        self._pending: dict[bytes, bytes | None] = {}  # its rows
+        self._fibers = env.fibers  # `env` has a stand-in while a batch is open
+        self._ahead: dict[bytes, bytes | None] = {}  # prefetched rows; cleared at every flush
+
+    def require_permission(self) -> None:
+        """Raises unless the query's user may write to the table."""
+        if self._env.permissions is not None:
+            self._env.permissions.require("write", self._source.table.database, self._source.uuid)
+
+    def write(self, key: bytes, update: RowUpdate, attempted: Any = None, is_key_generated: bool = False) -> None:
+        """Writes one row. Errors are counted, not raised, unless the query is atomic.
+
+        Args:
+            attempted: The new value to report on failure.
+            is_key_generated: The insert generated the key. Unused here.
+        """
+        stats = self._stats
+        stats.was_used = self._runs_functions = True
+        if key not in self._ahead and self._disk.is_slow:
+            self._prefetch_row(key)
+        batch = self._batch
+        if batch is None:
+            batch = self._begin()
+            old_text = self._env.data.get_pending(self._table_id, key)
+        else:
+            old_text = self._old_text(key)
+        old = None if old_text is None else d.loads(old_text)
+        new: Any = attempted
+        try:
+            new = update(old)
+            if self._hook is not None:
+                new = self._apply_hook(old, new)
+            if new is not None:
+                check_row(self._primary_key, key, old, new)
+                new_text: bytes | None = stored_text(new)
+            else:
+                new_text = None
+            has_changed = is_changed(old, old_text, new, new_text)
+            must_wait = has_changed and self._has_unique and self._has_uncached_entries((key, old_text, new_text))
+            if has_changed and not must_wait:
+                batch.put(key, old_text, new_text)
+        except ReqlRuntimeError as error:
+            self._fail(old, new, error)
+            return
+        if must_wait:
+            self._prefetch_entries([(key, old_text, new_text)])
+            self.write(key, update, attempted)  # the row may have changed meanwhile
+            return
+        if old is None:
+            name = "skipped" if new is None else "inserted"
+        elif new is None:
+            name = "deleted"
+        else:
+            name = "replaced" if has_changed else "unchanged"
+        stats.counts[name] += 1
+        if stats.return_changes and (has_changed or stats.return_changes == ALWAYS_CHANGES):
+            stats.add_change({"old_val": old, "new_val": new})
+
+    def _begin(self) -> RowBatch:
+        """Opens a batch and disables fiber switches."""
+        env = self._env
+        try:
+            batch = env.data.writing(self._table_id, env.query)
+        except TableDropped:
+            raise self._dropped_error() from None
+        self.require_permission()
+        self._batch, self._pending = batch, batch.rows
+        self._fibers, env.fibers = env.fibers, ATOMIC
+        return batch
+
+    def _dropped_error(self) -> ReqlError:
+        problem = f"Table `{self._source.db_name}.{self._source.table.name}` was dropped or replaced during the query."
+        if self._env.query.entry:
+            return ReqlOpIndeterminateError(f"{problem}  Some of its writes were made before that.")
+        return ReqlOpFailedError(problem)
+
+    def _prefetch_row(self, key: bytes) -> None:
+        """Waits for a row that is not cached. No query may wait within a batch, so an open one is committed first."""
+        if key not in self._loaded and key not in self._pending and not self._disk.is_cached(self._table_id, key):
+            if self._batch is not None:
+                self.flush()
+            self.prefetch([key])
+
+    def prefetch(self, keys: list[bytes], rows: list[Any] | None = None) -> None:
+        """Loads from the disk, in parallel, what the next writes will read. Does nothing within a batch.
+
+        `rows` are the rows that an insert will write under the keys.
+        """
+        if self._batch is None and self._disk.is_slow:
+            self.require_permission()
+            table = self._source.table
+            wait_for_load(self._env, plan_old_rows(self._env, table, keys))
+            self._loaded = set(keys)
+            if rows is not None and self._has_unique and self._disk.is_cold(self._table_id):
+                changes: list[RowChange] = []
+                for key, row in zip(keys, rows, strict=True):
+                    with suppress(ReqlRuntimeError):  # reported when the row is written
+                        changes.append((key, None, stored_text(row)))
+                self._prefetch_entries(changes)
+
+    def _has_uncached_entries(self, change: RowChange) -> bool:
+        if not self._disk.is_slow or change[0] in self._checked:
+            return False
+        return plan_unique(self._env, self._source.table, (change,)) is not None
+
+    def _prefetch_entries(self, changes: list[RowChange]) -> None:
+        """Waits for what the check of unique indexes reads, after committing or abandoning the open batch."""
+        if self._batch is not None and self._batch.effects:
+            self.flush()
+        elif self._batch is not None:  # the next batch confirms what this one has read
+            self._end_batch()
+        if self._table_id in self._env.data.catalog.tables:
+            wait_for_load(self._env, plan_unique(self._env, self._source.table, changes))
+        self._checked = {key for key, _, _ in changes}
+
+    def _end_batch(self) -> None:
+        self._env.fibers, self._batch, self._pending, self._ahead = self._fibers, None, {}, {}
+
+    def _old_text(self, key: bytes) -> bytes | None:
+        if self._pending and key in self._pending:
+            return self._pending[key]
+        if self._ahead and key in self._ahead:
+            return self._ahead[key]
+        text: bytes | None = self._env.data.get_pending(self._table_id, key)
+        return text
+
+    @property
+    def may_insert_new(self) -> bool:
+        """Whether `insert_new` is allowed: there is no write hook, and changes are not returned."""
+        return self._hook is None and not self._stats.return_changes
+
+    def read_ahead(self, keys: list[bytes]) -> None:
+        """Reads the rows for the next writes in one call."""
+        if self._batch is None:
+            self._begin()
+        self._ahead = dict(zip(keys, self._env.data.get_pending_many(self._table_id, keys), strict=True))
+
+    def insert_new(self, key: bytes, row: dict[str, Any]) -> bool:
+        """Fast path of `write` for a new row. Returns False if the key exists, or the write has to wait.
+
+        Only if `may_insert_new`, and not for pseudo-types.
+        """
+        batch = self._batch
+        if batch is not None and key in self._ahead and key not in self._pending:
+            old_text = self._ahead[key]
+        else:
+            if self._disk.is_slow:
+                self._prefetch_row(key)
+            batch = self._batch or self._begin()
+            old_text = self._old_text(key)
+        if old_text is not None:
+            return False
+        stats = self._stats
+        stats.was_used = True
+        try:
+            text = stored_text(row)
+            if self._has_unique and self._has_uncached_entries((key, None, text)):
+                return False
+            batch.put(key, None, text)
+        except ReqlRuntimeError as error:
+            self._fail(None, row, error)
+            return True
+        stats.counts["inserted"] += 1
+        return True
+
+    def _fail(self, old: Any, new: Any, error: ReqlError) -> None:
+        abort_if_atomic(self._env, error)
+        self._stats.add_error(error.message)
+        if self._stats.return_changes == ALWAYS_CHANGES:
+            self._stats.add_change({"old_val": old, "new_val": old, "error": error.message})
+
+    def _apply_hook(self, old: Any, new: Any) -> Any:
+        assert self._hook is not None
+        row = new if new is not None else old
+        if row is not None:
+            d.expect(row, "OBJECT")
+        key = None if row is None else row.get(self._primary_key)
+        context = {"primary_key": key, "timestamp": make_time(self._env.now_s())}
+        try:
+            begin_row(self._hook)
+            modified = self._hook.datum(context, old, new)
+        except ReqlRuntimeError as error:
+            raise error.reworded(f"Error in write hook: {error.message}") from error
+        if new is None and modified is not None:
+            raise ReqlOpFailedError("A write hook function must not turn a deletion into a replace/insert.")
+        if new is not None and modified is None:
+            raise ReqlOpFailedError("A write hook function must not turn a replace/insert into a deletion.")
+        return modified
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the batch should be committed before the next row."""
+        batch = self._batch
+        return batch is not None and (
+            len(batch.effects) >= MAX_BATCH_ROWS
+            or batch.size >= MAX_BATCH_BYTES
+            or (self._runs_functions and self._fibers.run_s() >= MAX_BATCH_S)
+        )
+
+    def flush(self, is_last: bool = False) -> None:
+        """Commits the batch and waits for the requested durability.
+
+        If the batch changed nothing, the rows that it read may come from uncommitted writes, so it waits for those
+        instead. That wait also detects lost leadership, as a commit would.
+
+        With `is_last`, nothing more is written, so the wait may be left to the sender of the response.
+        """
+        env, batch = self._env, self._batch
+        if batch is None:
+            return
+        self._end_batch()
+        if batch.effects:
+            self._source.traffic.written += len(batch.effects)
+            if is_last and env.may_defer_response:
+                env.promise = batch.promise(self._durability)
+            else:
+                batch.commit(self._durability)
+                env.read_prepared = False  # a soft commit may not be applied yet
+                env.fibers.maybe_yield()  # a soft commit may not have waited
+        elif self._durability == "hard":
+            env.data.confirm()
+        else:
+            env.prepare_read()
+
+
+def write_hook(env: Env, source: StoredTable) -> Func | None:
+    """Returns a table's compiled write hook, if this server runs hooks. It is cached in the catalog."""
+    table = source.table
+    if table.write_hook is None or not env.world.runs_write_hooks:
+        return None
+    cache: dict[int, Func] = env.data.catalog.compiled_hooks
+    hook = cache.get(table.table_id)
+    if hook is None:
+        from rewinddb.reql.compilation.index_functions import compile_function  # deferred to avoid an import cycle
+
+        hook = cache[table.table_id] = compile_function(table.write_hook["function"])
+    return hook

@@ -1,0 +1,254 @@
+"""Detection of queries that changed or deleted many rows."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from rewinddb.backup.recovery.queries import large_writes
+from rewinddb.backup.recovery.queries.large_writes import DAY_MS, MAX_PER_DAY, MIN_ROWS, LargeWriteDetector, LargeWrites
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
+from rewinddb.model.origin import OriginReader, WritingQuery, catalog_mark
+from tests.backup.history_requests import as_json
+from tests.backup.scripted_history import HIDDEN, HIDE, make_table
+from tests.windowed_marks import WindowedMarks
+
+HOUR_MS = 3_600_000
+
+
+class Log:
+    """Feeds entries to a detector, which is saved and reloaded after every `reload_every` entries."""
+
+    def __init__(self, reload_every: int = 1000) -> None:
+        self.known = LargeWrites()
+        self.catalog = Catalog()
+        for effect in (
+            (int(Kind.CREATE_DATABASE), "d", "shop"),
+            (int(Kind.CREATE_TABLE), 1, "t1", "d", "items", "id", {}),
+            (int(Kind.CREATE_TABLE), 2, "t2", "d", "orders", "id", {}),
+        ):
+            self.catalog.apply(effect)
+        self._marks = WindowedMarks()
+        self._reader, self._origins = LargeWriteDetector(self.known), OriginReader(self.known.origins)
+        self._reload_every = reload_every
+        self.log_index = 0
+
+    def write(self, query: WritingQuery, time_ms: int, puts: int = 0, deletes: int = 0, new: int = 0, table: int = 1):
+        """One entry of the log."""
+        self.log_index += 1
+        effects = [(PUT_ROW, table, b"%d" % at, b"{}") for at in range(puts)]
+        effects += [(DELETE_ROW, table, b"%d" % at) for at in range(deletes)]
+        effects[0] = (*effects[0], self._marks.mark(query, new))
+        query.began(self.log_index, 0)
+        self.read(self.log_index, time_ms, effects)
+        if self.log_index % self._reload_every == 0:
+            kept = msgspec.msgpack.encode(self.known)
+            self.known = msgspec.msgpack.decode(kept, type=LargeWrites)
+            self._reader, self._origins = LargeWriteDetector(self.known), OriginReader(self.known.origins)
+
+    def begin(self, query: WritingQuery, effect: tuple[Any, ...]) -> None:
+        """A query that changes the catalog first."""
+        self.log_index += 1
+        self.read(self.log_index, 0, [catalog_mark(query), effect])
+        query.began(self.log_index, 0)
+
+    def reported(self, from_ms: int = 0, to_ms: int = 10 * DAY_MS):
+        return as_json(self.known.within(from_ms, to_ms))
+
+    def read(self, log_index: int, time_ms: int, effects) -> None:
+        self._reader.read(log_index, time_ms, self._origins.read(log_index, effects), self.catalog)
+        self.known.origins = self._origins.known
+
+
+@pytest.mark.parametrize("reload_every", [1, 2, 7, 1000])
+def test_large_update_is_found_among_single_writes(reload_every):
+    log = Log(reload_every)
+    mistake = WritingQuery("anna", "10.0.0.7", "r.table(…).filter(…).update(…)")
+    for minute in range(60):
+        for _ in range(5):
+            log.write(WritingQuery("app", "10.0.0.1", "r.table(…).get(…).update(…)"), minute * 60_000, puts=1)
+        if 20 <= minute < 25:
+            log.write(mistake, minute * 60_000, puts=460)
+    [reported] = log.reported()
+    assert reported == {
+        "query": "106",
+        "time": "1970-01-01T00:20:00.000Z",
+        "user": "anna",
+        "address": "10.0.0.7",
+        "text": "r.table(…).filter(…).update(…)",
+        "tables": ["shop.items"],
+        "inserted": 0,
+        "changed": 2300,
+        "deleted": 0,
+        "times": 1,
+        "queries": 1,
+    }
+    assert log.reported(from_ms=21 * 60_000) == log.reported(to_ms=20 * 60_000) == []
+
+
+@pytest.mark.parametrize("reload_every", [1, 1000])
+def test_row_by_row_query_is_summed(reload_every):
+    log = Log(reload_every)
+    slow = WritingQuery("anna", "", "r.table(…).for_each(…)")
+    for at in range(30):
+        log.write(slow, at, deletes=1, table=1 + at % 2)
+    [reported] = log.reported()
+    assert (reported["deleted"], reported["tables"]) == (30, ["shop.orders", "shop.items"])
+
+
+def test_query_may_start_with_catalog_change():
+    log = Log()
+    undo = WritingQuery("anna", "", "undo 5")
+    log.begin(undo, (int(Kind.PUT_SYSTEM), "undos", "u", {}))
+    log.write(undo, 0, puts=50)
+    assert [reported["changed"] for reported in log.reported()] == [50]
+
+
+def test_inserts_do_not_count():
+    log = Log()
+    log.write(WritingQuery("anna", "", "import"), 0, puts=5000, new=5000)
+    log.write(WritingQuery("anna", "", "import again"), 0, puts=5000, new=5000 - MIN_ROWS)
+    assert [(reported["inserted"], reported["changed"]) for reported in log.reported()] == [(5000 - MIN_ROWS, MIN_ROWS)]
+
+
+def test_hourly_job_is_reported_once_per_day():
+    log = Log(reload_every=5)
+    for hour in range(48):
+        log.write(WritingQuery("cron", "", "clean"), hour * HOUR_MS, deletes=1000 + hour % 24)
+        if hour == 30:
+            log.write(WritingQuery("anna", "", "mistake"), hour * HOUR_MS, puts=100)
+    assert [(reported["user"], reported["deleted"], reported["times"]) for reported in log.reported()] == [
+        ("cron", 1023, 24),
+        ("cron", 1023, 24),
+        ("anna", 0, 1),
+    ]
+
+
+def test_only_largest_of_a_day_are_kept():
+    log = Log()
+    for number in range(3 * MAX_PER_DAY):
+        log.write(WritingQuery("app", "", f"form {number}"), number, puts=MIN_ROWS + (number * 7) % (3 * MAX_PER_DAY))
+    rows = [reported["changed"] for reported in log.reported()]
+    assert rows == sorted(range(MIN_ROWS + 2 * MAX_PER_DAY, MIN_ROWS + 3 * MAX_PER_DAY), reverse=True)
+
+
+def test_finished_queries_are_evicted(monkeypatch):
+    """A log may hold millions of them."""
+    monkeypatch.setattr(large_writes, "IDLE_ENTRIES", 10)
+    log, lasting = Log(), WritingQuery("anna", "10.0.0.1", "row by row")
+    for number in range(500):
+        log.write(WritingQuery("bob", "10.0.0.2", f"query {number}"), number, puts=2)
+        log.write(lasting, number, puts=1)
+    assert len(log.known.running) < 30
+    assert str(lasting.entry) in log.known.running
+
+
+def test_log_without_origins_reports_nothing():
+    log = Log()
+    for log_index in range(1, 5):
+        log.read(log_index, 0, [(PUT_ROW, 1, b"%d" % at, b"{}") for at in range(500)])
+    assert log.reported() == []
+
+
+def brief(log: Log, *times: int) -> list[tuple[Any, ...]]:
+    return [(one["query"], one["changed"], one["deleted"], one["times"]) for one in log.reported(*times)]
+
+
+def test_threshold_counts_changed_and_deleted_rows():
+    log = Log()
+    for number, (puts, deletes) in enumerate(((10, MIN_ROWS - 11), (10, MIN_ROWS - 10), (0, MIN_ROWS + 1))):
+        log.write(WritingQuery("anna", "", f"form {number}"), 0, puts, deletes)
+    assert brief(log) == [("3", 0, MIN_ROWS + 1, 1), ("2", 10, MIN_ROWS - 10, 1)]
+
+
+def test_time_range_selects_by_query_start(monkeypatch):
+    log, times = Log(), [DAY_MS - 1, DAY_MS, 2 * DAY_MS - 1, 2 * DAY_MS, 5 * DAY_MS]
+    for number, time_ms in enumerate(times):
+        query = WritingQuery("anna", "", f"form {number}")
+        log.write(query, time_ms, puts=10)
+        log.write(query, time_ms + DAY_MS, puts=20 - number)
+    for from_ms in times:
+        for to_ms in (*times, *(time_ms + 1 for time_ms in times)):
+            rows = [30 - number for number, time_ms in enumerate(times) if from_ms <= time_ms < to_ms]
+            assert [one["changed"] for one in log.reported(from_ms, to_ms)] == rows
+    monkeypatch.setattr(large_writes, "MAX_REPORTED", 2)
+    assert [one["changed"] for one in log.reported()] == [30, 29]
+
+
+@pytest.mark.parametrize("reload_every", [1, 1000])
+def test_queries_of_one_origin_are_merged_into_largest(reload_every):
+    log = Log(reload_every)
+    first, later = WritingQuery("cron", "a", "clean"), WritingQuery("cron", "b", "clean")
+    for query, rows, reported in (
+        (first, MIN_ROWS, ("1", MIN_ROWS, 0, 1)),
+        (first, 10, ("1", MIN_ROWS + 10, 0, 1)),
+        (later, MIN_ROWS, ("1", MIN_ROWS + 10, 0, 2)),
+        (later, 10, ("1", MIN_ROWS + 10, 0, 2)),
+        (later, 1, ("3", MIN_ROWS + 11, 0, 2)),
+    ):
+        log.write(query, 0, puts=rows)
+        assert brief(log) == [reported]
+    log.write(WritingQuery("anna", "a", "clean"), 0, puts=MIN_ROWS)
+    assert [(one["user"], one["times"]) for one in log.reported()] == [("cron", 2), ("anna", 1)]
+
+
+def test_scratch_and_unknown_tables_are_ignored():
+    log, query = Log(), WritingQuery("anna", "", "all over")
+    for effect in (HIDE, make_table(8, "0_items", HIDDEN)):
+        log.catalog.apply(effect)
+    effects = [(DELETE_ROW, table_id, b"%d" % at) for at in range(MIN_ROWS) for table_id in (8, 9, 2)]
+    effects += [(int(Kind.ALTER_TABLE), 1, {"durability": "soft"})]
+    log.read(1, 0, [catalog_mark(query), *effects])
+    assert [(one["tables"], one["changed"], one["deleted"]) for one in log.reported()] == [
+        (["shop.orders"], 0, MIN_ROWS)
+    ]
+
+
+def test_only_multi_row_queries_are_tracked_until_idle(monkeypatch):
+    monkeypatch.setattr(large_writes, "IDLE_ENTRIES", 4)
+    log, kept = Log(), []
+    for index in range(1, 13):
+        log.write(WritingQuery("app", "", "update"), 0, puts=2 if index in (4, 5) else 1)
+        kept.append("".join(log.known.running))
+    assert kept == ["", "", "", "4", "45", "45", "45", "5", "5", "5", "5", ""]
+
+
+def test_skipped_first_write_counts_as_one_row():
+    log, query = Log(), WritingQuery("anna", "", "growing")
+    log.write(query, 0, deletes=1)
+    log.write(WritingQuery("app", "", "update"), 0, puts=1)
+    log.write(query, 0, deletes=MIN_ROWS)
+    assert brief(log) == [("1", 0, MIN_ROWS + 1, 1)]
+
+
+def test_large_query_is_found_in_shared_entry():
+    log, marks, row = Log(), WindowedMarks(), (DELETE_ROW, 1, b"1")
+    single, large = ((*row, marks.mark(WritingQuery("anna", "", text), 0)) for text in ("single", "large"))
+    log.read(1, 0, [row, single, large, *[row] * MIN_ROWS])
+    assert brief(log) == [("1.2", 0, MIN_ROWS + 1, 1)]
+
+
+@pytest.mark.parametrize("reload_every", [7, 1000])
+def test_loop_of_single_updates_is_reported_under_one_id(reload_every):
+    log = Log(reload_every)
+    for number in range(200):
+        log.write(WritingQuery("anna", "10.0.0.7", "update"), number * 10, puts=1)
+        log.write(WritingQuery("app", "10.0.0.1", "insert"), number * 10, puts=1, new=1)
+    log.write(WritingQuery("anna", "10.0.0.7", "update"), 60_000, puts=1)  # after a pause
+    [loop] = log.reported()
+    assert (loop["query"], loop["queries"], loop["changed"], loop["times"]) == ("1..399", 200, 200, 1)
+
+
+def test_steady_traffic_is_routine_and_displaces_no_other_write(monkeypatch):
+    monkeypatch.setattr(large_writes, "MAX_PER_DAY", 1)
+    log = Log()
+    log.write(WritingQuery("anna", "", "large"), 0, puts=MIN_ROWS)
+    for time_ms in range(0, HOUR_MS, 4000):
+        log.write(WritingQuery("app", "", "update"), time_ms, puts=1)
+    assert [(one["user"], one["times"]) for one in log.reported()] == [("anna", 1), ("app", 6)]
+    for _ in range(large_writes.MIN_LOOP_ROWS):
+        log.write(WritingQuery("bob", "", "delete"), HOUR_MS, deletes=1)
+    assert [one["user"] for one in log.reported()] == ["anna", "bob"]

@@ -1,0 +1,81 @@
+"""For any filter, undoing a group's query ID targets exactly the writes that the group counts."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from rewinddb.backup.recovery.queries import write_groups, write_search
+from rewinddb.backup.recovery.queries.undo_targets import UndoFilter, UndoTargets, write_position
+from rewinddb.backup.recovery.queries.write_search import WriteSearch, WritesFilter
+from rewinddb.backup.recovery.reading.history import history_spans
+from rewinddb.backup.recovery.reading.sources import vault_history
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.origin import QueryId, WritingQuery
+from rewinddb.model.selection import TableName
+from tests.backup.history_requests import as_json
+from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, ignore_progress, put_row
+
+ENTRIES = 40
+
+
+def write_history(past: ScriptedHistory, rng: random.Random) -> dict[int, tuple[int, int, int, str]]:
+    """Queries of two users that share entries, pause and resume. Returns position -> (time, table, row, user)."""
+    writes, running = {}, []
+    for _ in range(ENTRIES):
+        past.later_ms += rng.choice([0] * 9 + [70_000])
+        log_index, effects, found = past.last_index + 1, [], []
+        is_shared = rng.random() < 0.7
+        for _ in range(rng.randint(1, 3) if is_shared else 1):
+            if running and rng.random() < 0.3:
+                query = running.pop(rng.randrange(len(running)))
+            else:
+                query = WritingQuery(rng.choice(["anna", "anna", "bob"]), "::1", "update")
+            rows = [(rng.randint(1, 2), rng.randint(1, 3)) for _ in range(1 if is_shared else 3)]
+            mark = past.marks.mark(query, 0)
+            query.began(log_index, len(effects))
+            effects += [(*put_row(*rows[0]), mark), *(put_row(*row) for row in rows[1:])]
+            found += [(*row, query) for row in rows]
+        past.write(*effects)
+        running += dict.fromkeys(query for *_, query in found if rng.random() < 0.3)
+        for at, (table_id, row, query) in enumerate(found):
+            writes[write_position(log_index, at)] = (past.times[-1], table_id, row, query.client[0])
+    return writes
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_id_covers_exactly_the_writes_of_its_group(tmp_path, monkeypatch, seed):
+    rng, past = random.Random(seed), ScriptedHistory(tmp_path)
+    monkeypatch.setattr(write_search, "LOOKAHEAD_ENTRIES", rng.choice([3, ENTRIES]))
+    monkeypatch.setattr(write_groups, "MAX_ACTIVE", rng.choice([2, 1000]))
+    past.image(1)
+    writes = write_history(past, rng)
+    past.ship()
+    spans, times = history_spans(vault_history(past.vault)), sorted(write[0] for write in writes.values())
+    for table, key in ((None, None), (1, None), (1, 2)):
+        low, high = rng.choice([0, *rng.sample(times[:30], 1)]), rng.choice([times[-1], *rng.sample(times[30:], 1)])
+        selected = WritesFilter(
+            low,
+            high,
+            [TableName("shop", "orders")] if table else (),
+            key=key and primary_key_bytes(key),
+            is_each=rng.random() < 0.2,
+            limit=rng.choice([3, 1000, 1000]),
+        )
+        listing = WriteSearch(selected)
+        listing.read(spans, RecordingPipe())
+        found, targeted = as_json(listing.report()), []
+        for line in found["writes"]:
+            targets = UndoTargets(UndoFilter((QueryId.parse(line["query"]),)), ())
+            targets.read(spans, past.last_index, ignore_progress)
+            assert len(targets.positions) == line["changed"], line
+            assert {writes[place][3] for place in targets.positions} == {line["user"]}
+            targeted += targets.positions
+        shown = [
+            place
+            for place, (time_ms, table_id, row, _) in writes.items()
+            if low <= time_ms <= high and table in (None, table_id) and key in (None, row)
+        ]
+        assert len(set(targeted)) == len(targeted) and set(targeted) <= set(shown)
+        assert found["more"] or sorted(targeted) == shown

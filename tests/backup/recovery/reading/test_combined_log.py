@@ -1,0 +1,316 @@
+"""Combining a vault's log with the local log, without mixing diverged histories."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from rewinddb.backup.recovery.reading.combined_log import (
+    DivergedHistory,
+    check_same_history,
+    extend_with_local_log,
+    with_local_fallback,
+)
+from rewinddb.backup.recovery.reading.local_log import LocalLogInfo, LocalSegment, local_history
+from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_vault
+from rewinddb.backup.recovery.reading.sources import vault_history
+from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment
+from rewinddb.backup.vaults.format.plan import LogEndsEarly, LogGap, StopPoint
+from rewinddb.backup.vaults.format.vault import Vault, VaultUnavailable
+from rewinddb.backup.vaults.format.vault_contents import list_contents
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
+from rewinddb.model.clock_steps import ClockStep
+from rewinddb.model.errors import RewindError, UnfitArchive
+from tests.backup.faults import at_operation, make_faulty
+from tests.backup.history_requests import log_info
+from tests.backup.random_history import CLUSTER
+from tests.backup.recovery.queries.test_row_histories import Server
+from tests.backup.scripted_history import ScriptedHistory, put_row, second
+from tests.backup.vault_kit import OfflineVault
+
+IMAGE = 20  # the log index of the base backup
+
+
+def written(folder: Path, vault: Vault, entries: int, shipped: int) -> Server:
+    """Returns a history whose first entries are archived in short segments."""
+    server = Server(folder, 5)
+    while server.last_index < entries:
+        server.raft_term += server.rng.random() < 0.1
+        server.write(*server.some_rows())
+        if server.last_index == IMAGE:
+            server.image(vault)
+        if server.last_index == shipped:
+            server.ship(vault)
+    return server
+
+
+@pytest.fixture
+def vault(tmp_path: Path) -> Vault:
+    return OfflineVault(f"file://{tmp_path}/vault")
+
+
+def own(server: Server, folder: Path, first: int = 1) -> LocalLogInfo:
+    return log_info(server.own_log(folder / f"log{first}", first))
+
+
+def plan(vault: Vault, words: str, place: LocalLogInfo | None) -> RestorePlan:
+    return plan_from_vault(vault, parse_recovery_target(words, 0), own_log=place)
+
+
+def entries_of(planned: RestorePlan) -> list[tuple[int, int, bytes]]:
+    source = planned.source
+    return [(index, raft_term, payload) for index, raft_term, _, payload in source.read(source.plan)]
+
+
+def expected(server: Server, until: int) -> list[tuple[int, int, bytes]]:
+    return [(index, raft_term, payload) for index, raft_term, _, payload in server.log[IMAGE:until]]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_each_entry_is_read_from_available_source(tmp_path: Path, vault: Vault, seed: int) -> None:
+    """The vault has lost some segments, and the server has released the start of its log."""
+    rng = random.Random(seed)
+    server = written(tmp_path, vault, 150, 120)
+    place = own(server, tmp_path, rng.randrange(60, 110))
+    later = [segment for segment in list_contents(vault).segments if segment.first_index > 40]
+    for segment in rng.sample(later, 3):
+        vault.delete(segment.name)
+    there = {
+        index for chunk in list_contents(vault).segments for index in range(chunk.first_index, chunk.last_index + 1)
+    }
+    there |= set(range(place.first_index, place.last_index + 1))
+    outcomes = set()
+    for index in rng.sample(range(IMAGE, 150), 30):
+        is_known = there.issuperset(range(IMAGE + 1, index + 1))
+        outcomes.add(is_known)
+        if is_known:
+            assert entries_of(plan(vault, f"index:{index}", place)) == expected(server, index)
+            if index + 1 in there:
+                words = f"1970-01-01T00:{index // 60:02}:{index % 60:02}.500Z"
+                assert entries_of(plan(vault, words, place)) == expected(server, index)
+        else:
+            with pytest.raises(LogGap):
+                plan(vault, f"index:{index}", place)
+    assert outcomes == {True, False}
+    server.close()
+
+
+def test_latest_includes_local_entries(tmp_path: Path, vault: Vault) -> None:
+    """The same holds for a time after the last write."""
+    server = written(tmp_path, vault, 60, 40)
+    place = own(server, tmp_path, 41)
+    assert entries_of(plan(vault, "latest", place)) == expected(server, 60)
+    assert entries_of(plan(vault, "latest", None)) == expected(server, 40)
+    assert entries_of(plan(vault, f"image:image-{IMAGE}", place)) == []
+    with pytest.raises(LogEndsEarly):
+        plan(vault, "index:50", None)
+    with pytest.raises(LogEndsEarly):
+        plan(vault, "index:61", place)
+    server.close()
+
+
+def test_damaged_segment_is_read_locally(tmp_path: Path, vault: Vault) -> None:
+    server = written(tmp_path, vault, 110, 100)
+    first, *_, last = (chunk for chunk in list_contents(vault).segments if chunk.first_index > IMAGE)
+    place = own(server, tmp_path, last.first_index)
+    for chunk in (last, first):
+        path = tmp_path / "vault" / chunk.name
+        content = bytearray(path.read_bytes())
+        content[len(content) // 2] ^= 1
+        path.write_bytes(content)
+        for index in (last.first_index, last.last_index, 105):
+            planned = plan(vault, f"index:{index}", place)
+            if chunk is last:
+                assert entries_of(planned) == expected(server, index)
+            else:  # the server has released those entries
+                with pytest.raises(UnfitArchive, match="damaged"):
+                    entries_of(planned)
+    server.close()
+
+
+@pytest.mark.parametrize("differs_in", ["payload", "term"])
+def test_diverged_vault_is_not_continued(tmp_path: Path, vault: Vault, differs_in: str) -> None:
+    """The other server was started from a copy of this one's data."""
+    server = written(tmp_path, vault, 60, 40)
+    place = own(server, tmp_path)
+    other = [*server.log[40:44], (45, server.log[44][1], 0, b"")]
+    if differs_in == "term":
+        other[-1] = (45, server.log[44][1] + 1, 0, server.log[44][3])
+    chunk = SliceName(41, 45, server.time_ms(41), server.time_ms(45))
+    vault.put(chunk.name, encode_segment(ArchivedSegment(CLUSTER, other)))
+    assert entries_of(plan(vault, "index:45", place))[-1] == (45, other[-1][1], other[-1][3])
+    with pytest.raises(DivergedHistory, match="entry 45"):
+        entries_of(plan(vault, "index:46", place))
+    server.close()
+
+
+def test_vault_of_another_cluster_is_read_alone(tmp_path: Path, vault: Vault) -> None:
+    server = written(tmp_path, vault, 60, 40)
+    plain = server.own_log(tmp_path / "log")
+    place = log_info({**plain, "cluster_id": "another"})
+    assert entries_of(plan(vault, "latest", place)) == expected(server, 40)
+    with pytest.raises(LogEndsEarly):
+        plan(vault, "index:50", place)
+    server.close()
+
+
+@pytest.fixture
+def holes(tmp_path: Path) -> ScriptedHistory:
+    """Of 16 entries the vault lacks 6 and 7, 10 and 11, and those from 14 on."""
+    past = ScriptedHistory(tmp_path).fill(16)
+    past.ship((3, 4), (5, 5), (8, 9), (12, 13))
+    return past
+
+
+def from_the_server(past: ScriptedHistory, place: LocalLogInfo, *targets: str) -> list[tuple[int, int]]:
+    known = extend_with_local_log(
+        vault_history(past.vault), place, *(parse_recovery_target(words, 0) for words in targets)
+    )
+    parts = [part for part in known.contents.segments if isinstance(part, LocalSegment)]
+    assert all((one.first_ms, one.last_ms) == (one.first_index * 1000, one.last_index * 1000) for one in parts)
+    return [(part.first_index, part.last_index) for part in parts]
+
+
+def test_only_missing_ranges_are_read_locally(holes: ScriptedHistory) -> None:
+    holes.image(2)
+    place, everything = holes.place(), [(6, 7), (10, 11), (14, 16)]
+    for targets, parts in (
+        (["image:image-2"], []),
+        (["index:5"], []),
+        (["index:6"], [(6, 6)]),
+        (["index:9"], [(6, 7)]),
+        (["index:10"], [(6, 7), (10, 10)]),
+        (["index:13"], [(6, 7), (10, 11)]),
+        (["index:14"], [(6, 7), (10, 11), (14, 14)]),
+        (["index:99"], everything),
+        (["latest"], everything),
+        ([second(4.999)], []),
+        ([second(5)], [(6, 7)]),
+        ([second(7.999)], [(6, 7)]),
+        ([second(8)], [(6, 7), (10, 11)]),
+        ([second(12)], everything),
+        (["index:3", "latest"], everything),
+        (["index:10", "index:3"], [(6, 7), (10, 10)]),
+    ):
+        assert from_the_server(holes, place, *targets) == parts, targets
+
+
+def test_backup_after_the_target_does_not_replace_the_unarchived_log(holes: ScriptedHistory) -> None:
+    holes.image(13)
+    holes.image(15)
+    assert from_the_server(holes, holes.place(), second(14)) == [(14, 16)]
+    assert from_the_server(holes, holes.place(), "index:14", "latest") == [(14, 16)]
+    assert from_the_server(holes, holes.place(), "latest") == [(16, 16)]
+
+
+def test_local_ranges_are_limited_to_local_log(holes: ScriptedHistory) -> None:
+    holes.image(2)
+    for first, last, parts in ((7, 16, [(7, 7), (10, 11), (14, 16)]), (8, 10, [(10, 10)]), (1, 5, [])):
+        assert from_the_server(holes, holes.place(first, last), "latest") == parts
+
+
+def test_gaps_before_newest_full_image_are_ignored(holes: ScriptedHistory) -> None:
+    place = holes.place()
+    holes.image(2, "shop.orders")
+    holes.image(13, "shop.notes")
+    assert from_the_server(holes, place, "latest") == [(6, 7), (10, 11), (14, 16)]
+    holes.image(6)
+    holes.image(10)
+    for target, parts in (("index:9", [(7, 7)]), ("index:10", []), ("latest", [(11, 11), (14, 16)])):
+        assert from_the_server(holes, place, target) == parts
+
+
+def test_local_log_supplies_current_time_and_clock_steps(holes: ScriptedHistory) -> None:
+    holes.image(13)
+    place = holes.place()
+    assert plan(holes.vault, second(16.5), place).plan.last_index == 16
+    with pytest.raises(LogEndsEarly):
+        plan(holes.vault, second(16.501), place)
+    known, place = vault_history(holes.vault), replace(place, clock_steps=(ClockStep(1, 1, 3, 60_000),))
+    for both in (
+        *(extend_with_local_log(known, place, parse_recovery_target(to, 0)) for to in ("index:13", "latest")),
+        with_local_fallback(known, place),
+    ):
+        assert both.contents.clock_steps == place.clock_steps
+    assert with_local_fallback(known, None) is known and with_local_fallback(None, place) is None
+
+
+def test_image_is_continued_only_with_matching_term(tmp_path: Path) -> None:
+    past = ScriptedHistory(tmp_path).fill(5)
+    image = past.image(3)
+    for first in (1, 4):
+        assert [entry[0] for entry in entries_of(plan(past.vault, "latest", past.place(first)))] == [4, 5]
+    past.store(image, raft_term=2)
+    for first in (1, 4):
+        with pytest.raises(DivergedHistory, match=r"entry 3 .* `--to index:3`"):
+            entries_of(plan(past.vault, "latest", past.place(first)))
+
+
+def test_reading_stops_at_first_entry_after_target(tmp_path: Path) -> None:
+    """The only local entry is a new leader's, which has no timestamp."""
+    past = ScriptedHistory(tmp_path).fill(5)
+    past.image(1)
+    past.ship((2, 2), (3, 5))
+    past.write()
+    for time, last in ((3.5, 3), (4.5, 4), (5.5, 6)):
+        entries = entries_of(plan(past.vault, second(time), past.place()))
+        assert [entry[0] for entry in entries] == list(range(2, last + 1))
+
+
+def test_each_entry_is_yielded_once_despite_damaged_segment(tmp_path: Path) -> None:
+    for number in range(3):
+        past = ScriptedHistory(tmp_path).fill(8)
+        past.image(1)
+        names = past.ship((2, 3), (4, 4), (5, 8))
+        known, first = vault_history(past.vault), (2, 4, 5)[number]
+        whole = known.plan(StopPoint(newest=True))
+        for spoil in (past.damage, past.vault.delete):
+            spoil(names[number])
+            assert [entry[0] for entry in with_local_fallback(known, past.place(first)).read(whole)] == list(
+                range(2, 9)
+            )
+            with pytest.raises(RewindError, match=names[number]):
+                list(with_local_fallback(known, past.place(first + 1)).read(whole))
+
+
+def test_histories_are_compared_at_last_common_entry(tmp_path: Path) -> None:
+    """The vault has entries 1 to 6, and the local log diverges at 4."""
+    other, server = ScriptedHistory(tmp_path).fill(6), ScriptedHistory(tmp_path).fill(3)
+    names = other.ship((1, 3), (4, 6))
+    for _ in range(5):
+        server.write(put_row(2, 1))
+
+    def differs(first: int, last: int, *until: int) -> int | None:
+        try:
+            check_same_history(vault_history(other.vault), local_history(server.place(first, last)), *until)
+        except DivergedHistory as error:
+            return int(error.message.split()[2])
+        return None
+
+    assert differs(1, 8) is None, "a vault without a base backup is not read"
+    other.image(1)
+    assert [differs(1, 8, until) for until in (1, 3, 4, 5, 6, 7)] == [None, None, 4, 5, 6, 6]
+    assert [differs(1, last) for last in (3, 4, 5, 8)] == [None, 4, 5, 6]
+    assert [differs(first, 8) for first in (6, 7)] == [6, None]
+    other.damage(names[1])
+    assert differs(1, 8) is None
+
+
+@pytest.mark.parametrize("has_fallback", [False, True])
+def test_unreadable_entry_does_not_hide_a_diverged_history(tmp_path: Path, has_fallback: bool) -> None:
+    other, server = ScriptedHistory(tmp_path).fill(6), ScriptedHistory(tmp_path).fill(3)
+    names = other.ship((1, 4), (5, 6))
+    other.image(1)
+    for _ in range(5):
+        server.write(put_row(2, 1))
+    info = server.place(1, 8)
+    vault = with_local_fallback(vault_history(other.vault), info if has_fallback else None)
+    make_faulty(other.vault, at_operation(1, "before", ("read",)))
+    with pytest.raises(VaultUnavailable):
+        check_same_history(vault, local_history(info))
+    other.damage(names[1])
+    with pytest.raises(DivergedHistory, match="entry 4 "):
+        check_same_history(vault, local_history(info))

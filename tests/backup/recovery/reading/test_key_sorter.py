@@ -1,0 +1,29 @@
+"""The external sort of row writes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from rewinddb.backup.recovery.reading import key_sorter
+from rewinddb.backup.recovery.reading.key_sorter import ITEM_BYTES, KeySorter
+
+
+@pytest.mark.parametrize(("key_bytes", "row_bytes"), [(1, 0), (1000, 0), (1, 1000)])
+def test_run_is_spilled_when_memory_is_full(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, key_bytes: int, row_bytes: int
+) -> None:
+    monkeypatch.setattr(key_sorter, "FRAME_BYTES", 2 * ITEM_BYTES)
+    monkeypatch.setattr(key_sorter, "MERGED_RUNS", 2)
+    sorter = KeySorter(tmp_path, 5 * (ITEM_BYTES + key_bytes + row_bytes) - 10)
+    added = [
+        (2 - at % 2, b"%d" % (9 - at % 3) * key_bytes, bytes((99 - at,)) * row_bytes or None, at % 5 < 2)
+        for at in range(23)
+    ]
+    for count, (table, key, row, is_target) in enumerate(added, 1):
+        sorter.add((table, key, count, row, table, is_target))
+        assert len(list(tmp_path.iterdir())) == count // 5
+    found = [(table_id, key, item[3], item[5]) for table_id, key, items in sorter.rows() for item in items]
+    assert found == sorted(added, key=lambda version: version[:2])
+    assert len(list(tmp_path.iterdir())) == 2

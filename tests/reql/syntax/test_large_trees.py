@@ -1,0 +1,48 @@
+"""A query with very many terms lets other queries run while it is parsed, evaluated and freed."""
+
+import gc
+
+import pytest
+
+from rewinddb.reql.syntax import large_trees
+from rewinddb.reql.syntax.large_trees import LARGE_TERMS, MAX_POSTPONED_TICKS, LargeTree, free_nodes
+from rewinddb.reql.syntax.shapes import MAX_ITEMS, lift
+from tests.reql.conftest import SmallWorld
+
+
+def sums(count):
+    return [24, [[24, [1, 2]] for _ in range(count)]]
+
+
+@pytest.mark.slow
+def test_lifting_stops_once_the_query_is_too_large_for_the_cache():
+    key, parameters = lift([1, [24, [sums(100) for _ in range(1000)]], {}])
+    assert key is None and len(parameters) <= 2 * MAX_ITEMS
+
+
+@pytest.mark.slow
+def test_large_query_yields_while_it_runs_and_is_freed_in_slices(monkeypatch):
+    while free_nodes(1 << 20):
+        pass
+    world, events = SmallWorld(), []
+    monkeypatch.setattr(world.fibers, "maybe_yield", lambda: events.append("yield"))
+    monkeypatch.setattr(world, "now_s", lambda: events.append("running") or 0.0)
+    assert world.run([24, [[102, [[103, []]]], sums(LARGE_TERMS)]]) == 3 * LARGE_TERMS
+    assert len(events) - events.index("running") > 20
+    assert sum(1 for _ in iter(lambda: free_nodes(1000), False)) > 20
+
+
+@pytest.mark.parametrize("is_kept", [False, True])
+def test_full_collections_are_postponed_until_the_tree_is_freed_or_for_a_limited_time(monkeypatch, is_kept):
+    monkeypatch.setattr(large_trees, "_IN_USE", type(large_trees._IN_USE)())
+    collector, usual, tree = large_trees._Collector(), gc.get_threshold(), LargeTree()
+    collector.step()
+    for _ in range(MAX_POSTPONED_TICKS - 1 if is_kept else 3):
+        collector.tick()
+    assert collector.is_postponing() and gc.get_threshold()[2] > 1_000_000
+    if not is_kept:
+        del tree
+        while free_nodes(1 << 20):
+            pass
+    collector.tick()
+    assert not collector.is_postponing() and gc.get_threshold() == usual
