@@ -20,10 +20,10 @@ COUNT ?= 20
 SEED ?= 1
 # More options for pytest or another tool, such as ARGS=--random-order or ARGS="-k undo".
 ARGS ?=
-TESTS := tests -q -rfEs -n $(CORES) --dist worksteal $(ARGS)
+TESTS := tests -q -rfEs --cpu-report 20 -n $(CORES) --dist worksteal $(ARGS)
 # Integration tests need no reactor and mostly wait for servers, so they get more workers than there are cores.
 REAL := -q -rfEs -p no:twisted -o addopts=--import-mode=importlib -n $$((3 * $(CORES))) --maxprocesses 24 \
-	--dist loadfile --no-loadscope-reorder --durations 15
+	--dist loadfile --no-loadscope-reorder --durations 15 --cpu-report 200
 ALONE := $(BIN)/pytest integration -q -p no:twisted -o addopts=--import-mode=importlib -m alone
 # Without cached bytecode, every process that a test starts would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE

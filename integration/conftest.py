@@ -49,7 +49,8 @@ def pytest_configure(config):
         COMMAND[:] = BY_READERS
 
 
-def pytest_addoption(parser):
+def pytest_addoption(parser, pluginmanager):
+    pluginmanager.import_plugin("tests.cpu_report")
     parser.addoption("--rounds", type=int, default=20, help="how often the crash tests kill the server")
     parser.addoption("--cluster-seconds", type=int, default=60, help="duration of fault injection in the cluster test")
     parser.addoption("--cluster-members", type=int, default=5, help="how many servers the cluster test has")

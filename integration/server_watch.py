@@ -10,10 +10,13 @@ It watches every `ServerProcess`, whichever fixture or helper starts it. An exit
 import re
 import signal
 import time
+from contextlib import suppress
 
+import psutil
 import pytest
 
 from rewinddb.app.server_process import DEADLINE_S, ServerProcess
+from tests.cpu_report import count_orphans
 
 TRACEBACK = "Traceback (most recent call last)"
 _LOG_RECORD = re.compile(r"\d{4}-\d\d-\d\d|\{")
@@ -84,10 +87,18 @@ class _Watch:
         return [f"The server of {self.server.data_dir} logged a traceback:\n{text}" for text in found[:3]]
 
 
+def _count_descendants(pid):
+    with suppress(psutil.NoSuchProcess):
+        for child in psutil.Process(pid).children(recursive=True):
+            with suppress(psutil.NoSuchProcess):
+                count_orphans(sum(child.cpu_times()[:4]))  # its own, and that of the children that it has reaped
+
+
 @pytest.fixture(scope="session", autouse=True)
-def watch_servers():
+def watch_servers(pytestconfig):
     """Wraps the class itself, so that no test can start a server that is not watched."""
     plain = dict(vars(ServerProcess))
+    counts_cpu = pytestconfig.getoption("--cpu-report", None) is not None
 
     def watch_of(server):
         return _watches.get(server) or _Watch(server)  # it may have exited in an earlier test
@@ -99,6 +110,8 @@ def watch_servers():
 
     def kill(server):
         watch_of(server).expect(-signal.SIGKILL)
+        if counts_cpu and server.is_running:
+            _count_descendants(server.pid)
         plain["kill"](server)
 
     def stop(server, how=signal.SIGTERM, deadline_s=DEADLINE_S):

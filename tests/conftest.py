@@ -43,6 +43,10 @@ for name, options in {
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE") or ("ci" if os.environ.get("CI") else "random"))
 
 
+def pytest_addoption(pluginmanager):
+    pluginmanager.import_plugin("tests.cpu_report")
+
+
 @pytest.hookimpl(tryfirst=True)  # before pytest chooses the directory
 def pytest_configure(config):
     """`make test` keeps its files in memory if there is room. All other runs wait for a real disk, and keep them."""

@@ -8,6 +8,8 @@ import pytest
 
 from rewinddb.server.host.heap import BUSY_GROWTH_BYTES, BUSY_INTERVAL_S, CHANGED_BYTES, HeapTrimmer
 
+needs_glibc = pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only the heap of glibc is tuned")
+
 THREADS = """
 import ctypes, threading
 from rewinddb.server.host.heap import limit_malloc_arenas
@@ -24,9 +26,10 @@ if is_shared:
 """
 
 
+@needs_glibc
 def test_threads_share_one_arena():
     result = subprocess.run([sys.executable, "-c", THREADS], capture_output=True, text=True, check=True, timeout=60)
-    assert result.stderr.count("Arena ") == (platform.libc_ver()[0] == "glibc")
+    assert result.stderr.count("Arena ") == 1
 
 
 FRAGMENTS = """
@@ -46,9 +49,10 @@ print(before - resident())
 """
 
 
+@needs_glibc
 def test_fragmented_free_memory_is_released():
     result = subprocess.run([sys.executable, "-c", FRAGMENTS], capture_output=True, text=True, check=True, timeout=60)
-    assert int(result.stdout) > 20_000_000 or platform.libc_ver()[0] != "glibc"
+    assert int(result.stdout) > 20_000_000
 
 
 class Process:
