@@ -19,11 +19,12 @@ from rewinddb.app.standby.files import Checkpoint, Position, StandbyFiles
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.erased_rows import remove_erased
 from rewinddb.backup.recovery.reading.image_rows import link_storage
-from rewinddb.backup.recovery.reading.log_entries import LogEntry, rejecting_malformed_effects
+from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.restore.index_build import check_and_build_indexes, rebuild_with_indexes
 from rewinddb.backup.recovery.restore.rebuild import LogReplay
 from rewinddb.backup.service.erasure.member import PURGES
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import PutSystem, named
 from rewinddb.model.erasure import ErasureList

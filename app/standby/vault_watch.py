@@ -15,9 +15,10 @@ from typing import Final
 from rewinddb.app.new_cluster.bootstrap_job import QUIET_S
 from rewinddb.app.standby.files import Position
 from rewinddb.backup.recovery.reading.erased_rows import hide_in_entries
-from rewinddb.backup.recovery.reading.log_entries import LogEntry, read_entries
+from rewinddb.backup.recovery.reading.log_entries import read_entries
 from rewinddb.backup.vaults.archiving.lease import list_tokens
 from rewinddb.backup.vaults.format.access import VaultAccess, file_fingerprints, open_vault
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.erasure_list import ERASURES, read_erasures
 from rewinddb.backup.vaults.format.histories import find_histories
 from rewinddb.backup.vaults.format.manifest import SliceName

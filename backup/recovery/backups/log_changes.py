@@ -18,7 +18,8 @@ from typing import Final
 
 from rewinddb.backup.recovery.reading.key_sorter import KeySorter
 from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalSegment
-from rewinddb.backup.recovery.reading.log_entries import LogEntry, read_entries
+from rewinddb.backup.recovery.reading.log_entries import read_entries
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
 from rewinddb.backup.vaults.format.plan import LogEndsEarly, LogGap, ReplayPlan, ReplayStep, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.vault import Vault

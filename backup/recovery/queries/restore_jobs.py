@@ -47,6 +47,7 @@ from rewinddb.backup.recovery.restore.entry_staging import EntryStaging, StagedT
 from rewinddb.backup.recovery.restore.gap_report import format_gap, format_gaps, resolve_target_time
 from rewinddb.backup.recovery.restore.rebuild import check_rows
 from rewinddb.backup.recovery.restore.row_chunks import table_chunks
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import ImageManifest
 from rewinddb.backup.vaults.format.plan import NoBaseImage, ReadEntries, ReplayPlan, StopPoint
 from rewinddb.backup.vaults.planning.recovery_target import (
@@ -203,7 +204,7 @@ def _explaining_placeholder(image: ImageManifest) -> Iterator[None]:
 
 
 def _with_heartbeats(read: ReadEntries, pipe: WorkerPipe[Heartbeat, object]) -> ReadEntries:
-    def reading(plan: ReplayPlan) -> Iterator[tuple[int, int, int, bytes]]:
+    def reading(plan: ReplayPlan) -> Iterator[LogEntry]:
         sent_s = time.monotonic()
         for entry in read(plan):
             if time.monotonic() - sent_s >= HEARTBEAT_S:

@@ -16,7 +16,7 @@ from rewinddb.backup.recovery.queries.write_groups import QueryShape, WriteGroup
 from rewinddb.backup.recovery.reading.history import HistorySpan, is_placeholder, with_known_tables
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
-from rewinddb.backup.recovery.reading.log_entries import LogEntry, rejecting_malformed_effects
+from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import (
     PROGRESS_EVERY,
     QueryScan,
@@ -25,6 +25,7 @@ from rewinddb.backup.recovery.reading.query_scan import (
     table_name,
     total_rows,
 )
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE, CatalogChange
@@ -248,13 +249,16 @@ class WriteSearch:
         entries = iter(entries)
         for entry in entries:
             window.append(entry)
-            size += len(entry[3])
-            if corrected_ms(self._corrections, entry[0], entry[2]) >= self._filter.from_ms and entry[3]:
+            size += len(entry.payload)
+            if (
+                corrected_ms(self._corrections, entry.log_index, entry.time_ms) >= self._filter.from_ms
+                and entry.payload
+            ):
                 break
             while len(window) > WINDOW_ENTRIES or (size > WINDOW_BYTES and len(window) > 1):
-                log_index, raft_term, time_ms, payload = window.popleft()
-                size -= len(payload)
-                yield log_index, raft_term, time_ms, b"" if payload and has_row_effects(payload) else payload
+                old = window.popleft()
+                size -= len(old.payload)
+                yield LogEntry(*old[:3], b"") if old.payload and has_row_effects(old.payload) else old
         yield from window
         yield from entries
 

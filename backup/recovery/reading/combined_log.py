@@ -14,8 +14,8 @@ from dataclasses import replace
 from itertools import groupby
 
 from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalLogInfo, LocalSegment, LogSegmentReleased
-from rewinddb.backup.recovery.reading.log_entries import LogEntry
 from rewinddb.backup.recovery.reading.sources import AvailableHistory
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import SliceName
 from rewinddb.backup.vaults.format.plan import IdleMark, ReadEntries, ReplayPlan, ReplayStep
 from rewinddb.backup.vaults.format.vault import NotInVault, VaultUnavailable
@@ -158,7 +158,7 @@ class _CombinedReader:
 
     def read(self, plan: ReplayPlan) -> Iterator[LogEntry]:
         """Yields the entries of a plan's replays in order, from the vault or the local log."""
-        before: LogEntry = (plan.image.log_index, plan.image.raft_term, 0, b"")
+        before = LogEntry(plan.image.log_index, plan.image.raft_term, 0, b"")
         is_entry = False
         for is_local, run in groupby(plan.replays, lambda step: isinstance(step.segment, LocalSegment)):
             steps: Sequence[ReplayStep] = tuple(run)

@@ -14,7 +14,7 @@ from typing import Final
 from rewinddb.backup.images.blocks import BlockContent
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import SCRATCH_SETTINGS, CheckpointRows, ImageRows, RowReducer
-from rewinddb.backup.recovery.reading.log_entries import LogEntry
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import ImageManifest, TableImage
 from rewinddb.model.catalog import Table
 from rewinddb.model.effect import (
@@ -40,7 +40,7 @@ PROGRESS_ROWS: Final = 100_000
 def hide_in_entries(erased: ErasureList, entries: Iterable[LogEntry]) -> Iterator[LogEntry]:
     """Yields the entries without the erased rows. Raises UnfitArchive for one that cannot be decoded."""
     for entry in entries:
-        log_index, raft_term, time_ms, payload = entry
+        log_index, _, _, payload = entry
         if not payload or log_index >= erased.last_index:
             yield entry
             continue
@@ -49,7 +49,7 @@ def hide_in_entries(erased: ErasureList, entries: Iterable[LogEntry]) -> Iterato
             effects = [_hide_in_effect(erased, log_index, effect) for effect in batch.effects]
         except Corrupt as error:
             raise UnfitArchive(f"Log entry {log_index} holds an invalid effect: {error!r}.") from error
-        yield entry if effects == batch.effects else (log_index, raft_term, time_ms, encode(effects, batch.time_ms))
+        yield entry if effects == batch.effects else entry._replace(payload=encode(effects, batch.time_ms))
 
 
 def _hide_in_effect(erased: ErasureList, log_index: int, effect: Effect) -> Effect:

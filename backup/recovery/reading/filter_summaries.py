@@ -43,7 +43,7 @@ def summarize(filters: Sequence[KeyFilter]) -> tuple[KeyFilter, list[Bucket], by
         min(one.oldest_query for one in filters),
         {table_id: log_index for one in filters for table_id, log_index in one.tables.items()},
         memoryview(b""),
-        [entry for one in filters for entry in one.outline if entry[3] or entry[0] >= with_times],
+        [entry for one in filters for entry in one.outline if entry.payload or entry.log_index >= with_times],
         memoryview(msgspec.msgpack.encode([entry for one in origin_window(filters) for entry in one.origin_entries()])),
     )
     return summary, buckets, content

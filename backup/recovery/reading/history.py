@@ -9,9 +9,10 @@ from typing import Final
 
 from rewinddb.backup.recovery.reading.combined_log import check_same_history, prefer_local_log
 from rewinddb.backup.recovery.reading.image_rows import RowReducer
-from rewinddb.backup.recovery.reading.log_entries import LogEntry, rejecting_malformed_effects
+from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.sources import AvailableHistory, RestoreSource
 from rewinddb.backup.recovery.reading.target_scan import NotFoundAtTarget, TargetScan, narrow_plan
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import OWN_LOG, ImageManifest
 from rewinddb.backup.vaults.format.plan import ReplayPlan, StopPoint
 from rewinddb.backup.vaults.format.row_filter import RowFilter, rows_of

@@ -25,6 +25,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from rewinddb.backup.recovery.reading.filter_summaries import Bucket, SummaryFilter, summarize
+from rewinddb.backup.vaults.format.entries import StoredEntry
 from rewinddb.backup.vaults.format.key_filters import FORMAT, KeyFilter, describe_entries
 from rewinddb.backup.vaults.format.row_filter import EntryRun
 from rewinddb.model.undecodable import UNDECODABLE
@@ -124,7 +125,7 @@ class LocalFilters:
             self._tail.seek(end + 1, newest.following)
         while (run := self._read_run(end + 1, known)) is not None:
             start, records = run
-            entries = [(index, term, kind - FIRST_ENTRY_KIND, data) for kind, term, index, data in records]
+            entries = [StoredEntry(index, term, kind - FIRST_ENTRY_KIND, data) for kind, term, index, data in records]
             found, last_record = describe_entries(entries), self._tail.last_record
             if found is None:
                 raise EntriesGone(f"One of the log entries {end + 1} to {records[-1].log_index} is malformed.")

@@ -21,8 +21,8 @@ from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR, RETAINED_L
 from rewinddb.backup.recovery.reading.erased_rows import hide_in_entries, hide_in_rows, logged_erasures
 from rewinddb.backup.recovery.reading.image_rows import CheckpointRows, EmptyRows, ImageRows
 from rewinddb.backup.recovery.reading.local_filters import LocalFilters
-from rewinddb.backup.recovery.reading.log_entries import LogEntry
 from rewinddb.backup.recovery.reading.sources import AvailableHistory
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import OWN_LOG, ImageManifest, SliceName, TableImage
 from rewinddb.backup.vaults.format.plan import IdleMark, ReplayPlan, ReplayStep
 from rewinddb.backup.vaults.format.row_filter import EntryRun, skip_runs
@@ -116,7 +116,7 @@ class LocalLog:
             for run in self._runs(tail, plan):
                 try:
                     for entry in run if isinstance(run, list) else self._read_run(tail, run):
-                        if plan.until_ms is not None and entry[2] > plan.until_ms:
+                        if plan.until_ms is not None and entry.time_ms > plan.until_ms:
                             return
                         yield entry
                 except (EntriesGone, FileNotFoundError) as error:
@@ -148,7 +148,7 @@ class LocalLog:
                 raise LogSegmentReleased(f"The server's log ends unexpectedly before entry {low}.", "Try again.")
             for kind, raft_term, log_index, data in records:
                 payload = data if kind == FIRST_ENTRY_KIND else b""
-                yield log_index, raft_term, time_of(payload) if payload else 0, payload
+                yield LogEntry(log_index, raft_term, time_of(payload) if payload else 0, payload)
             low = records[-1].log_index + 1
 
     def term(self, index: int) -> int | None:
@@ -178,13 +178,13 @@ class LocalLog:
 
     def first_time_ms(self) -> int:
         """Returns the first timestamp in the log, or 0 if there is none."""
-        return next((entry[2] for entry in self.entries() if entry[2]), 0)
+        return next((entry.time_ms for entry in self.entries() if entry.time_ms), 0)
 
     def segment(self, first: int, last: int) -> LocalSegment:
         """Describes a range of entries as a segment, with its first and last timestamps."""
         indexes = range(first, last + 1)
         first_ms, last_ms = (
-            next((entry[2] for index in order if (entry := self.entry(index)) and entry[2]), 0)
+            next((entry.time_ms for index in order if (entry := self.entry(index)) and entry.time_ms), 0)
             for order in (indexes, reversed(indexes))
         )
         return LocalSegment(first, last, first_ms, last_ms)

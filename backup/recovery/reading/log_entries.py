@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from itertools import islice
 from typing import Final, TypeVar
 
-from rewinddb.backup.vaults.format.key_filters import LogEntry as LogEntry
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.key_filters import decode_filter, filter_name
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName
 from rewinddb.backup.vaults.format.plan import ReplayPlan, ReplayStep
@@ -61,7 +61,7 @@ def _decode_entries(vault: Vault, plan: ReplayPlan) -> Generator[LogEntry, None,
     try:
         for entries in _prefetch(pool, fetch, _runs(pool, vault, plan)):
             for entry in entries:
-                if plan.until_ms is not None and entry[2] > plan.until_ms:
+                if plan.until_ms is not None and entry.time_ms > plan.until_ms:
                     return
                 yield entry
     finally:
@@ -90,7 +90,7 @@ def _entries_of(run: EntryRun[SliceName], part: ArchivedSegment, cluster_id: str
     for index, term, kind, data in part.entries:
         if run.first_index <= index <= run.last_index:
             payload = data if kind == EntryKind.NORMAL else b""
-            yield index, term, time_of(payload) if payload else 0, payload
+            yield LogEntry(index, term, time_of(payload) if payload else 0, payload)
 
 
 def _prefetch(pool: Executor, fetch: Callable[[T], R], items: Iterable[T]) -> Iterator[R]:

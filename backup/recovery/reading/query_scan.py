@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple, cast
 
-from rewinddb.backup.recovery.reading.log_entries import LogEntry
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.plan import ReplayPlan
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk
 from rewinddb.model.catalog import Catalog, Table

@@ -7,7 +7,8 @@ from dataclasses import dataclass, replace
 
 from rewinddb.backup.recovery.reading.erased_rows import hide_in_entries, hide_in_rows
 from rewinddb.backup.recovery.reading.image_rows import ImageRows, VaultRows
-from rewinddb.backup.recovery.reading.log_entries import LogEntry, read_entries
+from rewinddb.backup.recovery.reading.log_entries import read_entries
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
 from rewinddb.backup.vaults.format.manifest import ImageManifest
 from rewinddb.backup.vaults.format.plan import ReadEntries, ReplayPlan, StopPoint

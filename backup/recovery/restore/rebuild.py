@@ -17,10 +17,11 @@ from typing import Any, Final, cast
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import SCRATCH_SETTINGS
-from rewinddb.backup.recovery.reading.log_entries import LogEntry, rejecting_malformed_effects
+from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.reading.target_scan import TargetScan, narrow_plan
 from rewinddb.backup.recovery.restore.changed_keys import ChangedKeys
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.effect import Effect, decode_stored
@@ -159,7 +160,7 @@ def replay_more_tables(
         machine.replaced.disable()
         first = machine.applied_index + 1
         replay = LogReplay(machine, table_ids, first + plan.last_index - plan.image.log_index, progress, only_rows=True)
-        replay.apply((log_index, *entry[1:]) for log_index, entry in enumerate(source.read(plan), first))
+        replay.apply(LogEntry(log_index, *entry[1:]) for log_index, entry in enumerate(source.read(plan), first))
         machine.flush()
 
 

@@ -17,11 +17,11 @@ from msgspec import Struct
 from rewinddb.backup.recovery.reading.history import HistorySpan
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
-from rewinddb.backup.recovery.reading.log_entries import LogEntry
 from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY, table_name
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.service.restore.request import RESTORES, RestoreJob, find_table, rename_tables
 from rewinddb.backup.service.undo.request import UNDOS, UndoJob
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.backup.vaults.planning.recovery_target import DecodedEntry, LogWalk
 from rewinddb.model.catalog import Catalog, Table
@@ -95,9 +95,9 @@ def find_tables(request: FindTables, pipe: SimplePipe) -> list[SeenTable]:
 def _catalog_entries(span: HistorySpan, progress: Callable[[str, int, int], None]) -> Iterator[LogEntry]:
     plan = span.plan
     for entry in span.read(replace_fields(plan, only=rows_of(()))):
-        if entry[0] % PROGRESS_EVERY == 0:
-            progress("log", entry[0] - plan.image.log_index, plan.last_index - plan.image.log_index)
-        if entry[3] and not has_row_effects(entry[3]):
+        if entry.log_index % PROGRESS_EVERY == 0:
+            progress("log", entry.log_index - plan.image.log_index, plan.last_index - plan.image.log_index)
+        if entry.payload and not has_row_effects(entry.payload):
             yield entry
 
 

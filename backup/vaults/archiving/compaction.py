@@ -15,6 +15,7 @@ from rewinddb.backup.vaults.archiving.compaction_plan import LARGE_BYTES, Run, d
 from rewinddb.backup.vaults.archiving.filter_writer import FilterWriter
 from rewinddb.backup.vaults.archiving.segment_listing import SegmentListing
 from rewinddb.backup.vaults.archiving.write_guard import WriteGuard
+from rewinddb.backup.vaults.format.entries import StoredEntry
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment, merged_name
 from rewinddb.backup.vaults.format.sealing import digest, seal
 from rewinddb.backup.vaults.format.segment_ranges import group_by_cover
@@ -137,7 +138,7 @@ class Compactor:
             self._full.add(merged)
         return merged
 
-    def _store(self, group: Sequence[SliceName], entries: list[tuple[int, int, int, bytes]]) -> SliceName:
+    def _store(self, group: Sequence[SliceName], entries: list[StoredEntry]) -> SliceName:
         merged, vault = merged_name(group), self._vault
         content = ArchivedSegment(self._cluster_id, entries)
         sealed = seal(merged.name, encode_segment(content), vault.keyring, vault.level)

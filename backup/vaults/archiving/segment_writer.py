@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from rewinddb.backup.vaults.format.entries import StoredEntry
 from rewinddb.backup.vaults.format.manifest import (
     ArchivedSegment,
     SliceName,
@@ -22,7 +23,7 @@ from rewinddb.wal.record import FIRST_ENTRY_KIND, Record
 
 def seal_records(vault: Vault, cluster_id: str, records: Sequence[Record], before_ms: int) -> tuple[SliceName, bytes]:
     """Names and seals a segment. `before_ms` is the timestamp of the preceding entry."""
-    entries = [(r.log_index, r.raft_term, r.kind - FIRST_ENTRY_KIND, r.payload) for r in records]
+    entries = [StoredEntry(r.log_index, r.raft_term, r.kind - FIRST_ENTRY_KIND, r.payload) for r in records]
     times = entry_times(entries) or [before_ms]
     segment = SliceName(records[0].log_index, records[-1].log_index, times[0], max(times))
     packed = sum(len(record.payload) for record in records if is_packed(record.payload))

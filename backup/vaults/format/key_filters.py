@@ -20,6 +20,7 @@ from zlib import crc32
 
 import msgspec
 
+from rewinddb.backup.vaults.format.entries import LogEntry, StoredEntry
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, decode_stored, encode, packed_contents
 from rewinddb.model.effect_types import RawEffect, RowEffect
@@ -33,12 +34,6 @@ HASH_BYTES: Final = 4
 NO_TABLE: Final = 0  # table IDs begin at 1
 SEARCH_STEPS: Final = 16  # a binary search for one hash costs as much as comparing this many in a row
 MALFORMED: Final = (Corrupt, LookupError, TypeError, ValueError, OverflowError)
-
-StoredEntry = tuple[int, int, int, bytes]
-"""(log_index, raft_term, kind, data), as in an archived segment. Kind 0 is a batch of effects."""
-
-LogEntry = tuple[int, int, int, bytes]
-"""(log_index, raft_term, time_ms or 0, payload)"""
 
 
 class KeyFilter(msgspec.Struct, array_like=True, frozen=True):
@@ -83,7 +78,7 @@ class KeyFilter(msgspec.Struct, array_like=True, frozen=True):
         return _ENTRIES.decode(self.origins)
 
     def outline_with_origins(self) -> list[LogEntry]:
-        return sorted({entry[0]: entry for entry in (*self.outline, *self.origin_entries())}.values())
+        return sorted({entry.log_index: entry for entry in (*self.outline, *self.origin_entries())}.values())
 
 
 class _SegmentFilter(msgspec.Struct, array_like=True):
@@ -142,9 +137,9 @@ class _Builder:
                 if len(mark) > 3:
                     self._note_query(mark)
         if others:
-            self.outline[log_index] = (log_index, raft_term, time_ms, encode(others, time_ms))
+            self.outline[log_index] = LogEntry(log_index, raft_term, time_ms, encode(others, time_ms))
         if definitions:
-            self.origins.append((log_index, raft_term, time_ms, encode(definitions + others, time_ms)))
+            self.origins.append(LogEntry(log_index, raft_term, time_ms, encode(definitions + others, time_ms)))
         return time_ms
 
     def _note_query(self, mark: Sequence[Any]) -> None:
@@ -158,20 +153,20 @@ def describe_entries(entries: Sequence[StoredEntry]) -> KeyFilter | None:
     builder = _Builder(first_index)
     try:
         timed = [
-            (index, term, builder.add(index, term, data), b"")
+            LogEntry(index, term, builder.add(index, term, data), b"")
             for index, term, kind, data in entries
             if data and not kind
         ]
     except MALFORMED:
         return None
-    for entry in (*timed[-1:], (last_index, last_term, 0, b"")):
-        builder.outline.setdefault(entry[0], entry)
-    times = [entry[2] for entry in timed]
+    for entry in (*timed[-1:], LogEntry(last_index, last_term, 0, b"")):
+        builder.outline.setdefault(entry.log_index, entry)
+    times = [entry.time_ms for entry in timed]
     return KeyFilter(
         first_index,
         last_index,
         last_term,
-        sum(len(entry[3]) for entry in entries),
+        sum(len(data) for _, _, _, data in entries),
         min(times, default=0),
         max(times, default=0),
         builder.oldest_query,

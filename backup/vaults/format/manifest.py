@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 import orjson
 
+from rewinddb.backup.vaults.format.entries import StoredEntry
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.model.effect import Effect, time_of
 from rewinddb.model.errors import UnfitArchive
@@ -279,14 +280,14 @@ def merged_name(segments: Sequence[SliceName]) -> SliceName:
 
 @dataclass(frozen=True, slots=True)
 class ArchivedSegment:
-    """An archived segment: consecutive log entries as (log_index, raft_term, kind, data)."""
+    """An archived segment: consecutive log entries."""
 
     cluster_id: str
-    entries: Sequence[tuple[int, int, int, bytes]]
+    entries: Sequence[StoredEntry]
     format: int = FORMAT
 
 
-def entry_times(entries: Sequence[tuple[int, int, int, bytes]]) -> list[int]:
+def entry_times(entries: Sequence[StoredEntry]) -> list[int]:
     """Returns the timestamps of the entries that have one. Raft's own entries have none."""
     return [time_of(data) for _, _, kind, data in entries if kind == EntryKind.NORMAL and data]
 
@@ -298,7 +299,7 @@ def encode_segment(part: ArchivedSegment) -> bytes:
 class _SegmentBody(msgspec.Struct):
     format: int
     cluster_id: str
-    entries: list[tuple[int, int, int, bytes]]
+    entries: list[StoredEntry]
 
 
 def decode_segment(content: bytes, name: SliceName) -> ArchivedSegment:
@@ -309,7 +310,7 @@ def decode_segment(content: bytes, name: SliceName) -> ArchivedSegment:
         raise UnfitArchive(f"The archived segment {name.name} is malformed: {error}.") from error
     if body.format != FORMAT:
         raise UnfitArchive(f"The archived segment {name.name} has format {body.format}; this version reads {FORMAT}.")
-    indexes = [entry[0] for entry in body.entries]
+    indexes = [entry.log_index for entry in body.entries]
     has_count = len(indexes) == name.last_index - name.first_index + 1  # checked first: the range may be huge
     if not has_count or indexes != list(range(name.first_index, name.last_index + 1)):
         raise UnfitArchive(f"The archived segment {name.name} does not hold the entries that its name says.")

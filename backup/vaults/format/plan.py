@@ -9,13 +9,14 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import OWN_LOG, ImageManifest, SliceName
 from rewinddb.backup.vaults.format.row_filter import RowFilter
 from rewinddb.model.errors import RewindError
 
 LATEST: Final = "latest"
 
-ReadEntries = Callable[["ReplayPlan"], Iterable[tuple[int, int, int, bytes]]]
+ReadEntries = Callable[["ReplayPlan"], Iterable[LogEntry]]
 """Yields (log_index, raft_term, time_ms or 0, payload) for a plan. See `recovery.reading.log_entries.iter_entries`."""
 
 

@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from itertools import accumulate
 from typing import Final, Generic, TypeVar
 
-from rewinddb.backup.vaults.format.key_filters import KeyFilter, LogEntry, key_hash
+from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.vaults.format.key_filters import KeyFilter, key_hash
 from rewinddb.model.origin import ENTRY_BYTES, WINDOW_BYTES
 
 MAX_HASHES: Final = 20_000  # with more keys, few runs could be skipped that the tables alone do not rule out
@@ -117,12 +118,14 @@ class _SkippedRuns:
         while self._bytes - runs[0][2] >= self._window_bytes:
             first, oldest, size = runs.popleft()
             self._bytes -= size
-            outline += [entry for entry in oldest.outline if (entry[3] or not found.max_ms) and entry[0] >= first]
+            outline += [
+                entry for entry in oldest.outline if (entry.payload or not found.max_ms) and entry.log_index >= first
+            ]
         return outline
 
     def drain(self) -> Iterator[list[LogEntry]]:
         while self._runs:
             first, found, _ = self._runs.popleft()
             outline = found.outline_with_origins() if self._with_origins else found.outline
-            yield [entry for entry in outline if entry[0] >= first]
+            yield [entry for entry in outline if entry.log_index >= first]
         self._bytes = 0

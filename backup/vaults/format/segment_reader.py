@@ -13,6 +13,7 @@ from contextlib import suppress
 from itertools import accumulate
 from typing import Final
 
+from rewinddb.backup.vaults.format.entries import StoredEntry
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, entry_times
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault
 from rewinddb.backup.vaults.format.vault_contents import list_segments, read_segment
@@ -52,13 +53,13 @@ class SegmentReader:
             return self._assemble(segment)
 
     def _assemble(self, segment: SliceName) -> ArchivedSegment | None:
-        entries: list[tuple[int, int, int, bytes]] = []
+        entries: list[StoredEntry] = []
         clusters = set()
         while (index := segment.first_index + len(entries)) <= segment.last_index:
             part = self._read_from(index, segment)
             if part is None:
                 return None
-            first = part.entries[0][0]
+            first = part.entries[0].log_index
             entries += part.entries[index - first : segment.last_index + 1 - first]
             clusters.add(part.cluster_id)
         # In a forked vault, another history has the same indexes, but with other timestamps.

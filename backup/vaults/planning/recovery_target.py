@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import OWN_LOG, ImageManifest, SliceName
 from rewinddb.backup.vaults.format.plan import LATEST, LogGap, ReadEntries, ReplayPlan, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.vault_contents import VaultContents
@@ -224,9 +225,7 @@ class LogWalk:
         before: callback that receives each catalog effect just before it is applied.
     """
 
-    def __init__(
-        self, plan: ReplayPlan, entries: Iterable[tuple[int, int, int, bytes]], expand_rows: bool = True
-    ) -> None:
+    def __init__(self, plan: ReplayPlan, entries: Iterable[LogEntry], expand_rows: bool = True) -> None:
         self._decode = decode if expand_rows else decode_stored
         self.catalog = Catalog()
         for effect in plan.image.catalog:
