@@ -20,6 +20,7 @@ from importlib import import_module
 from queue import SimpleQueue
 from typing import Any, Final
 
+from rewinddb.fast_imports import gc_paused_for_imports
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.fork_server import ForkServer
 from rewinddb.server.jobs.messages import Done, Failed, encode_line, from_wire
@@ -104,7 +105,9 @@ Every vault is listed (`look`) when it is added and when the server starts, so t
 def load_handler(kind: str) -> Handler:
     if kind not in JOBS:
         raise RewindError(f"There is no job {kind!r}.")
-    handler: Handler = getattr(import_module(JOBS[kind]), kind)
+    with gc_paused_for_imports():
+        module = import_module(JOBS[kind])
+    handler: Handler = getattr(module, kind)
     return handler
 
 

@@ -16,7 +16,6 @@ from datetime import datetime
 from typing import Final
 
 from rewinddb.cli.admin_client import AdminClient, Row, system_table, times_to_iso
-from rewinddb.cli.branch_diff import read_branch_diff
 from rewinddb.cli.options import same_server
 from rewinddb.cli.output import Output
 from rewinddb.dump.driver_client import ConnectionParams, r
@@ -75,6 +74,8 @@ def run_in_branch(
         if options.keeps_failed and code:
             _keep(client, branch, output)
         if options.shows_diff:
+            from rewinddb.cli.branch_diff import read_branch_diff  # slow, and `rewinddb query` imports this module
+
             with _raise_or_warn(code == 0, output):
                 changes = read_branch_diff(client, branch["name"])
         if options.requires_use or not options.allows_unused:

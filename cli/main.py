@@ -20,6 +20,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from rewinddb.cli.click_classes import PathArgument, SectionedGroup
+from rewinddb.fast_imports import gc_paused_for_imports
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.escaping import escape_indented, escape_invisible
 from rewinddb.server import VERSION
@@ -104,7 +105,9 @@ class LazyGroup(SectionedGroup):
         subcommand = (SUBCOMMANDS | _ALIASES | _RETHINKDB_SUBCOMMANDS).get(cmd_name)
         if subcommand is None:
             return None
-        command: click.Command = getattr(import_module(f"rewinddb.cli.{subcommand.module}"), subcommand.attribute)
+        with gc_paused_for_imports():
+            module = import_module(f"rewinddb.cli.{subcommand.module}")
+        command: click.Command = getattr(module, subcommand.attribute)
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

@@ -26,6 +26,7 @@ from rewinddb.cli.rethinkdb_options import (
     translate_options,
 )
 from rewinddb.conf.settings import Settings, load
+from rewinddb.fast_imports import gc_paused_for_imports
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import parse_duration_ms
 
@@ -221,6 +222,7 @@ def _run(settings: Settings, startup: StartupOptions) -> int:
             daemonize()
         with pid_file(startup.pid_file):
             return _run(settings, StartupOptions())
-    from rewinddb.app.daemon import run
+    with gc_paused_for_imports():
+        from rewinddb.app.daemon import run
 
     return run(settings)
