@@ -32,6 +32,7 @@ from rewinddb.backup.service.erasure.local_purge import PurgePorts
 from rewinddb.backup.service.erasure.service import ErasureService
 from rewinddb.backup.service.startup import create_backup_service
 from rewinddb.backup.service.time_travel.cache import create_time_travel
+from rewinddb.backup.service.vault_progress import ArchiveAtStop
 from rewinddb.branches.diff.service import branch_diffs_table
 from rewinddb.branches.erasure import BranchErasures
 from rewinddb.branches.process import BranchEntryPoint
@@ -453,6 +454,7 @@ class Assembly:
 
     def _create_features(self, context: ServerContext) -> None:
         self.backups = create_backup_service(context, checkpoints=self.checkpoints, log_limit=self.space.log_limit)
+        self.departures = self.cluster_service.create_departures(ArchiveAtStop(self.backups.progress))
 
         history = self.backups.history
         self.time_travel = create_time_travel(context, history=history)

@@ -66,6 +66,7 @@ class Lifecycle:
         await server.erasures.inherit(server.inherited.erasures)
         server.index_builds.wake()
         server.space.begin(server.node, server.replica)
+        server.backups.begin()
         server.periodic_tasks.start(1.0, now=False)
         has_written = server.replica.writers.__contains__
         server.drivers.guard_queries(server.memory, server.on_long_step, has_written)
@@ -141,18 +142,20 @@ class Lifecycle:
         self._server.recent_log.note(line)
 
     def drain(self, timeout_s: float) -> Deferred[None]:
-        """Shuts down gracefully: refuses new connections, lets queries finish and flushes to disk."""
+        """Shuts down gracefully: refuses new connections, lets queries finish, archives the log and flushes to disk."""
         return ensureDeferred(self._drain(timeout_s))
 
     async def _drain(self, timeout_s: float) -> None:
         server = self._server
         server.is_stopping = True
-        await server.cluster_service.hand_over()
+        await server.departures.announce()
         await self._stop_listening()
         await server.branches.stop()
         if server.web is not None:
             await server.web.stop()
         await self._drain_connections(timeout_s)
+        if server.is_started:
+            await server.departures.depart()
         server.index_builds.stop()
         self._stop_tasks()
         await server.node.stop()

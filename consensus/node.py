@@ -166,7 +166,8 @@ class Node:
     @property
     def accepts_proposals(self) -> bool:
         """Whether this member can serve, and would reject a proposal only for a full queue."""
-        return self.can_serve and not self.core.transferee and self.core.id in self.core.tracker.progress
+        core = self.core
+        return self._is_open and self.can_serve and not core.transferee and core.id in core.tracker.progress
 
     def can_read(self, log_index: int = 0) -> bool:
         """Whether the applied state includes all writes acknowledged with hard durability, and entry `log_index`.
@@ -274,6 +275,14 @@ class Node:
         self._run_before_iteration()  # no proposals are accepted during a transfer
         self._guard(self.core.transfer_leadership, member)
 
+    def suspend_proposals(self) -> None:
+        """Rejects proposals with NotLeader, as a leadership transfer does. Earlier ones are still committed."""
+        self._run_before_iteration()
+        self._is_open = False
+
+    def resume_proposals(self) -> None:
+        self._is_open = self._is_running and self._stopping is None
+
     # -- lifecycle
 
     def start(self) -> None:
@@ -333,7 +342,7 @@ class Node:
         self.follower_reads.stop()
 
     def _not_running_error(self) -> RewindError:
-        return self.failed or NotLeader("This member is not running.")
+        return self.failed or NotLeader(f"This member is {'shutting down' if self._is_running else 'not running'}.")
 
     # -- the loop
 

@@ -1,13 +1,16 @@
 """Helpers for tests of backups on real servers."""
 
 import os
+import subprocess
+import sys
 import time
 from contextlib import contextmanager
 
 from rethinkdb import r
 
-from integration import DEADLINE_S
+from integration import DEADLINE_S, ROOT
 from integration.server_watch import poll_pause
+from rewinddb.app.server_process import ServerProcess
 
 SYSTEM = r.db("rethinkdb")
 
@@ -58,6 +61,19 @@ def done(conn, table="backups", /, **row):
 def shipped(conn, name="main"):
     """Waits until the vault has the whole log."""
     until(lambda: vault(conn, name)["gap"] == 0)
+
+
+def restored_rows(vault_folder, folder):
+    """Restores a vault's latest state into a new server, and returns the rows of `test.t`."""
+    command = ("restore", "--to", "latest", "--vault", f"file://{vault_folder}", "--data-dir", str(folder))
+    ran = subprocess.run([sys.executable, "-m", "rewinddb", *command], cwd=ROOT, capture_output=True, text=True)
+    assert ran.returncode == 0 and "restore successful" in ran.stdout, ran.stdout + ran.stderr
+    server = ServerProcess(folder, "--no-http")
+    try:
+        with server.connect() as conn:
+            return list(r.table("t").order_by(index="id").run(conn))
+    finally:
+        server.kill()
 
 
 def events(conn):

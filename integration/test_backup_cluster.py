@@ -1,16 +1,12 @@
 """Backups in a cluster: followers take base backups, and archiving survives failovers without a gap."""
 
 import os
-import subprocess
-import sys
 
 import pytest
 from rethinkdb import errors, r
 
-from integration import ROOT
-from integration.backup_kit import SYSTEM, add_vault, done, shipped, stuck, until, vault
+from integration.backup_kit import SYSTEM, add_vault, done, restored_rows, shipped, stuck, until, vault
 from integration.cluster_kit import LONG_ELECTION_MS, Cluster
-from rewinddb.app.server_process import ServerProcess
 
 
 @pytest.fixture
@@ -18,19 +14,6 @@ def cluster(tmp_path):
     cluster = Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS).grow(3)
     yield cluster
     cluster.close()
-
-
-def restored(vault_folder, folder):
-    """Restores a vault's latest state into a new server, and returns the rows of `test.t`."""
-    command = ("restore", "--to", "latest", "--vault", f"file://{vault_folder}", "--data-dir", str(folder))
-    done = subprocess.run([sys.executable, "-m", "rewinddb", *command], cwd=ROOT, capture_output=True, text=True)
-    assert done.returncode == 0 and "restore successful" in done.stdout, done.stdout + done.stderr
-    server = ServerProcess(folder, "--no-http")
-    try:
-        with server.connect() as conn:
-            return list(r.table("t").order_by(index="id").run(conn))
-    finally:
-        server.kill()
 
 
 def rows(number):
@@ -98,13 +81,13 @@ def test_follower_takes_the_backup(cluster, tmp_path):
             assert SYSTEM.table("backups").get(row["id"]).run(other) == row
     until(lambda: not list(tmp_path.glob("s*/backup/checkpoint-*")))
     shipped(conn)
-    assert restored(tmp_path / "vault", tmp_path / "new") == written
+    assert restored_rows(tmp_path / "vault", tmp_path / "new") == written
     [image] = done(conn, "backup_tasks", task="look")["result"]["main"]["images"]
     assert (image["log_index"], image["rows"]) == (row["log_index"], 3000)
     r.table("t").get(written.pop()["id"]).delete().run(conn)
     second = done(conn)
     assert second["server"] != leader.name and second["images"][0]["depends_on"] == image["image"]
-    assert restored(tmp_path / "vault", tmp_path / "newer") == written
+    assert restored_rows(tmp_path / "vault", tmp_path / "newer") == written
 
 
 def test_leader_takes_the_backup_if_followers_lack_the_secret(tmp_path, monkeypatch):

@@ -205,6 +205,17 @@ class Archiver:
             elif supervisor.is_due and not status.document.pause:
                 supervisor.start(self._request(status.document))
 
+    def expedite(self, retry_failed: bool) -> None:
+        """Ticks now if the log has grown since the last tick. `retry_failed` also ends the delays after failures."""
+        if retry_failed:
+            for vault_id, status in self.statuses.items():
+                if status.state in (UNAVAILABLE, REFUSED) and not status.is_leased_elsewhere:
+                    self._supervisors[vault_id].reset("The vault is tried again.")
+                    status.state = UNAVAILABLE
+            self.tick()  # starts the workers, and the next one sends them the end of the log
+        if retry_failed or not self._samples or self._samples[-1][1] != self._state.archivable_index:
+            self.tick()
+
     def stop(self) -> None:
         """Called when this server steps down or shuts down."""
         for supervisor in self._supervisors.values():

@@ -42,6 +42,7 @@ from rewinddb.backup.service.undo.request import UNDOS
 from rewinddb.backup.service.undo.undo_runner import UndoRunner, describe_undo
 from rewinddb.backup.service.vault_checks import VaultChecks
 from rewinddb.backup.service.vault_inventory import VaultInventory, VaultStatus, listing_interval_s
+from rewinddb.backup.service.vault_progress import VaultProgress
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner, describe_task
 from rewinddb.model.issue import Issue
 from rewinddb.server import VERSION
@@ -96,6 +97,7 @@ class BackupService:
             log_limit=lambda: min(settings.max_log_bytes, log_limit()),
             on_token=self.peers.broadcast_token,
         )
+        self.progress = VaultProgress(context, self.archiver, lambda: self._is_begun and not self._is_archiving_stopped)
         self.inventory = VaultInventory(documents)
         self.scheduler = BackupScheduler(documents)
         self.backup_issues = BackupIssues(
@@ -114,7 +116,7 @@ class BackupService:
         self.key_filters = KeyFilterUpdater(launcher)
         self._checks = VaultChecks(launcher, documents)
         self.issue_sources: list[Callable[[], Iterable[Issue]]] = [self.backup_issues.issues]  # read on the leader
-        self._is_archiving_stopped = False
+        self._is_begun = self._is_archiving_stopped = False
         self._image_requests: ImageRequestHandler | None = None
         self._listed: dict[str, tuple[float, str]] = {}  # vault ID -> (time of the last listing, state then)
 
@@ -182,8 +184,14 @@ class BackupService:
         self._image_requests = ImageRequestHandler(self.context, self._source, cluster.send, lambda: cluster.leader_id)
         cluster.add_handler(REQUEST_PREFIX, self._image_requests.on_message)
 
+    def begin(self) -> None:
+        """Called when startup has written its entries. Nothing is archived before, since they may move the vaults."""
+        self._is_begun = True
+
     def tick(self) -> None:
         self.peers.merge_tokens()
+        summary = None if self.documents.is_leader() else self.peers.summary_of_leader()
+        self.progress.record(() if summary is None else summary.vaults)
         if self.documents.is_leader():
             if not self._is_archiving_stopped:
                 self.archiver.tick()
@@ -195,7 +203,6 @@ class BackupService:
             self._listed.clear()
         self.restores.tick()
         self._update_key_filters()
-        summary = None if self.documents.is_leader() else self.peers.summary_of_leader()
         self._checks.tick(() if summary is None else summary.vaults)
         if self._image_requests is not None:
             self._image_requests.tick()

@@ -152,6 +152,7 @@ class Cluster:
         self.me = me
         self.cluster_id = me.cluster_id
         self.member_id = me.member_id
+        self.is_stopping = False
         self.stalls = LoopLag(timers)
         self._longest_sync_ms = longest_sync_ms
         self._node = node
@@ -228,6 +229,21 @@ class Cluster:
         """Whether the cluster has never had another member."""
         return self._documents.keys() <= {self.member_id}
 
+    @property
+    def has_responsive_quorum(self) -> bool:
+        """Whether this member and those that have reported recently are a quorum."""
+        return self._is_quorum({self.member_id, *filter(self.status_of, self._node.core.others)})
+
+    @property
+    def has_staying_quorum(self) -> bool:
+        """Whether the responsive members that are not stopping are a quorum."""
+        others = {one for one in self._node.core.others if (status := self.status_of(one)) and not status.is_stopping}
+        return self._is_quorum(others if self.is_stopping else {self.member_id, *others})
+
+    def _is_quorum(self, members: set[int]) -> bool:
+        halves = (self.conf.voters, self.conf.voters_outgoing)
+        return all(2 * len(members.intersection(voters)) > len(voters) for voters in halves if voters)
+
     def has_known_leader(self) -> bool:
         """Whether this server has known a leader, possibly itself, since it started."""
         return self._previous_leader is not None
@@ -292,6 +308,7 @@ class Cluster:
             self.me.address,
             self.now_ms(),
             round(self._longest_sync_ms(), 1),
+            self.is_stopping,
         )
 
     def status_of(self, member_id: int) -> MemberStatus | None:
@@ -336,6 +353,11 @@ class Cluster:
         self.connect()
         self.stalls.start()
         self._every_second_call.start(TICK_INTERVAL_S, now=False)
+
+    def announce_stop(self) -> None:
+        """Reports to the other members that this one is about to exit."""
+        self.is_stopping = True
+        self._send_status()
 
     def stop(self) -> None:
         self.stalls.stop()
@@ -491,7 +513,7 @@ class Cluster:
         for member in followers:
             status = self.status_of(member)
             wanted = self._documents[member].wanted if member in self._documents else LEARNER
-            if status is None or status.is_disk_low or wanted != "voter":
+            if status is None or status.is_disk_low or status.is_stopping or wanted != "voter":
                 unfit.append(member)
             elif status.indexes_waiting:
                 unready.append(member)

@@ -1,7 +1,7 @@
 """The status report that each member sends to the others every second, outside Raft.
 
-It serves monitoring and the leader's choice of a successor. Correctness never depends on it, and a report older than
-STATUS_TTL_S counts as unknown.
+It serves monitoring, the leader's choice of a successor, and clean stops. Raft's safety never depends on it, and a
+report older than STATUS_TTL_S counts as unknown.
 """
 
 from __future__ import annotations
@@ -39,6 +39,7 @@ class MemberStatus(msgspec.Struct, array_like=True):
     """Its wall clock."""
     sync_ms: float = 0.0
     """The longest WAL fsync in the last minute."""
+    is_stopping: bool = False
 
 
 _encoder: Final = msgspec.msgpack.Encoder()

@@ -35,6 +35,7 @@ from rewinddb.proxy.forward import Forwarder
 from rewinddb.reql.context.env import World
 from rewinddb.reql.context.responses import Evaluator
 from rewinddb.server import VERSION
+from rewinddb.server.cluster import departure
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.cluster_evaluator import ClusterEvaluator
 from rewinddb.server.cluster.data_loss_guard import DataLossGuard
@@ -82,7 +83,7 @@ still allows 100 MiB/s at a round-trip time of 10 ms.
 LOW_DISK_SEGMENTS: Final = 4  # the leader steps down when there is room for fewer WAL segments than this
 POLL_INTERVAL_S: Final = 0.05
 CHECKS_LOGINS: Final = "forwarded logins"
-LINK_FEATURES: Final = (FORMAT, CHECKS_LOGINS)
+LINK_FEATURES: Final = (FORMAT, CHECKS_LOGINS, departure.LINK_FEATURE)
 MAX_RENAME_ATTEMPTS: Final = 20  # attempts, one per second; there may be no leader yet
 
 
@@ -371,9 +372,16 @@ class ClusterService:
         """Reports to the other members that this server accepts clients."""
         self.cluster.every_second()
 
-    def hand_over(self) -> Deferred[None]:
-        """Transfers leadership before shutdown."""
-        return self.cluster.hand_over()
+    def create_departures(self, archive: departure.LogArchive) -> departure.Departures:
+        """Must be called once, before the server runs."""
+        return departure.Departures(
+            self.cluster,
+            self._node,
+            archive,
+            understands=lambda member: self.links.has_feature(member, departure.LINK_FEATURE),
+            sleep=self.sleep,
+            seconds=self._reactor.seconds,
+        )
 
     def stop(self) -> Any:
         """Closes all links. Returns a Deferred or None."""

@@ -1,0 +1,185 @@
+"""The last step of a clean stop, which keeps acknowledged writes from being left out of the vaults.
+
+Only a leader with a quorum commits and archives. So a voter does not exit before the leader allows it:
+
+    the other voters that are not stopping   the leader
+    are a quorum                             allows it at once, since the cluster continues
+    are no quorum                            closes the log to proposals, waits until the log is committed and
+                                             archived, and sends the outcome to all members
+
+A single server is the second case. The log reopens if a quorum returns before the leader has stepped down.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import Final, Protocol
+
+import msgspec
+from twisted.internet.defer import Deferred, ensureDeferred
+
+from rewinddb.consensus.node import Node
+from rewinddb.model.clocks import MonotonicClock
+from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.member_status import CONTROL_PREFIX, KIND_BYTES
+
+log = logging.getLogger("rewinddb.server")
+
+LINK_FEATURE: Final = "departures"
+REQUEST: Final = CONTROL_PREFIX + b"D"
+PERMIT: Final = CONTROL_PREFIX + b"E"  # followed by a `Permit`
+
+ARCHIVE_TIMEOUT_S: Final = 10.0
+PERMIT_TIMEOUT_S: Final = ARCHIVE_TIMEOUT_S + 3.0  # allows for an election
+NOTICE_AFTER_S: Final = 2.0  # a longer wait is logged, because a supervisor may kill the server before it ends
+ANNOUNCEMENT_DELAY_S: Final = 0.1  # members that are stopped together have announced it by then
+POLL_INTERVAL_S: Final = 0.02
+
+
+class LogArchive(Protocol):
+    """The vaults."""
+
+    async def complete(self, log_index: int, timeout_s: float) -> None:
+        """Archives the log up to that entry, if this member leads."""
+
+    def warnings(self, log_index: int) -> list[str]:
+        """Returns a warning for each vault that this member does not know to have the log up to that entry."""
+
+
+class Permit(msgspec.Struct, frozen=True):
+    """The leader's permission to exit. `closed_at` is the last entry if the log was closed, and otherwise None."""
+
+    closed_at: int | None = None
+    warnings: list[str] = []
+
+
+class Departures:
+    """Both sides of the exchange.
+
+    Args:
+        understands: returns whether a member is connected and has LINK_FEATURE.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        node: Node,
+        archive: LogArchive,
+        *,
+        understands: Callable[[int], bool],
+        sleep: Callable[[float], Deferred[None]],
+        seconds: MonotonicClock,
+    ) -> None:
+        self._cluster = cluster
+        self._node = node
+        self._archive = archive
+        self._understands = understands
+        self._sleep = sleep
+        self._seconds = seconds
+        self._permit: Permit | None = None
+        self._closed_term: int | None = None  # while this member keeps the log closed
+        self._has_left = False
+        cluster.add_handler(REQUEST, self._on_request)
+        cluster.add_handler(PERMIT, self._on_permit)
+
+    async def announce(self) -> None:
+        """Notifies the other members that this one is stopping, and transfers leadership if the cluster continues."""
+        self._cluster.announce_stop()
+        if self._node.is_leader and self._cluster.has_staying_quorum:
+            await self._sleep(ANNOUNCEMENT_DELAY_S)
+            await self._hand_over()
+
+    async def depart(self) -> None:
+        """Waits until this member may exit, and logs what the vaults lack. Call when its queries have ended."""
+        try:
+            if self._cluster.member_id in {*self._cluster.conf.voters, *self._cluster.conf.voters_outgoing}:
+                await self._hand_over()  # it may have been elected since
+                for warning in await self._wait_for_permit():
+                    log.warning("%s", warning)
+        finally:
+            self._has_left = True
+
+    async def _hand_over(self) -> None:
+        if self._cluster.has_staying_quorum:
+            await self._cluster.hand_over()
+
+    async def _wait_for_permit(self) -> list[str]:
+        node, cluster, began_s = self._node, self._cluster, self._seconds()
+        earlier, is_notice_due = self._permit, True  # an earlier permit counts only if no leader can renew it
+        while node.failed is None and (waited_s := self._seconds() - began_s) < PERMIT_TIMEOUT_S:
+            if node.is_leader:
+                self._close_log()
+            leader = node.leader_id
+            is_asked = leader is not None and not node.is_leader and cluster.send(leader, REQUEST)
+            permit = self._valid_permit()
+            if permit is not None and (permit is not earlier or not is_asked):
+                return permit.warnings
+            if is_asked and leader is not None and not self._understands(leader):
+                return []  # a leader of an earlier version does not answer
+            if not node.is_leader and not is_asked and not cluster.has_responsive_quorum:
+                break
+            if is_notice_due and waited_s >= NOTICE_AFTER_S:
+                is_notice_due = False
+                for warning in self._archive.warnings(node.last_index):
+                    log.info("waiting up to %.0f seconds, because %s", ARCHIVE_TIMEOUT_S, warning)
+            await self._sleep(POLL_INTERVAL_S)
+        return self._archive.warnings(node.last_index)
+
+    def _valid_permit(self) -> Permit | None:
+        """A permit for a closed log is outdated by any later entry. The leader accepts no other kind."""
+        permit, node = self._permit, self._node
+        if permit is None or permit.closed_at is None:
+            return None if node.is_leader else permit
+        return permit if permit.closed_at >= node.last_index else None
+
+    def _on_permit(self, member: int, message: bytes) -> None:
+        self._permit = msgspec.msgpack.decode(message[KIND_BYTES:], type=Permit)
+
+    # -- the leader's side
+
+    def _on_request(self, member: int, message: bytes) -> None:
+        if not self._node.is_leader:
+            return
+        if self._cluster.has_staying_quorum:
+            self._cluster.send(member, PERMIT + msgspec.msgpack.encode(Permit()))
+            return
+        self._close_log()
+        if (permit := self._valid_permit()) is not None:
+            self._cluster.send(member, PERMIT + msgspec.msgpack.encode(permit))
+
+    def _close_log(self) -> None:
+        if self._closed_term is None:
+            self._closed_term, self._permit = self._node.core.raft_term, None
+            self._node.suspend_proposals()
+            ensureDeferred(self._keep_closed()).addErrback(lambda failure: log.error("%s", failure.getTraceback()))
+
+    async def _keep_closed(self) -> None:
+        archiving = ensureDeferred(self._archive_log())
+        try:
+            while self._must_stay_closed():
+                await self._sleep(POLL_INTERVAL_S)
+        finally:
+            self._closed_term = None
+            if not self._has_left:
+                self._node.resume_proposals()
+        await archiving
+
+    def _must_stay_closed(self) -> bool:
+        node, cluster = self._node, self._cluster
+        if self._has_left or not node.is_leader or node.core.raft_term != self._closed_term:
+            return False
+        return cluster.is_stopping or not cluster.has_staying_quorum
+
+    async def _archive_log(self) -> None:
+        node, cluster = self._node, self._cluster
+        last, until_s = node.last_index, self._seconds() + ARCHIVE_TIMEOUT_S
+        while node.applied_index < last and self._seconds() < until_s:  # soft writes may not be committed yet
+            if not (node.is_leader and cluster.has_responsive_quorum):
+                break
+            await self._sleep(POLL_INTERVAL_S)
+        await self._archive.complete(min(last, node.core.log.committed), until_s - self._seconds())
+        if self._must_stay_closed() and node.last_index == last:
+            self._permit = Permit(last, self._archive.warnings(last))
+            for member in cluster.members.keys() - {cluster.member_id}:
+                cluster.send(member, PERMIT + msgspec.msgpack.encode(self._permit))
