@@ -1,6 +1,6 @@
 """Keeps a standby's rows at the vault's newest state, or a delay behind it, and brings them to a recovery target.
 
-To the restore planner, the standby is a base backup at its position.
+To the restore planner, the standby is a base state at its position.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from rewinddb.app.standby.replayed_rows import ReplayedRows
 from rewinddb.app.standby.vault_watch import VaultWatch
 from rewinddb.backup.images.integrity import damaged_ancestor
 from rewinddb.backup.recovery.reading.sources import vault_history
-from rewinddb.backup.vaults.format.manifest import ImageManifest
+from rewinddb.backup.vaults.format.base_state import BareState, BaseState
 from rewinddb.backup.vaults.format.plan import LogGap, NoBaseImage, ReplayPlan, plan_restore
 from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import NotInVault
@@ -84,7 +84,7 @@ class Follower:
             self._say("The cluster has purged erased rows, so the standby replaces its files")
             self._restore(until)
             return True
-        plan = plan_contiguous_replay(_as_image(position), watch.segments, until)
+        plan = plan_contiguous_replay(_as_base(position), watch.segments, until)
         is_delayed = until is None and self._delay_ms > 0
         if not plan.replays and position.log_index < (until or watch.last_index or 0):
             self._apply_erasures(position.log_index)
@@ -104,7 +104,7 @@ class Follower:
                 return None
             if stop.time_ms is not None and stop.time_ms < position.time_ms:
                 return None
-            images.append(_as_image(position))
+            images.append(_as_base(position))
         plan = plan_restore(images, contents.segments, stop, contents.marks)
         if plan.until_ms is None:
             return plan.last_index
@@ -147,7 +147,7 @@ class Follower:
 
     def _plan_until(self, log_index: int) -> ReplayPlan:
         position = self._position
-        return plan_contiguous_replay(_as_image(position), self._watch.segments, max(log_index, position.log_index))
+        return plan_contiguous_replay(_as_base(position), self._watch.segments, max(log_index, position.log_index))
 
     def _replay(self, plan: ReplayPlan, until: int | None = None) -> bool:
         """Replays the start of a plan. Returns whether more is due."""
@@ -201,7 +201,7 @@ class Follower:
                 contents, failure = contents.without([damaged]), error
         raise failure
 
-    def _load(self, contents: VaultContents, image: ImageManifest) -> None:
+    def _load(self, contents: VaultContents, image: BaseState) -> None:
         source = vault_history(self._watch.vault, contents).source(ReplayPlan(image, (), None))
         self._sightings.clear()
         self._overdue_index, self._step_due_s, self.is_restoring = 0, -inf, True
@@ -217,9 +217,9 @@ class Follower:
         return int(1000 * self._now_s()) - self._delay_ms
 
 
-def _usable(contents: VaultContents) -> list[ImageManifest]:
+def _usable(contents: VaultContents) -> list[BaseState]:
     return [one for one in contents.images if one.is_whole_server and one.image not in contents.damage]
 
 
-def _as_image(at: Position) -> ImageManifest:
-    return ImageManifest("standby", at.cluster_id, at.log_index, at.raft_term, at.time_ms, 0, 0, "", (), (), ())
+def _as_base(at: Position) -> BaseState:
+    return BareState("standby", at.cluster_id, at.log_index, at.raft_term, at.time_ms)

@@ -16,7 +16,8 @@ from typing import Final
 from rewinddb.backup.images.block_writer import BlockWriter, StoredBlock
 from rewinddb.backup.images.blocks import BlockContent, read_ahead, read_content
 from rewinddb.backup.images.rate_limit import RateLimit
-from rewinddb.backup.vaults.format.manifest import ImageManifest, IndexImage, TableImage
+from rewinddb.backup.vaults.format.base_state import BaseState
+from rewinddb.backup.vaults.format.manifest import IndexImage, TableImage
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import wrong_entries_name
 from rewinddb.backup.vaults.format.writable import WritableVault
@@ -65,12 +66,12 @@ def store_entries(vault: WritableVault, directory: str, index_id: int, blocks: I
     return IndexImage(index_id, ENCODING, tuple(replace(one.block, first_key="") for one in stored))
 
 
-def read_entries(vault: Vault, image: ImageManifest, table: TableImage, index_id: int) -> Iterator[BlockContent] | None:
+def read_entries(vault: Vault, image: BaseState, table: TableImage, index_id: int) -> Iterator[BlockContent] | None:
     """Returns an index as of the table's oldest layer, or None if that has none.
 
     The iterator raises UnfitArchive or VaultUnavailable.
     """
-    holder = image.chain[-len(table.layers)]
+    holder = (*image.ancestors, image)[-len(table.layers)]
 
     def read(index: IndexImage) -> Iterator[BlockContent]:
         if index.encoding != ENCODING:

@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 from typing import Final
 
 from rewinddb.backup.images.blocks import read_ahead, read_block
+from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.manifest import ImageBlock, ImageManifest
 from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault, VaultUnavailable
@@ -87,13 +88,14 @@ def record_segments(vault: WritableVault, marked: Collection[str], damaged: Coll
     vault.delete_many(f"{DAMAGED}/{name}" for name in marked if name not in damaged)
 
 
-def damaged_ancestor(image: ImageManifest, error: RewindError) -> str | None:
+def damaged_ancestor(image: BaseState, error: RewindError) -> str | None:
     """Returns the backup in the chain of `image`, possibly itself, whose object an error is about."""
-    return next((one.image for one in image.chain if one.image == image_of(error.object_name)), None)
+    name = image_of(error.object_name)
+    return name if name and image.needs([name]) else None
 
 
 @contextmanager
-def recording_damage(vault: WritableVault, image: ImageManifest) -> Iterator[None]:
+def recording_damage(vault: WritableVault, image: BaseState) -> Iterator[None]:
     """Records the damage that reading the chain of `image` runs into."""
     try:
         yield

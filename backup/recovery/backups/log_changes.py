@@ -12,13 +12,13 @@ cluster ID, and can reach the same log indexes and Raft terms, so those prove no
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
-from dataclasses import replace
 from itertools import zip_longest
 from typing import Final
 
 from rewinddb.backup.recovery.reading.key_sorter import KeySorter
 from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalSegment
 from rewinddb.backup.recovery.reading.log_entries import read_entries
+from rewinddb.backup.vaults.format.base_state import BareState
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
 from rewinddb.backup.vaults.format.plan import LogEndsEarly, LogGap, ReplayPlan, ReplayStep, StopPoint, plan_restore
@@ -64,7 +64,7 @@ def entries_since(
 
 def _plan(parent: ImageManifest, segments: Collection[SliceName], first: int, last: int) -> ReplayPlan:
     try:
-        return plan_restore([replace(parent, log_index=first - 1, selection=())], list(segments), StopPoint(index=last))
+        return plan_restore([BareState("", parent.cluster_id, first - 1, 0, 0)], list(segments), StopPoint(index=last))
     except (LogGap, LogEndsEarly) as error:
         raise NeedsFullBackup("the log since the previous backup is incomplete") from error
 

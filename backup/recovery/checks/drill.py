@@ -25,7 +25,7 @@ from rewinddb.backup.recovery.reading.sources import vault_history
 from rewinddb.backup.recovery.restore.gap_report import gaps_at_restore
 from rewinddb.backup.recovery.restore.raw_source import RawSource
 from rewinddb.backup.vault_requests import DrillReport
-from rewinddb.backup.vaults.format.manifest import ImageManifest
+from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.plan import LogEndsEarly, LogGap, ReplayPlan, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.vault_contents import VaultContents, list_contents
 from rewinddb.backup.vaults.format.writable import WritableVault
@@ -84,7 +84,7 @@ def drill(vault: WritableVault, scratch: Path, progress: Progress) -> DrillRepor
     )
 
 
-def _plan_from_previous_image(contents: VaultContents, image: ImageManifest) -> ReplayPlan | None:
+def _plan_from_previous_image(contents: VaultContents, image: BaseState) -> ReplayPlan | None:
     """Plans a replay from the previous base backup up to `image`, to verify the log. Returns None if impossible."""
     intact = contents.without(contents.damage).images
     before = [older for older in intact if older.is_whole_server and older.log_index < image.log_index]

@@ -29,6 +29,7 @@ from rewinddb.backup.images.table_reader import read_rows, whole_table
 from rewinddb.backup.recovery.restore.raw_source import RawSource
 from rewinddb.backup.stores.store import PARTIAL_MARKER
 from rewinddb.backup.vault_requests import VerifySummary
+from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.chains import dependants
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
 from rewinddb.backup.vaults.format.manifest import ImageBlock, ImageManifest, SliceName, TableImage, parse_segment_name
@@ -368,7 +369,7 @@ def _check_rows(vault: Vault, contents: VaultContents, report: VerifyReport, pro
 def rebuild_and_compare(
     vault: Vault,
     plan: ReplayPlan,
-    image: ImageManifest,
+    image: BaseState,
     scratch: Path,
     progress: Progress,
     report: VerifyReport,
@@ -393,7 +394,7 @@ def rebuild_and_compare(
         shutil.rmtree(scratch, ignore_errors=True)
 
 
-def _check_entries(vault: Vault, image: ImageManifest, rows: Path, progress: Progress, report: VerifyReport) -> None:
+def _check_entries(vault: Vault, image: BaseState, rows: Path, progress: Progress, report: VerifyReport) -> None:
     """No outcome counts against the backup's rows."""
     from rewinddb.backup.recovery.checks.verify_entries import wrong_indexes  # loads all ReQL terms, in 0.3 s
 
@@ -405,12 +406,12 @@ def _check_entries(vault: Vault, image: ImageManifest, rows: Path, progress: Pro
         report.add(f"the index entries of {image.image} could not be checked: {error}")
 
 
-def _blamed_image(plan: ReplayPlan, image: ImageManifest) -> str:
+def _blamed_image(plan: ReplayPlan, image: BaseState) -> str:
     """Returns the backup's name if the plan reads nothing else, so that any damage must be in it; otherwise ""."""
     return image.image if plan.image.image == image.image and not plan.replays else ""
 
 
-def compare_with_manifest(found: CheckpointReader, image: ImageManifest, vault: Vault | None = None) -> Iterator[str]:
+def compare_with_manifest(found: CheckpointReader, image: BaseState, vault: Vault | None = None) -> Iterator[str]:
     """Yields the differences between a rebuilt directory and a base backup.
 
     A full backup's manifest has the hashes for that. The rows of an incremental one are read from `vault`.

@@ -14,14 +14,14 @@ from rewinddb.backup.images.blocks import read_ahead, read_block
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.restore.index_build import check_and_build_indexes
-from rewinddb.backup.vaults.format.manifest import ImageManifest
+from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.entry_blocks import ENCODING, Columns, entry_blocks
 
 
-def wrong_indexes(vault: Vault, image: ImageManifest, rows: Path, progress: Progress) -> Iterator[str]:
+def wrong_indexes(vault: Vault, image: BaseState, rows: Path, progress: Progress) -> Iterator[str]:
     """Describes the indexes that differ. `rows` has the rows of the backup, and no index yet."""
 
     def pairs(blocks: Iterable[Columns]) -> Iterator[tuple[bytes, bytes]]:

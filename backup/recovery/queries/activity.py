@@ -17,13 +17,14 @@ from typing import Any, Final
 import msgspec
 
 from rewinddb.backup.recovery.queries.large_writes import LargeWriteDetector, LargeWriteRow, LargeWrites
-from rewinddb.backup.recovery.reading.history import HistorySpan, is_placeholder, with_known_tables
+from rewinddb.backup.recovery.reading.history import HistorySpan, with_known_tables
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import (
     QueryScan,
 )
+from rewinddb.backup.vaults.format.base_state import BareState, BaseState
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
 from rewinddb.model.effect import decode_stored, row_changes
 from rewinddb.model.effect_types import CreateDatabase, CreateTable, named
@@ -80,11 +81,11 @@ class ActivityCounter:
     def _count_span(self, span: HistorySpan) -> bool:
         cache, image = self.cache, span.plan.image
         # A base backup at the last counted entry may know tables that are older than the log before it.
-        if image.log_index > cache.log_index or (image.log_index == cache.log_index and not is_placeholder(image)):
+        if image.log_index > cache.log_index or (image.log_index == cache.log_index and image.knows_tables):
             if 0 < cache.log_index < image.log_index:
                 cache.gaps.append((cache.time_ms, image.time_ms))
-            if is_placeholder(image):
-                image = with_known_tables(span, image_catalog(replace(image, catalog=tuple(cache.catalog)))).plan.image
+            if not image.knows_tables:
+                image = with_known_tables(span, image_catalog(self._counted(image))).plan.image
             cache.catalog = [
                 effect for effect in image.catalog if isinstance(named(effect), CreateDatabase | CreateTable)
             ]
@@ -93,7 +94,7 @@ class ActivityCounter:
                 cache.since_ms, cache.since_index = image.time_ms, image.log_index
         plan = replace(
             span.plan,
-            image=replace(image, log_index=cache.log_index, time_ms=cache.time_ms, catalog=tuple(cache.catalog)),
+            image=self._counted(image),
             replays=tuple(
                 replace(step, first_index=max(step.first_index, cache.log_index + 1))
                 for step in span.plan.replays
@@ -101,7 +102,7 @@ class ActivityCounter:
             ),
         )
         origins, large = OriginReader(cache.large.origins), LargeWriteDetector(cache.large)
-        scan = QueryScan(plan, span.read(plan), origins, self.corrections)
+        scan = QueryScan(plan.image, span.read(plan), origins, self.corrections)
         is_complete = True
         with rejecting_malformed_effects():
             for entry in scan:
@@ -121,6 +122,11 @@ class ActivityCounter:
             if isinstance(named(effect), CreateDatabase | CreateTable)
         ]
         return is_complete
+
+    def _counted(self, base: BaseState) -> BareState:
+        """Returns the state after the last counted entry, in a span that starts at `base`."""
+        cache = self.cache
+        return BareState(base.image, base.cluster_id, cache.log_index, 0, cache.time_ms, tuple(cache.catalog))
 
     def _count(self, log_index: int, time_ms: int, effects: Sequence[Any]) -> None:
         if not self.cache.since_ms:

@@ -297,7 +297,7 @@ class _Comparison:
     def _sort_writes(self, sorter: KeySorter, written: Collection[int]) -> int:
         """Sorts the writes to the tables, with those after the first target marked. Returns as `count_changes`."""
         plan, pair_of = self._source.plan, self._pair_of
-        walk = LogWalk(plan, self._source.read(replace(plan, only=rows_of(pair_of))), expand_rows=False)
+        walk = LogWalk(plan.image, self._source.read(replace(plan, only=rows_of(pair_of))), expand_rows=False)
         known, altered = set(walk.catalog.tables), set(written)
         position = 0
         for entry in walk:

@@ -24,7 +24,6 @@ from rewinddb.backup.recovery.reading.history import (
     HistorySpan,
     OutsideHistory,
     documents_at,
-    is_placeholder,
 )
 from rewinddb.backup.recovery.reading.history_source import CombinedHistory, HistoryRequest, SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.local_log import LogSegmentReleased, local_history
@@ -47,8 +46,8 @@ from rewinddb.backup.recovery.restore.entry_staging import EntryStaging, StagedT
 from rewinddb.backup.recovery.restore.gap_report import format_gap, format_gaps, resolve_target_time
 from rewinddb.backup.recovery.restore.rebuild import check_rows
 from rewinddb.backup.recovery.restore.row_chunks import table_chunks
+from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.manifest import ImageManifest
 from rewinddb.backup.vaults.format.plan import NoBaseImage, ReadEntries, ReplayPlan, StopPoint
 from rewinddb.backup.vaults.planning.recovery_target import (
     MAX_TIME_MS,
@@ -144,7 +143,7 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
     source = replace(source, read=_with_heartbeats(source.read, pipe))
     with suggesting_workarounds(planned):
         scan = scan_to_target(source)
-        with _explaining_placeholder(planned.plan.image):
+        with _explaining_unknown_tables(planned.plan.image):
             tables = select_tables(scan, [parse_name(name) for name in request.names])
         if not tables:
             raise NotFoundAtTarget("There were no tables at the recovery target.")
@@ -186,19 +185,19 @@ def _reuses_entries(request: ReadTables, source: RestoreSource, max_entries: int
     return is_own and minimum is not None and max_entries >= minimum
 
 
-def _is_foreign(request: ReadTables, image: ImageManifest) -> bool:
+def _is_foreign(request: ReadTables, image: BaseState) -> bool:
     """Whether the user has named a vault that another cluster wrote."""
     source = request.source
     return source.is_chosen and source.log is not None and image.cluster_id != source.log.cluster_id
 
 
 @contextmanager
-def _explaining_placeholder(image: ImageManifest) -> Iterator[None]:
+def _explaining_unknown_tables(image: BaseState) -> Iterator[None]:
     """Turns NotFoundAtTarget into NoBaseImage if the table may simply be older than the local log."""
     try:
         yield
     except NotFoundAtTarget as error:
-        if not is_placeholder(image):
+        if image.knows_tables:
             raise
         raise NoBaseImage(f"{error.message} {OLDER_TABLES_UNKNOWN}", error.hint) from error
 
@@ -278,7 +277,7 @@ def find_versions(request: FindVersions, pipe: SimplePipe) -> DocumentHistory:
 
 class _FoundVersions(NamedTuple):
     versions: list[DocumentVersion]  # oldest first; one more than the limit, if there is one
-    since: ImageManifest | None
+    since: BaseState | None
     gaps: list[GapReport]
 
 
@@ -300,7 +299,7 @@ def _search_versions(request: FindVersions, history: CombinedHistory, spans: Seq
 
 def _needs_no_older_history(found: _FoundVersions, spans: Sequence[HistorySpan], limit: int) -> bool:
     """Whether the local history has more versions than requested after a checkpoint, with their origins."""
-    complete = [span.plan.image.log_index for span in spans if not is_placeholder(span.plan.image)]
+    complete = [span.plan.image.log_index for span in spans if span.plan.image.knows_tables]
     if len(found.versions) <= limit or not complete or found.versions[0].log_index <= complete[0]:
         return False
     defined = spans[0].plan.image.log_index + WINDOW_ENTRIES
@@ -342,6 +341,6 @@ def diff_targets(request: DiffTargets, pipe: SimplePipe) -> DiffReport:
         first, second = (resolve_stop(history.contents, target, history.read) for target in targets)
         if local is not None:
             check_same_history(history, local, history.plan(second).last_index)
-        with _explaining_placeholder(history.plan(first).image):
+        with _explaining_unknown_tables(history.plan(first).image):
             names = [parse_name(name) for name in request.names]
             return compare(history, first, second, names, request.page, source.make_scratch()).report()

@@ -215,7 +215,7 @@ class UndoTargets:
         origins, first = OriginReader(), max(self._filter.first_index - WINDOW_ENTRIES, 0)
         only = RowFilter(self._may_have_targets, with_origins=True)
         for span in spans:
-            scan = QueryScan(span.plan, span.entries(only), origins, self._corrections, first_index=first)
+            scan = QueryScan(span.plan.image, span.entries(only), origins, self._corrections, first_index=first)
             self.lineage.add_tables(scan.catalog)
             with rejecting_malformed_effects():
                 for entry in scan:

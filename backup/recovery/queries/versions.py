@@ -21,15 +21,14 @@ from rewinddb.backup.recovery.reading.history import (
     OLDER_TABLES_UNKNOWN,
     HistorySpan,
     OutsideHistory,
-    is_placeholder,
     with_known_tables,
 )
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import QueryScan, ScannedEntry, table_name
 from rewinddb.backup.recovery.reading.target_scan import NotFoundAtTarget
+from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.key_filters import KeyFilter, key_hash
-from rewinddb.backup.vaults.format.manifest import ImageManifest
 from rewinddb.backup.vaults.format.row_filter import RowFilter, rows_of
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk
 from rewinddb.model import datum as d
@@ -147,7 +146,7 @@ def document_versions(
     ended = Catalog()  # the catalog at the end of the previous span
     with rejecting_malformed_effects():
         for span in spans:
-            whole = with_known_tables(span, ended) if is_placeholder(span.plan.image) else span
+            whole = with_known_tables(span, ended) if not span.plan.image.knows_tables else span
             surveys.append(survey := _Survey(whole, set(surveys[-1].table_ids if surveys else ())))
             walk = _run_survey(survey, name, key, writes)
             on_span_end(walk, survey.table_ids)
@@ -174,7 +173,7 @@ def _run_survey(survey: _Survey, name: TableName, key: bytes, places: int) -> Lo
         note_writes(run.first_index, sum(run.count(key_hash(one, key)) for one in table_ids if one in run.tables))
         return False
 
-    scan = QueryScan(span.plan, span.entries(RowFilter(needs)), OriginReader(), first_index=sys.maxsize)
+    scan = QueryScan(span.plan.image, span.entries(RowFilter(needs)), OriginReader(), first_index=sys.maxsize)
     table_ids.update(_ids_named(scan.catalog, name))
     for entry in scan:
         if entry.catalog_effects:
@@ -188,7 +187,7 @@ def _run_survey(survey: _Survey, name: TableName, key: bytes, places: int) -> Lo
 
 def _unknown_table(spans: Sequence[HistorySpan], name: TableName) -> NotFoundAtTarget:
     message = f"There was no table {name} in the available history."
-    if any(is_placeholder(span.plan.image) for span in spans):
+    if any(not span.plan.image.knows_tables for span in spans):
         message = f"{message} {OLDER_TABLES_UNKNOWN}"
     is_truncated = any(span.plan.image.log_index > 0 and not span.is_contiguous for span in spans)
     return OutsideHistory(message) if is_truncated else NotFoundAtTarget(message)
@@ -212,7 +211,7 @@ def _all_versions(surveys: Iterable[_Survey], key: bytes) -> Iterator[DocumentVe
     is_partial = False
     for survey in surveys:
         span, image = survey.span, survey.span.plan.image
-        was_partial, is_partial = is_partial, is_placeholder(image)
+        was_partial, is_partial = is_partial, not image.knows_tables
         follows_gap = bool(last) and (was_partial or not span.is_contiguous)
         existing = _existing(survey, key)
         head = [one for one in existing.values() if one.table_id not in last or last[one.table_id].row != one.row]
@@ -244,7 +243,7 @@ def _base_rows(span: HistorySpan, table_ids: Collection[int], key: bytes) -> dic
     return {table.table_id: row for table in tables for row in span.source.rows.find(table, (key,)).values()}
 
 
-def _implied_removal(last: DocumentVersion, image: ImageManifest) -> DocumentVersion:
+def _implied_removal(last: DocumentVersion, image: BaseState) -> DocumentVersion:
     """Returns the deletion or drop implied by a document's absence from a base backup."""
     change = DELETED if last.table_id in {table.table_id for table in image.tables} else DROPPED
     return DocumentVersion(image.log_index, image.time_ms, change, last.table_id, last.table, None)
@@ -260,9 +259,9 @@ def _changes(
     span, table_ids, now = survey.span, survey.table_ids, dict(before)
     has_key = rows_of(table_ids, (key,)).needs
     only = RowFilter(lambda run: run.last_index >= first_index and has_key(run), with_origins=True)
-    scan = QueryScan(span.plan, span.entries(only), origins)
+    scan = QueryScan(span.plan.image, span.entries(only), origins)
     catalog = scan.catalog
-    unknown = set(catalog.tables) if is_placeholder(span.plan.image) else set()  # the document may have existed there
+    unknown = set(catalog.tables) if not span.plan.image.knows_tables else set()  # the document may have existed there
     unfinished = _base_rows(span, {one for one in table_ids if _is_being_restored(catalog, one)}, key)
     for entry in scan:
         for table_id, write in _writes_in(entry, catalog, table_ids, key, unfinished).items():

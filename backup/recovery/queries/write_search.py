@@ -13,7 +13,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.queries.write_groups import QueryShape, WriteGroup, WriteGrouper
-from rewinddb.backup.recovery.reading.history import HistorySpan, is_placeholder, with_known_tables
+from rewinddb.backup.recovery.reading.history import HistorySpan, with_known_tables
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
@@ -144,7 +144,7 @@ def find_writes(request: FindWrites, pipe: SimplePipe) -> WritesReport:
         writes_filter = replace(writes_filter, table_uuids=writes_filter.table_uuids | renamed)
         found = WriteSearch(writes_filter, history.corrections)
         found.read(spans, pipe.step)
-    if is_placeholder(spans[0].plan.image) and (unknown := found.unknown_table()):
+    if not spans[0].plan.image.knows_tables and (unknown := found.unknown_table()):
         raise NoBaseImage(f"Writes to {unknown} cannot be identified: the table may be older than this server's log.")
     return found.report()
 
@@ -183,10 +183,10 @@ class WriteSearch:
         for span in spans:
             if not span.is_contiguous and not is_over:
                 self._complete_since_ms = span.plan.image.time_ms
-            if is_placeholder(span.plan.image):
+            if not span.plan.image.knows_tables:
                 span = with_known_tables(span, ended)
             entries = self._skip_old_rows(span.read(span.plan))
-            scan = QueryScan(span.plan, entries, self._origins, self._corrections, describe_changes=True)
+            scan = QueryScan(span.plan.image, entries, self._origins, self._corrections, describe_changes=True)
             self._record_names(scan.catalog)
             scanned = iter(scan)
             with rejecting_malformed_effects():

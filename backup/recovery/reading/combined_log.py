@@ -19,7 +19,7 @@ from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import SliceName
 from rewinddb.backup.vaults.format.plan import IdleMark, ReadEntries, ReplayPlan, ReplayStep
 from rewinddb.backup.vaults.format.vault import NotInVault, VaultUnavailable
-from rewinddb.backup.vaults.format.vault_contents import VaultContents
+from rewinddb.backup.vaults.format.vault_contents import HistoryListing
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget
 from rewinddb.model.errors import UnfitArchive
 
@@ -128,7 +128,7 @@ def _last_needed_index(target: RecoveryTarget, last_index: int, segments: Iterab
     return last_index if target.index is None else min(target.index, last_index)
 
 
-def _base_index(contents: VaultContents, target: RecoveryTarget, needed: int) -> int:
+def _base_index(contents: HistoryListing, target: RecoveryTarget, needed: int) -> int:
     """Returns the log index of the newest whole-server backup that precedes a target, or else of the oldest backup."""
     earlier = [
         image.log_index
@@ -139,7 +139,7 @@ def _base_index(contents: VaultContents, target: RecoveryTarget, needed: int) ->
     return max(earlier, default=0) or min(image.log_index for image in contents.images)
 
 
-def _missing_ranges(contents: VaultContents, end: int, needed: int) -> list[tuple[int, int]]:
+def _missing_ranges(contents: HistoryListing, end: int, needed: int) -> list[tuple[int, int]]:
     """Returns the ranges after `end` and up to `needed` that the vault lacks."""
     found = []
     for segment in sorted(contents.segments, key=lambda segment: segment.first_index):

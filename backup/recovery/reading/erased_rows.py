@@ -14,8 +14,9 @@ from typing import Final
 from rewinddb.backup.images.blocks import BlockContent
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import SCRATCH_SETTINGS, CheckpointRows, ImageRows, RowReducer
+from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.manifest import ImageManifest, TableImage
+from rewinddb.backup.vaults.format.manifest import TableImage
 from rewinddb.model.catalog import Table
 from rewinddb.model.effect import (
     Effect,
@@ -73,7 +74,7 @@ def logged_erasures(entries: Iterable[LogEntry]) -> Iterator[Erasure]:
                 yield ERASURE_LIST.decode(put.document)
 
 
-def hide_in_rows(erased: ErasureList, image: ImageManifest, rows: ImageRows) -> ImageRows:
+def hide_in_rows(erased: ErasureList, image: BaseState, rows: ImageRows) -> ImageRows:
     """Returns the rows of a base state without the erased ones."""
     return ErasedRows(rows, erased, image.log_index) if image.log_index < erased.last_index else rows
 

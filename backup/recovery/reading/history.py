@@ -12,12 +12,12 @@ from rewinddb.backup.recovery.reading.image_rows import RowReducer
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.sources import AvailableHistory, RestoreSource
 from rewinddb.backup.recovery.reading.target_scan import NotFoundAtTarget, TargetScan, narrow_plan
+from rewinddb.backup.vaults.format.base_state import BareState, BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.manifest import OWN_LOG, ImageManifest
 from rewinddb.backup.vaults.format.plan import ReplayPlan, StopPoint
 from rewinddb.backup.vaults.format.row_filter import RowFilter, rows_of
 from rewinddb.backup.vaults.planning.recovery_target import plan_contiguous_replay
-from rewinddb.backup.vaults.planning.vault_time import with_corrected_times
+from rewinddb.backup.vaults.planning.vault_time import corrected_times
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.effect import payload_row_changes
@@ -80,36 +80,31 @@ def history_spans(history: AvailableHistory, since: StopPoint | None = None) -> 
     reached = 0
     images = sorted((image for image in contents.images if image.is_whole_server), key=lambda image: image.log_index)
     for image in _images_since(images, since, contents.clock_steps):
-        if spans and image.log_index <= reached and not is_placeholder(spans[-1].plan.image):
+        if spans and image.log_index <= reached and spans[-1].plan.image.knows_tables:
             continue
         is_contiguous = bool(spans) and image.log_index <= reached
         if is_contiguous:
             spans[-1] = _truncate(spans[-1], image.log_index)
-        plan = history.with_manifest(plan_contiguous_replay(image, contents.segments))
+        plan = plan_contiguous_replay(image, contents.segments)
         spans.append(HistorySpan(history.source(plan), is_contiguous))
         reached = plan.last_index
     return spans
 
 
-def is_placeholder(image: ImageManifest) -> bool:
-    """Whether this is the placeholder for the unknown state before a server's local log."""
-    return image.image == OWN_LOG and image.log_index > 0
-
-
 def _images_since(
-    images: Sequence[ImageManifest], since: StopPoint | None, steps: Iterable[ClockStep]
-) -> Sequence[ImageManifest]:
+    images: Sequence[BaseState], since: StopPoint | None, steps: Iterable[ClockStep]
+) -> Sequence[BaseState]:
     fit = [] if since is None else _images_at_or_before(images, since, steps)
     return images[fit[-1] :] if fit else images
 
 
-def _images_at_or_before(images: Sequence[ImageManifest], since: StopPoint, steps: Iterable[ClockStep]) -> list[int]:
+def _images_at_or_before(images: Sequence[BaseState], since: StopPoint, steps: Iterable[ClockStep]) -> list[int]:
     """Returns the positions of the base backups at or before `since`, with times corrected by the clock `steps`."""
     return [
         at
-        for at, image in enumerate(with_corrected_times(images, steps))
+        for at, (image, time_ms) in enumerate(zip(images, corrected_times(images, steps), strict=True))
         if (since.index is not None and image.log_index <= since.index)
-        or (since.time_ms is not None and image.time_ms <= since.time_ms)
+        or (since.time_ms is not None and time_ms <= since.time_ms)
         or since.newest
     ]
 
@@ -132,7 +127,7 @@ def combined_spans(
 
 def reaches_back(local: AvailableHistory, since: StopPoint) -> bool:
     """Whether the local history has all tables from `since` on, so that no vault is needed."""
-    images = [image for image in local.contents.images if not is_placeholder(image)]
+    images = [image for image in local.contents.images if image.knows_tables]
     return bool(_images_at_or_before(images, since, local.contents.clock_steps))
 
 
@@ -146,7 +141,7 @@ def merge_local_spans(spans: Sequence[HistorySpan], local: Sequence[HistorySpan]
             if part.plan.last_index <= reached:
                 continue
             is_contiguous = part.plan.image.log_index <= reached
-            if is_contiguous and not is_placeholder(found[-1].plan.image):
+            if is_contiguous and found[-1].plan.image.knows_tables:
                 found[-1] = _extend(found[-1], part)
             else:
                 found.append(replace(part, is_contiguous=is_contiguous))
@@ -190,5 +185,6 @@ def with_known_tables(span: HistorySpan, known: Catalog) -> HistorySpan:
     image = span.plan.image
     databases = {made.uuid for made in CreateDatabase.among(image.catalog)}
     tables = [made for made in CreateTable.among(creation_effects(known)) if made.database in databases]
+    assert isinstance(image, BareState)
     described = replace(image, catalog=(*image.catalog, *tables))
     return replace(span, source=replace(span.source, plan=replace(span.plan, image=described)))

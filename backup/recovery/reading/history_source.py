@@ -11,7 +11,7 @@ from typing import Never
 from msgspec import Struct
 
 from rewinddb.backup.recovery.reading.combined_log import check_same_history, with_local_fallback
-from rewinddb.backup.recovery.reading.history import HistorySpan, combined_spans, is_placeholder, reaches_back
+from rewinddb.backup.recovery.reading.history import HistorySpan, combined_spans, reaches_back
 from rewinddb.backup.recovery.reading.local_log import LocalLogInfo, local_history
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_history, plan_from_vault
 from rewinddb.backup.recovery.reading.sources import AvailableHistory, server_vault_history, vault_history
@@ -118,8 +118,8 @@ class HistorySource(Struct, frozen=True, kw_only=True):
             raise
         if self.log is not None and not self.is_chosen:
             check_same_history(planned.known, local_history(self.log), planned.plan.last_index)
-        own, chain = self.own_images, planned.plan.image.chain
-        is_own = all(one.image in own and is_stored_as(vault, one, own[one.image]) for one in chain)
+        own, base = self.own_images, planned.plan.image
+        is_own = all(one.image in own and is_stored_as(vault, one, own[one.image]) for one in (*base.ancestors, base))
         return replace(planned, is_own=is_own, notes=notes)
 
     def _plan_locally(self, target: RecoveryTarget, names: Sequence[str]) -> RestorePlan:
@@ -131,7 +131,7 @@ class HistorySource(Struct, frozen=True, kw_only=True):
         assert self.log is not None
         with suppress(NoBaseImage):
             planned = plan_from_history(local_history(self.log, self.without), target)
-            if not is_placeholder(planned.plan.image) or (names and all(parse_name(name).table for name in names)):
+            if planned.plan.image.knows_tables or (names and all(parse_name(name).table for name in names)):
                 return planned
         if self.log.checkpoints:
             oldest = self.log.checkpoints[0]

@@ -20,7 +20,8 @@ from rewinddb.backup.images.image_loading import ImageLoader, Progress
 from rewinddb.backup.images.index_entries import read_entries
 from rewinddb.backup.images.table_reader import find_rows, read_contents, read_rows, reading_order, whole_table
 from rewinddb.backup.recovery.reading.checkpoints import lock_checkpoint
-from rewinddb.backup.vaults.format.manifest import ImageManifest, TableImage
+from rewinddb.backup.vaults.format.base_state import BaseState
+from rewinddb.backup.vaults.format.manifest import TableImage
 from rewinddb.backup.vaults.format.prefetch import prefetching
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.model.catalog import Catalog, Table
@@ -69,8 +70,8 @@ class ImageRows(Protocol):
         """Yields, in batches, the primary keys of the rows for which `entries` are outdated."""
 
 
-def image_catalog(image: ImageManifest) -> Catalog:
-    """Builds the catalog of a base backup."""
+def image_catalog(image: BaseState) -> Catalog:
+    """Builds the catalog of a base state."""
     catalog = Catalog()
     for effect in image.catalog:
         catalog.apply(effect)
@@ -81,7 +82,7 @@ def image_catalog(image: ImageManifest) -> Catalog:
 class VaultRows:
     """The rows of a full or incremental base backup in a vault. Blocks are verified as they are read."""
 
-    def __init__(self, vault: Vault, image: ImageManifest) -> None:
+    def __init__(self, vault: Vault, image: BaseState) -> None:
         self._vault = vault
         self._image = image
 
@@ -127,13 +128,13 @@ class CheckpointRows:
     """The rows of a local checkpoint, which stays locked for the lifetime of this object."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder = folder
+        self.folder = folder
         self._reader: RocksReader | None = None
         self._index_reader: CheckpointReader | None = None
         finalize(self, os.close, lock_checkpoint(folder))
 
     def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
-        link_storage(self._folder, folder)
+        link_storage(self.folder, folder)
 
     def prefetching(self, tables: Iterable[TableImage]) -> AbstractContextManager[ImageRows]:
         return nullcontext(self)
@@ -142,7 +143,7 @@ class CheckpointRows:
         return None
 
     def find(self, table: TableImage, keys: Collection[bytes], keep: RowReducer = bytes) -> dict[bytes, bytes]:
-        reader = self._reader = self._reader or RocksReader(self._folder, SCRATCH_SETTINGS)
+        reader = self._reader = self._reader or RocksReader(self.folder, SCRATCH_SETTINGS)
         ordered, prefix = sorted(keys), table_prefix(table.table_id)
         found: dict[bytes, bytes] = {}
         for start in range(0, len(ordered), KEYS_PER_READ):
@@ -152,12 +153,12 @@ class CheckpointRows:
         return found
 
     def keys(self, table: TableImage) -> Iterator[bytes]:
-        reader = self._reader = self._reader or RocksReader(self._folder, SCRATCH_SETTINGS)
+        reader = self._reader = self._reader or RocksReader(self.folder, SCRATCH_SETTINGS)
         prefix = table_prefix(table.table_id)
         return (key[len(prefix) :] for key, _ in scan(reader, prefix, prefix_end(prefix)))
 
     def entries(self, table: TableImage, index_id: int) -> Iterator[bytes] | None:
-        reader = self._index_reader = self._index_reader or CheckpointReader(self._folder)
+        reader = self._index_reader = self._index_reader or CheckpointReader(self.folder)
         for index in reader.catalog.tables[table.table_id].indexes.values():
             if index.index_id == index_id and is_reusable(reader, index):
                 return starmap(encode_rows, entry_blocks(reader, index_id))
@@ -190,7 +191,7 @@ def link_or_copy(path: Path, to: Path) -> None:
 class EmptyRows:
     """The empty or unknown state before the first entry of a log."""
 
-    def __init__(self, image: ImageManifest) -> None:
+    def __init__(self, image: BaseState) -> None:
         self._image = image
 
     def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:

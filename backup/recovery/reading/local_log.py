@@ -4,16 +4,16 @@ They are read alongside the running server, and only up to the entry that it rep
 interface: checkpoints are the base backups, and the log between them the segments.
 
 A log that starts at index 1 needs no base backup. For one that starts later, and before the oldest checkpoint, a
-placeholder with today's databases and no tables is assumed, so only tables created since are known. `LogWalk`
+state with today's databases and no tables is assumed, so only tables created since are known. `LogWalk`
 corrects the databases from the log.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import closing
-from dataclasses import dataclass, replace
-from functools import lru_cache
+from dataclasses import astuple, dataclass, replace
+from functools import cached_property
 from pathlib import Path
 from typing import Final
 
@@ -22,11 +22,13 @@ from rewinddb.backup.recovery.reading.erased_rows import hide_in_entries, hide_i
 from rewinddb.backup.recovery.reading.image_rows import CheckpointRows, EmptyRows, ImageRows
 from rewinddb.backup.recovery.reading.local_filters import LocalFilters
 from rewinddb.backup.recovery.reading.sources import AvailableHistory
+from rewinddb.backup.vaults.format.base_state import LOG_START, BareState, BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.manifest import OWN_LOG, ImageManifest, SliceName, TableImage
+from rewinddb.backup.vaults.format.manifest import SliceName, TableImage
 from rewinddb.backup.vaults.format.plan import IdleMark, ReplayPlan, ReplayStep
 from rewinddb.backup.vaults.format.row_filter import EntryRun, skip_runs
-from rewinddb.backup.vaults.format.vault_contents import VaultContents
+from rewinddb.backup.vaults.format.vault_contents import HistoryListing
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.effect import Effect, time_of
 from rewinddb.model.effect_types import CreateDatabase
@@ -161,19 +163,13 @@ class LocalLog:
             return None
         segment = LocalSegment(index, index, 0, 0)
         return next(
-            iter(
-                self.read(
-                    ReplayPlan(_manifest(OWN_LOG, Checkpoint(index, 0, 0)), (ReplayStep(segment, index, index),), None)
-                )
-            )
+            iter(self.read(ReplayPlan(BareState("", "", index, 0, 0), (ReplayStep(segment, index, index),), None)))
         )
 
     def entries(self) -> Iterator[LogEntry]:
         """Yields the whole log."""
         segment = LocalSegment(self.first_index, self.last_index, 0, 0)
-        plan = ReplayPlan(
-            _manifest(OWN_LOG, Checkpoint(0, 0, 0)), (ReplayStep(segment, self.first_index, self.last_index),), None
-        )
+        plan = ReplayPlan(BareState("", "", 0, 0, 0), (ReplayStep(segment, self.first_index, self.last_index),), None)
         return self.read(plan)
 
     def first_time_ms(self) -> int:
@@ -192,40 +188,26 @@ class LocalLog:
 
 def local_history(info: LocalLogInfo, without: Collection[str] = ()) -> AvailableHistory:
     """Returns a server's local history, except the damaged checkpoints in `without`."""
-    log, checkpoints = LocalLog(info), _OpenCheckpoints(info)
-    images = [
-        _manifest(checkpoint.name, checkpoint, info.cluster_id)
-        for checkpoint in info.checkpoints
-        if checkpoint.name not in without
-    ]
+    log = LocalLog(info)
+    states: list[BaseState] = [CheckpointState(info, one) for one in info.checkpoints if one.name not in without]
     before = log.first_index - 1
-    if before < min((image.log_index for image in images), default=before + 1):
-        databases = info.databases if before else ()
-        catalog: tuple[Effect, ...] = tuple(CreateDatabase(uuid, name) for uuid, name in databases)
-        first = _manifest(
-            OWN_LOG, Checkpoint(before, log.term(before) or 0, log.first_time_ms() if before else 0), info.cluster_id
-        )
-        images.insert(0, replace(first, catalog=catalog))
-    contents = VaultContents(
-        tuple(images),
+    if all(before < state.log_index for state in states):
+        catalog = tuple(CreateDatabase(uuid, name) for uuid, name in info.databases if before)
+        time_ms = log.first_time_ms() if before else 0
+        states.insert(0, BareState(LOG_START, info.cluster_id, before, log.term(before) or 0, time_ms, catalog))
+    contents = HistoryListing(
+        tuple(states),
         tuple(_segments(info, log.first_index)),
-        frozenset(),
         (IdleMark(log.last_index, info.now_ms),),
-        (),
         clock_steps=info.clock_steps,
         has_all_clock_steps=True,
-        describe=checkpoints.describe,
     )
 
-    def open_rows(image: ImageManifest) -> ImageRows:
-        return hide_in_rows(log.erased, image, checkpoints.open_rows(image))
+    def open_rows(state: BaseState) -> ImageRows:
+        rows = state.locked_rows if isinstance(state, CheckpointState) else EmptyRows(state)
+        return hide_in_rows(log.erased, state, rows)
 
     return AvailableHistory(contents, log.read, open_rows, is_own=True)
-
-
-def _manifest(name: str, checkpoint: Checkpoint, cluster_id: str = "") -> ImageManifest:
-    index, raft_term, time_ms = checkpoint.log_index, checkpoint.raft_term, checkpoint.time_ms
-    return ImageManifest(name, cluster_id, index, raft_term, time_ms, time_ms, time_ms, "", (), (), ())
 
 
 def _segments(info: LocalLogInfo, first: int) -> Iterator[LocalSegment]:
@@ -239,32 +221,38 @@ def _segments(info: LocalLogInfo, first: int) -> Iterator[LocalSegment]:
         yield LocalSegment(first, info.last_index, first_ms, max(info.now_ms, first_ms))
 
 
-class _OpenCheckpoints:
-    """Opens checkpoints on demand and keeps them locked."""
+class CheckpointState(BaseState):
+    """A local checkpoint. It is opened when its contents are first needed, and then stays locked."""
 
-    def __init__(self, info: LocalLogInfo) -> None:
-        self._folder = info.checkpoints_folder
-        self._open = lru_cache(maxsize=None)(lambda name: CheckpointRows(self._path(name)))
+    selection = left_out = ancestors = ()
 
-    def _path(self, name: str) -> Path:
-        assert self._folder is not None
-        return self._folder / name
+    def __init__(self, info: LocalLogInfo, checkpoint: Checkpoint) -> None:
+        self.image, self.cluster_id = checkpoint.name, info.cluster_id
+        self.log_index, self.raft_term, self.time_ms = astuple(checkpoint)
+        self._folder = Path(info.checkpoints_folder or "", checkpoint.name)
 
-    def open_rows(self, image: ImageManifest) -> ImageRows:
-        return EmptyRows(image) if image.image == OWN_LOG else self._open(image.image)
+    @cached_property
+    def locked_rows(self) -> CheckpointRows:
+        return CheckpointRows(self._folder)
 
-    def describe(self, image: ImageManifest) -> ImageManifest:
-        """Fills in a manifest's catalog and tables from the checkpoint."""
-        if image.image == OWN_LOG:
-            return image
-        self._open(image.image)
-        with CheckpointReader(self._path(image.image)) as found:
-            catalog, names = found.catalog, found.catalog.databases_by_uuid
-            tables = tuple(
-                TableImage(
-                    table_id, table.uuid, names[table.database].name, table.name, found.count(table_id), 0, "", ()
-                )
-                for table_id, table in sorted(catalog.tables.items())
-            )
-            effects = tuple(creation_effects(catalog))
-            return replace(image, catalog=effects, tables=tables, next_id=catalog.next_id)
+    @cached_property
+    def _summary(self) -> tuple[Catalog, Mapping[int, int]]:
+        with CheckpointReader(self.locked_rows.folder) as found:
+            return found.catalog, found.counts
+
+    @cached_property
+    def catalog(self) -> tuple[Effect, ...]:  # type: ignore[override]
+        return tuple(creation_effects(self._summary[0]))
+
+    @cached_property
+    def next_id(self) -> int:  # type: ignore[override]
+        return self._summary[0].next_id
+
+    @cached_property
+    def tables(self) -> tuple[TableImage, ...]:  # type: ignore[override]
+        catalog, counts = self._summary
+        names = catalog.databases_by_uuid
+        return tuple(
+            TableImage(table_id, table.uuid, names[table.database].name, table.name, counts.get(table_id, 0), 0, "", ())
+            for table_id, table in sorted(catalog.tables.items())
+        )

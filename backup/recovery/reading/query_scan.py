@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple, cast
 
+from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.plan import ReplayPlan
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.catalog_changes import CatalogChange, ChangeDescriber
@@ -43,7 +43,7 @@ class ScannedEntry(NamedTuple):
 
 
 class QueryScan:
-    """Iterates over the entries of one plan. Packed rows stay packed. `catalog` is as of the last entry yielded.
+    """Iterates over the entries after a base state. Packed rows stay packed. `catalog` is as of the last entry yielded.
 
     Args:
         origins: shared by consecutive scans, since one may define the origins that the next uses.
@@ -52,7 +52,7 @@ class QueryScan:
 
     def __init__(
         self,
-        plan: ReplayPlan,
+        base: BaseState,
         entries: Iterable[LogEntry],
         origins: OriginReader,
         corrections: Sequence[SkewedRange] = (),
@@ -60,7 +60,7 @@ class QueryScan:
         first_index: int = 0,
         describe_changes: bool = False,
     ) -> None:
-        self.walk = LogWalk(plan, entries, expand_rows=False)
+        self.walk = LogWalk(base, entries, expand_rows=False)
         self.walk.before = self._before_catalog_effect
         self.catalog = self.walk.catalog
         self._origins = origins
@@ -75,7 +75,7 @@ class QueryScan:
         following = walk.log_index + 1
         for entry in walk:
             log_index, effects = entry.log_index, entry.effects
-            if log_index != following:  # the plan has a row filter
+            if log_index != following:  # they were read with a row filter
                 self._origins.skip(following, log_index)
             following = log_index + 1
             time_ms = corrected_ms(corrections, log_index, walk.time_ms) if corrections else walk.time_ms

@@ -22,7 +22,7 @@ from rewinddb.backup.recovery.reading.sources import (
 from rewinddb.backup.vaults.format.plan import NoBaseImage, ReplayPlan
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import (
-    VaultContents,
+    HistoryListing,
     image_of,
     list_contents,
     manifest_name,
@@ -83,7 +83,7 @@ class RestorePlan:
     notes: tuple[str, ...] = ()
 
     @property
-    def contents(self) -> VaultContents:
+    def contents(self) -> HistoryListing:
         return self.known.contents
 
     @property
@@ -160,7 +160,8 @@ def plan_from_vault(
     """
     contents = history_at(list_contents(vault), target, base, history)
     if base is not None:
-        contents = replace(contents, images=(find_image(contents, base),))
+        chosen = find_image(contents, base)
+        contents = replace(contents, images=tuple(image for image in contents.images if image is chosen))
     else:
         contents = (contents if target.image else without_wrong_rows(contents)).without(without)
     if own_log is None:

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from rewinddb.backup.recovery.reading.erased_rows import hide_in_entries, hide_in_rows
 from rewinddb.backup.recovery.reading.image_rows import ImageRows, VaultRows
 from rewinddb.backup.recovery.reading.log_entries import read_entries
+from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
-from rewinddb.backup.vaults.format.manifest import ImageManifest
 from rewinddb.backup.vaults.format.plan import ReadEntries, ReplayPlan, StopPoint
 from rewinddb.backup.vaults.format.vault import Vault
-from rewinddb.backup.vaults.format.vault_contents import VaultContents, list_contents
+from rewinddb.backup.vaults.format.vault_contents import HistoryListing, VaultContents, list_contents
 from rewinddb.backup.vaults.planning.restorable import (
     plan_target,
 )
@@ -47,19 +47,15 @@ class AvailableHistory:
         archived: the vault's history alone, if this one also reads the local log.
     """
 
-    contents: VaultContents
+    contents: HistoryListing
     read: ReadEntries
-    open_rows: Callable[[ImageManifest], ImageRows]
+    open_rows: Callable[[BaseState], ImageRows]
     is_own: bool = False
     archived: AvailableHistory | None = None
 
     def plan(self, stop: StopPoint, names: Collection[str] = ()) -> ReplayPlan:
         """Returns the shortest plan that reaches `stop`. Raises the errors of `plan_restore`."""
-        return self.with_manifest(plan_target(self.contents, stop, names))
-
-    def with_manifest(self, plan: ReplayPlan) -> ReplayPlan:
-        """Returns the plan with its base backup's catalog and tables filled in."""
-        return replace(plan, image=self.contents.describe(plan.image))
+        return plan_target(self.contents, stop, names)
 
     def source(self, plan: ReplayPlan, is_own: bool = False) -> RestoreSource:
         """Attaches this history's readers to a plan."""

@@ -101,7 +101,7 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
         return False
 
     skipped_writes: dict[int, int] = {}
-    walk = LogWalk(source.plan, source.read(replace(source.plan, only=RowFilter(needs))), expand_rows=False)
+    walk = LogWalk(source.plan.image, source.read(replace(source.plan, only=RowFilter(needs))), expand_rows=False)
     with rejecting_malformed_effects():
         for step in walk:
             if step.catalog_effects:

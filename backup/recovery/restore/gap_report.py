@@ -14,7 +14,8 @@ from typing import Any, Final, cast
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, TargetState
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult
-from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
+from rewinddb.backup.vaults.format.base_state import BaseState
+from rewinddb.backup.vaults.format.manifest import SliceName
 from rewinddb.backup.vaults.format.plan import ReadEntries, ReplayPlan
 from rewinddb.backup.vaults.planning.recovery_target import plan_contiguous_replay
 from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES, GapReport, ReplicationGap, ReplicationGaps
@@ -31,7 +32,7 @@ _STATES_KEY: Final = COPY_STATES.encode()
 
 def scan_ahead_for_gaps(
     gaps: ReplicationGaps,
-    image: ImageManifest,
+    image: BaseState,
     segments: Sequence[SliceName],
     log_index: int,
     time_ms: int,

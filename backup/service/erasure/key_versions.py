@@ -12,7 +12,7 @@ from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import ImageRows
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY
-from rewinddb.backup.vaults.format.manifest import ImageManifest
+from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.model.effect import payload_row_changes
 from rewinddb.server.jobs.pipe import SimplePipe
@@ -47,7 +47,7 @@ def count_versions(request: CountVersions, pipe: SimplePipe) -> list[tuple[int, 
     return [(table_id, key, count) for (table_id, key), count in counts.items() if count]
 
 
-def _in_base(request: CountVersions, image: ImageManifest, rows: ImageRows) -> Iterator[Version]:
+def _in_base(request: CountVersions, image: BaseState, rows: ImageRows) -> Iterator[Version]:
     for table in image.tables:
         if table.table_id in request.table_ids:
             yield from ((table.table_id, key, row) for key, row in rows.find(table, request.keys, _hash).items())

@@ -84,7 +84,7 @@ def find_tables(request: FindTables, pipe: SimplePipe) -> list[SeenTable]:
     for image in () if history.vault is None else history.vault.contents.images:  # spans omit partial backups
         scan.add_catalog(image_catalog(image), image.log_index)
     for span in history.spans():
-        walk = LogWalk(span.plan, _catalog_entries(span, pipe.step), expand_rows=False)
+        walk = LogWalk(span.plan.image, _catalog_entries(span, pipe.step), expand_rows=False)
         scan.begin_span(walk.catalog, span.plan.image.log_index)
         for entry in walk:
             scan.add_entry(entry, walk.catalog)

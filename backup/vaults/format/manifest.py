@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 import orjson
 
+from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import StoredEntry
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.model.effect import Effect, time_of
@@ -27,7 +28,6 @@ FULL: Final = "full"
 INCREMENTAL: Final = "incremental"
 DELETED: Final = b""  # stands for the row of a deleted key in the blocks of an incremental table
 MAX_BLOCKS: Final = 10_000_000
-OWN_LOG: Final = "own-log"  # name of the placeholder base backup that precedes a server's local log
 _LINKS: Final = ("previous", "ancestors")  # fields that `chains` fills in and that are not stored
 _HEX: Final = re.compile(r"(?:[0-9a-f]{2})*")
 
@@ -108,15 +108,11 @@ class TableImage:
 
 
 @dataclass(frozen=True, slots=True)
-class ImageManifest:
+class ImageManifest(BaseState):
     """Describes a base backup (image): all rows at one log index.
 
     Attributes:
-        selection: "db" or "db.table" names; empty for the whole server.
-        catalog: effects that recreate the catalog, including users and permissions.
-        left_out: (table_id, "db.table") of the tables that existed but were not selected.
         depends_on: the backup on which this incremental one builds; None for a full backup.
-        ancestors: all backups that it depends on, oldest first.
     """
 
     image: str
@@ -132,7 +128,7 @@ class ImageManifest:
     tables: tuple[TableImage, ...]
     format: int = FORMAT
     parent: str | None = None  # the base backup from which this one was synthesized or consolidated; not a dependency
-    next_id: int = 0  # the catalog's next unused table or index ID
+    next_id: int = 0
     left_out: tuple[tuple[int, str], ...] = ()
     depends_on: str | None = None
     ancestors: tuple[ImageManifest, ...] = field(default=(), compare=False, repr=False)
@@ -162,27 +158,8 @@ class ImageManifest:
         return sum(block.stored_bytes for block in self.index_blocks)
 
     @property
-    def rows(self) -> int:
-        return sum(table.rows for table in self.tables)
-
-    @property
-    def row_bytes(self) -> int:
-        return sum(table.row_bytes for table in self.tables)
-
-    @property
     def stored_bytes(self) -> int:
         return sum(block.stored_bytes for block in self.blocks) + self.index_bytes
-
-    @property
-    def restore_bytes(self) -> int:
-        """The stored bytes that a restore reads, including those in ancestors."""
-        layers = (layer for table in self.tables for layer in (*table.layers, table.base.index_blocks))
-        return sum(block.stored_bytes for layer in layers for block in layer)
-
-    @property
-    def is_whole_server(self) -> bool:
-        """Whether it covers the whole server, so that the whole log can be replayed on it."""
-        return not self.selection
 
 
 @dataclass(frozen=True, slots=True)

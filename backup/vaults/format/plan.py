@@ -9,8 +9,9 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from rewinddb.backup.vaults.format.base_state import LOG_START, BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.manifest import OWN_LOG, ImageManifest, SliceName
+from rewinddb.backup.vaults.format.manifest import SliceName
 from rewinddb.backup.vaults.format.row_filter import RowFilter
 from rewinddb.model.errors import RewindError
 
@@ -63,7 +64,7 @@ class ReplayPlan:
     With `only`, a reader may omit the row writes that it does not select.
     """
 
-    image: ImageManifest
+    image: BaseState
     replays: tuple[ReplayStep, ...]
     until_ms: int | None
     only: RowFilter | None = None
@@ -82,7 +83,7 @@ class ReplayPlan:
         """Returns one line of text per step."""
         image = self.image
         lines = [f"install base backup {image.image} (log index {image.log_index}, {image.rows} rows)"]
-        if image.image == OWN_LOG:
+        if image.image == LOG_START:
             lines = ["start at the beginning of this server's log"]
         elif image.ancestors:
             lines[0] += f", with the base backups that it depends on: {', '.join(one.image for one in image.ancestors)}"
@@ -109,7 +110,7 @@ def covers(selection: Collection[str], requested: Collection[str]) -> bool:
 
 
 def plan_restore(
-    images: Iterable[ImageManifest],
+    images: Iterable[BaseState],
     segments: Sequence[SliceName],
     stop: StopPoint,
     marks: Iterable[IdleMark] = (),
@@ -141,7 +142,7 @@ def plan_restore(
     return ReplayPlan(base, tuple(chain), stop.time_ms)
 
 
-def _choose_base(images: Sequence[ImageManifest], stop: StopPoint) -> ImageManifest:
+def _choose_base(images: Sequence[BaseState], stop: StopPoint) -> BaseState:
     eligible = [
         image
         for image in images
@@ -181,7 +182,7 @@ def _chain(segments: Iterable[SliceName], position: int, stop: StopPoint) -> tup
     return steps, position
 
 
-def _reaches(chain: Sequence[ReplayStep], base: ImageManifest, time_ms: int) -> bool:
+def _reaches(chain: Sequence[ReplayStep], base: BaseState, time_ms: int) -> bool:
     last_ms = chain[-1].segment.last_ms if chain else base.time_ms
     return last_ms >= time_ms
 
@@ -224,9 +225,7 @@ def _missing_entries_error(segments: Iterable[SliceName], end: int, target_index
     )
 
 
-def oldest_restorable_times(
-    images: Iterable[ImageManifest], segments: Iterable[SliceName]
-) -> dict[tuple[str, ...], int]:
+def oldest_restorable_times(images: Iterable[BaseState], segments: Iterable[SliceName]) -> dict[tuple[str, ...], int]:
     """Maps each selection to the time of its oldest base backup from which the log is complete to its end."""
     known, all_segments = sorted(images, key=lambda image: -image.log_index), list(segments)
     last = max([*(image.log_index for image in known), *(segment.last_index for segment in all_segments)], default=0)
@@ -247,7 +246,7 @@ class RestorableRange:
     last_ms: int
 
 
-def restorable_ranges(images: Iterable[ImageManifest], segments: Iterable[SliceName]) -> list[RestorableRange]:
+def restorable_ranges(images: Iterable[BaseState], segments: Iterable[SliceName]) -> list[RestorableRange]:
     """Returns all targets that `plan_restore` can reach, as disjoint ranges."""
     all_segments = list(segments)
     found: list[RestorableRange] = []

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
+from typing import Self
 
+from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.chains import dependants, link_chains
 from rewinddb.backup.vaults.format.histories import LogHistory, find_histories
 from rewinddb.backup.vaults.format.manifest import (
@@ -42,19 +44,36 @@ _IS_INDEX = re.compile(r"[0-9a-f]{16}\Z")
 _BEGUN = re.compile(rf"{IMAGES}/([^/]+)/{BEGUN}([0-9a-f]{{12}})\Z")
 
 
-def _identity(image: ImageManifest) -> ImageManifest:
-    return image
+@dataclass(frozen=True, slots=True)
+class HistoryListing:
+    """What the planner knows of a vault or of a server's local history.
+
+    Attributes:
+        damaged: (name, reason) of each manifest that is unreadable, lost or an orphan.
+        damage: name -> reason, for those of `images` that lack blocks, failed a check, or depend on such a one.
+        damaged_segments: names of the segments that failed a check.
+    """
+
+    images: tuple[BaseState, ...]
+    segments: tuple[SliceName, ...]
+    marks: tuple[IdleMark, ...] = ()
+    damaged: tuple[tuple[str, str], ...] = ()
+    damage: Mapping[str, str] = field(default_factory=dict)
+    damaged_segments: frozenset[str] = frozenset()
+    clock_steps: tuple[ClockStep, ...] = ()  # in addition to those recorded in base backups (see `clock_jumps`)
+    has_all_clock_steps: bool = False  # whether the known clock steps are complete
+
+    def without(self, images: Collection[str]) -> Self:
+        """Returns the listing without the named base states and those that depend on them."""
+        return replace(self, images=tuple(image for image in self.images if not image.needs(images)))
 
 
 @dataclass(frozen=True, slots=True)
-class VaultContents:
+class VaultContents(HistoryListing):
     """One listing of a vault. `restorable` says what it promises.
 
     Attributes:
         images: the base backups whose chain is complete, linked (see `chains`).
-        damaged: (name, reason) of each manifest that is unreadable, lost or in `orphans`.
-        damage: name -> reason, for those of `images` that lack blocks, failed a check, or depend on such a one.
-        damaged_segments: names of the segments that failed a check.
         orphans: incremental backups that depend on one that is missing or unreadable.
         truncated: segments whose objects are too small to be valid.
         sizes: object name -> size, for all blocks and manifests.
@@ -62,26 +81,12 @@ class VaultContents:
     """
 
     images: tuple[ImageManifest, ...]
-    segments: tuple[SliceName, ...]
-    held: frozenset[str]
-    marks: tuple[IdleMark, ...]
-    damaged: tuple[tuple[str, str], ...]
+    held: frozenset[str] = frozenset()
     truncated: tuple[SliceName, ...] = ()
     sizes: Mapping[str, int] = field(default_factory=dict)
     expired_index: int = 0
     histories: tuple[LogHistory, ...] = ()  # empty unless the log has forked
-    clock_steps: tuple[ClockStep, ...] = ()  # in addition to those recorded in base backups (see `clock_jumps`)
-    has_all_clock_steps: bool = False  # whether the known clock steps are complete
     orphans: tuple[ImageManifest, ...] = ()
-    damage: Mapping[str, str] = field(default_factory=dict)
-    damaged_segments: frozenset[str] = frozenset()
-    describe: Callable[[ImageManifest], ImageManifest] = _identity
-    """Fills in a manifest's catalog and tables, which the listing of a server's checkpoints omits."""
-
-    def without(self, images: Collection[str]) -> VaultContents:
-        """Returns the contents without the named base backups and those that depend on them."""
-        kept = (image for image in self.images if not any(one.image in images for one in image.chain))
-        return replace(self, images=tuple(kept))
 
 
 def list_contents(vault: Vault) -> VaultContents:
@@ -117,7 +122,7 @@ def _read_backups(vault: Vault, sizes: Mapping[str, int]) -> VaultContents:
     manifests = (ListedObject(name, size) for name, size in sizes.items() if name.endswith("/manifest"))
     with prefetching(vault, manifests) as ahead:
         images, orphans, damaged = _read_chains(ahead, sizes)
-    contents = VaultContents(tuple(images), (), frozenset(), (), tuple(damaged), sizes=sizes, orphans=tuple(orphans))
+    contents = VaultContents(tuple(images), (), (), tuple(damaged), sizes=sizes, orphans=tuple(orphans))
     return replace(contents, damage=_known_damage(vault, contents))
 
 
@@ -317,7 +322,7 @@ def read_manifest(vault: Vault, image: str) -> ImageManifest:
     return manifest
 
 
-def is_stored_as(vault: Vault, manifest: ImageManifest, sha256: str) -> bool:
+def is_stored_as(vault: Vault, manifest: BaseState, sha256: str) -> bool:
     """Whether the stored manifest has the hash `sha256` and equals `manifest`."""
     name = manifest_name(manifest.image)
     stored = vault.get_stored(name)

@@ -15,10 +15,12 @@ from dataclasses import dataclass, replace
 from itertools import accumulate, pairwise
 from typing import Final
 
-from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
+from rewinddb.backup.vaults.format.base_state import BaseState
+from rewinddb.backup.vaults.format.manifest import SliceName
 from rewinddb.backup.vaults.format.plan import LogEndsEarly, ReadEntries, ReplayPlan, ReplayStep, StopPoint
 from rewinddb.backup.vaults.format.vault import NotInVault
-from rewinddb.backup.vaults.format.vault_contents import VaultContents
+from rewinddb.backup.vaults.format.vault_contents import HistoryListing
+from rewinddb.backup.vaults.planning.vault_time import known_steps
 from rewinddb.model.clock_steps import ClockStep, SkewedRange, corrected_ms, merge_steps, skewed_ranges
 from rewinddb.model.effect import decode_stored
 from rewinddb.model.errors import RewindError, UnfitArchive
@@ -40,7 +42,7 @@ class _DatedSegment:
     last_ms: int
 
 
-def resolve_time(contents: VaultContents, target_ms: int, read: ReadEntries) -> StopPoint:
+def resolve_time(contents: HistoryListing, target_ms: int, read: ReadEntries) -> StopPoint:
     """Returns the stop for a target time: a log index, or the time itself if the timestamps are in order."""
     newest = max(
         (image for image in contents.images if image.is_whole_server), key=lambda one: one.log_index, default=None
@@ -48,7 +50,7 @@ def resolve_time(contents: VaultContents, target_ms: int, read: ReadEntries) -> 
     chain = _chain(contents.segments)
     if newest is None or not chain:
         return StopPoint(time_ms=target_ms)
-    steps = {*merge_steps(newest.catalog), *contents.clock_steps}
+    steps = set(known_steps(contents.images, contents.clock_steps))
     if contents.has_all_clock_steps:
         corrections = skewed_ranges(sorted(steps))
         dated_segments = [_dated(segment, corrections) for segment in chain]
@@ -83,9 +85,7 @@ def _chain(segments: Iterable[SliceName]) -> list[SliceName]:
     return chain
 
 
-def _steps_logged_since(
-    image: ImageManifest, chain: Sequence[SliceName], read: ReadEntries
-) -> tuple[set[ClockStep], int]:
+def _steps_logged_since(image: BaseState, chain: Sequence[SliceName], read: ReadEntries) -> tuple[set[ClockStep], int]:
     """Returns the clock steps logged since time first went backwards, and the earliest time in the last segment.
 
     The jump may be inside a segment, and the step that reverses it looks like idle time, so all later segments are
@@ -130,12 +130,12 @@ def _segments_to_read(dated_segments: Sequence[_DatedSegment], target_ms: int) -
     return [dated.segment for dated in dated_segments[max(begin - 1, 0) : end + 1]]
 
 
-def _plan(image: ImageManifest, dated_segments: Iterable[SliceName]) -> ReplayPlan:
+def _plan(image: BaseState, dated_segments: Iterable[SliceName]) -> ReplayPlan:
     replays = tuple(ReplayStep(dated, dated.first_index, dated.last_index) for dated in dated_segments)
     return ReplayPlan(image, replays, None)
 
 
-def _check_end(contents: VaultContents, log_index: int, time_ms: int, target_ms: int) -> None:
+def _check_end(contents: HistoryListing, log_index: int, time_ms: int, target_ms: int) -> None:
     """Raises LogEndsEarly if entries before the target time may be missing from the end of the archived log."""
     end = max(dated.last_index for dated in contents.segments)
     idle_until_ms = max((mark.time_ms for mark in contents.marks if mark.index == end), default=0)

@@ -12,10 +12,11 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
+from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.manifest import OWN_LOG, ImageManifest, SliceName
+from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
 from rewinddb.backup.vaults.format.plan import LATEST, LogGap, ReadEntries, ReplayPlan, StopPoint, plan_restore
-from rewinddb.backup.vaults.format.vault_contents import VaultContents
+from rewinddb.backup.vaults.format.vault_contents import HistoryListing
 from rewinddb.backup.vaults.planning.clock_jumps import resolve_time
 from rewinddb.backup.vaults.planning.replication_gaps import ReplicationGaps
 from rewinddb.backup.vaults.planning.restorable import (
@@ -216,7 +217,7 @@ class _AssumedCatalog:
 
 
 class LogWalk:
-    """Iterates over the log entries of a plan while tracking the catalog.
+    """Iterates over the log entries after a base state while tracking the catalog.
 
     With `expand_rows`, packed rows are expanded into one effect per row.
 
@@ -225,16 +226,16 @@ class LogWalk:
         before: callback that receives each catalog effect just before it is applied.
     """
 
-    def __init__(self, plan: ReplayPlan, entries: Iterable[LogEntry], expand_rows: bool = True) -> None:
+    def __init__(self, base: BaseState, entries: Iterable[LogEntry], expand_rows: bool = True) -> None:
         self._decode = decode if expand_rows else decode_stored
         self.catalog = Catalog()
-        for effect in plan.image.catalog:
+        for effect in base.catalog:
             self.catalog.apply(effect)
         self.replication_gaps = ReplicationGaps(self.catalog)
-        self._assumed = _AssumedCatalog(self.catalog) if plan.image.image == OWN_LOG else None
-        self.log_index = plan.image.log_index
-        self.raft_term = plan.image.raft_term
-        self.time_ms = plan.image.time_ms
+        self._assumed = None if base.knows_tables else _AssumedCatalog(self.catalog)
+        self.log_index = base.log_index
+        self.raft_term = base.raft_term
+        self.time_ms = base.time_ms
         self.before: Callable[[int, Effect], None] = lambda log_index, effect: None
         self._entries = entries
 
@@ -335,7 +336,7 @@ def find_drops(walk: LogWalk) -> Iterator[DropEntry]:
 
 
 def plan_recovery(
-    contents: VaultContents, target: RecoveryTarget, read: ReadEntries, requested: Collection[str] = ()
+    contents: HistoryListing, target: RecoveryTarget, read: ReadEntries, requested: Collection[str] = ()
 ) -> ReplayPlan:
     """Plans a restore to a recovery target. Raises NeverDropped, UnfitArchive or the errors of `plan_restore`.
 
@@ -345,11 +346,10 @@ def plan_recovery(
     if target.image is not None:
         image = find_image(contents, target.image)
         contents, requested = replace(contents, images=(image,)), requested or image.selection
-    plan = plan_target(contents, stop, requested)
-    return replace(plan, image=contents.describe(plan.image))
+    return plan_target(contents, stop, requested)
 
 
-def resolve_stop(contents: VaultContents, target: RecoveryTarget, read: ReadEntries) -> StopPoint:
+def resolve_stop(contents: HistoryListing, target: RecoveryTarget, read: ReadEntries) -> StopPoint:
     """Resolves a recovery target to a `StopPoint`, reading the log if necessary."""
     if target.before_drop is not None:
         return StopPoint(index=last_drop(contents, target.before_drop, read, target.drop_index).log_index - 1)
@@ -360,13 +360,14 @@ def resolve_stop(contents: VaultContents, target: RecoveryTarget, read: ReadEntr
     return StopPoint(index=target.index) if target.time_ms is None else resolve_time(contents, target.time_ms, read)
 
 
-def find_image(contents: VaultContents, name: str) -> ImageManifest:
+def find_image(contents: HistoryListing, name: str) -> BaseState:
     """Returns the named base backup, or else its consolidation. Raises UnfitArchive if it is missing or damaged."""
     for image in contents.images:
         if image.image == name:
             return image
     for image in contents.images:
-        if image.parent == name and f"-{image.log_index}-" in name:  # a synthetic backup is at a later index
+        is_child = isinstance(image, ImageManifest) and image.parent == name
+        if is_child and f"-{image.log_index}-" in name:  # a synthetic backup is at a later index
             return image
     for damaged, reason in contents.damaged:
         if f"/{name}/" in damaged:
@@ -374,7 +375,7 @@ def find_image(contents: VaultContents, name: str) -> ImageManifest:
     raise UnfitArchive(f"There is no base backup {name!r}.", "`rewinddb backups` lists them.")
 
 
-def last_drop(contents: VaultContents, name: TableName, read: ReadEntries, at: int | None = None) -> DroppedTable:
+def last_drop(contents: HistoryListing, name: TableName, read: ReadEntries, at: int | None = None) -> DroppedTable:
     """Finds the most recent drop of a table or database, or its drop in the entry `at`.
 
     For a database that was emptied table by table, returns the first drop of the series. The search runs backwards from
@@ -389,8 +390,8 @@ def last_drop(contents: VaultContents, name: TableName, read: ReadEntries, at: i
     found: DroppedTable | None = None
     images = [image for image in contents.images if image.is_whole_server and (at is None or image.log_index < at)]
     for image in sorted(images, key=lambda image: -image.log_index):
-        plan = plan_contiguous_replay(contents.describe(image), contents.segments, until)
-        walk = LogWalk(plan, read(plan), expand_rows=False)
+        plan = plan_contiguous_replay(image, contents.segments, until)
+        walk = LogWalk(image, read(plan), expand_rows=False)
         present = {table.uuid for table in walk.catalog.tables.values()}
         drops = list(find_drops(walk))
         end = plan.last_index
@@ -465,7 +466,7 @@ def _uuids_of(catalog: Catalog, name: TableName) -> set[str]:
     return {table.uuid for table in tables if name.table in (None, table.name)}
 
 
-def plan_contiguous_replay(image: ImageManifest, segments: Iterable[SliceName], until: int | None = None) -> ReplayPlan:
+def plan_contiguous_replay(image: BaseState, segments: Iterable[SliceName], until: int | None = None) -> ReplayPlan:
     """Plans a replay from a base backup up to the first gap in the log, or to entry `until` if that is earlier."""
     all_segments = list(segments)
     end = image.log_index

@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.erasure_list import ERASURES, read_erasures
 from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
 from rewinddb.backup.vaults.format.plan import (
@@ -25,6 +26,7 @@ from rewinddb.backup.vaults.format.plan import (
 )
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import (
+    HistoryListing,
     VaultContents,
     list_chain,
     list_contents,
@@ -38,7 +40,7 @@ class NotRestorable(UnfitArchive):
     """A base backup that was just written lacks objects, or a backup that it depends on."""
 
 
-def plan_target(contents: VaultContents, stop: StopPoint, requested: Collection[str] = ()) -> ReplayPlan:
+def plan_target(contents: HistoryListing, stop: StopPoint, requested: Collection[str] = ()) -> ReplayPlan:
     """Plans a restore from an intact base backup if one reaches as far. Raises the errors of `plan_restore`.
 
     Otherwise the damaged one is tried. Its blocks are checked as they are read, and the restore may not need them all.
@@ -50,7 +52,7 @@ def plan_target(contents: VaultContents, stop: StopPoint, requested: Collection[
     return plan
 
 
-def older_base(contents: VaultContents, plan: ReplayPlan, without: Collection[str]) -> ImageManifest | None:
+def older_base(contents: HistoryListing, plan: ReplayPlan, without: Collection[str]) -> BaseState | None:
     """Returns the newest base backup that has a plan's tables and reaches its end without the named backups."""
     segments, end = _intact_segments(contents, contents.segments), StopPoint(index=plan.last_index)
     for image in reversed(contents.without(without).images):
@@ -60,7 +62,7 @@ def older_base(contents: VaultContents, plan: ReplayPlan, without: Collection[st
     return None
 
 
-def skipped_images(contents: VaultContents, plan: ReplayPlan) -> dict[str, str]:
+def skipped_images(contents: HistoryListing, plan: ReplayPlan) -> dict[str, str]:
     """Returns the damaged base backups from which a plan would otherwise have started, with reasons."""
     return {
         image.image: contents.damage[image.image]
@@ -71,7 +73,7 @@ def skipped_images(contents: VaultContents, plan: ReplayPlan) -> dict[str, str]:
     }
 
 
-def _intact_segments(contents: VaultContents, segments: Iterable[SliceName]) -> list[SliceName]:
+def _intact_segments(contents: HistoryListing, segments: Iterable[SliceName]) -> list[SliceName]:
     return [segment for segment in segments if segment.name not in contents.damaged_segments]
 
 

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from itertools import accumulate
 
+from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
 from rewinddb.backup.vaults.format.plan import IdleMark
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault
@@ -40,20 +42,24 @@ def listing_end_ms(
 
 
 def with_corrected_times(images: Sequence[ImageManifest], steps: Iterable[ClockStep] = ()) -> list[ImageManifest]:
-    """Returns the base backups with the timestamps that retention uses: corrected, and in log order.
+    """Returns the base backups in log order, with the `corrected_times`, which retention uses."""
+    images = sorted(images, key=lambda image: image.log_index)
+    return [replace(one, time_ms=time_ms) for one, time_ms in zip(images, corrected_times(images, steps), strict=True)]
 
-    Otherwise a backup taken while the clock was behind would expire at once. `steps` are clock steps in addition to
-    those that the newest backup records.
+
+def corrected_times(states: Sequence[BaseState], steps: Iterable[ClockStep]) -> list[int]:
+    """Returns the times of base states that are in log order, corrected by the `known_steps` and never decreasing.
+
+    Otherwise a backup taken while the clock was behind would expire at once.
     """
+    corrections = skewed_ranges(known_steps(states, steps))
+    times = [corrected_ms(corrections, state.log_index, state.time_ms) for state in states]
+    floors = accumulate((time_ms if time_ms <= times[-1] else 0 for time_ms in times), max)  # or the clock was ahead
+    return list(map(max, times, floors))
+
+
+def known_steps(states: Iterable[BaseState], steps: Iterable[ClockStep]) -> list[ClockStep]:
+    """Returns `steps` and the clock steps that the newest base backup records."""
+    images = (state for state in states if isinstance(state, ImageManifest))
     newest = max(images, key=lambda image: (image.is_whole_server, image.log_index), default=None)
-    corrections = [] if newest is None else skewed_ranges(merge_steps(newest.catalog, steps))
-    corrected = [
-        replace(image, time_ms=corrected_ms(corrections, image.log_index, image.time_ms))
-        for image in sorted(images, key=lambda image: image.log_index)
-    ]
-    earliest_ms, found = 0, []
-    for image in corrected:
-        if image.time_ms <= corrected[-1].time_ms:  # otherwise the clock was ahead
-            earliest_ms = max(earliest_ms, image.time_ms)
-        found.append(replace(image, time_ms=max(image.time_ms, earliest_ms)))
-    return found
+    return merge_steps(() if newest is None else newest.catalog, steps)

@@ -14,7 +14,7 @@ from rewinddb.backup.recovery.reading.checkpoints import (
     rename_for_deletion,
 )
 from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalLogInfo, LocalSegment, local_history
-from rewinddb.backup.vaults.format.manifest import OWN_LOG
+from rewinddb.backup.vaults.format.base_state import LOG_START
 from rewinddb.backup.vaults.format.plan import IdleMark, StopPoint
 from rewinddb.model.effect import Kind
 from tests.backup.history_requests import log_info
@@ -97,7 +97,7 @@ def test_checkpoints_are_images_and_split_the_log(past: ScriptedHistory) -> None
         contents = local_history(replace(past.place(first), checkpoints=kept)).contents
         images = [(one.name, one.log_index, one.time_ms) for one in kept]
         assert [(one.image, one.log_index, one.time_ms) for one in contents.images] == (
-            images if beginning is None else [(OWN_LOG, *beginning), *images]
+            images if beginning is None else [(LOG_START, *beginning), *images]
         )
         assert all(one.raft_term == past.log[one.log_index - 1][1] for one in contents.images if one.log_index)
         assert {one.cluster_id for one in contents.images} == {CLUSTER}
@@ -106,7 +106,7 @@ def test_checkpoints_are_images_and_split_the_log(past: ScriptedHistory) -> None
     behind = replace(past.place(7), checkpoints=(six,), now_ms=5000)
     assert local_history(behind).contents.segments == (LocalSegment(7, 8, 6000, 6000),), "the clock was set back"
     damaged = local_history(replace(past.place(4), checkpoints=(three, six)), without=[three.name])
-    assert [one.image for one in damaged.contents.images] == [OWN_LOG, six.name]
+    assert [one.image for one in damaged.contents.images] == [LOG_START, six.name]
 
 
 def test_only_truncated_log_assumes_current_databases(past: ScriptedHistory) -> None:

@@ -360,7 +360,7 @@ def forked():
     written.add(1, 2, (5, 9))
     images = (image_at(4), image_at(5, raft_term=2), image_at(9, raft_term=2))
     marks = tuple(IdleMark(index, 20_000) for index in (4, 5, 6, 9))
-    return VaultContents(images, tuple(written.parts), frozenset(), marks, (), histories=written.histories(*images))
+    return VaultContents(images, tuple(written.parts), marks, (), histories=written.histories(*images))
 
 
 def test_contents_are_restricted_to_one_history_or_the_common_prefix(forked):

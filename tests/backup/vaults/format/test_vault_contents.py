@@ -106,7 +106,13 @@ def test_listing_is_sorted():
     sizes = {name: len(stored) for name, stored in objects(vault).items() if name.startswith("images/")}
     contents = list_contents(vault)
     assert contents == VaultContents(
-        tuple(images), (*segments, least), frozenset({"z"}), marks, (), (short,), sizes, 26
+        tuple(images),
+        (*segments, least),
+        marks,
+        held=frozenset({"z"}),
+        truncated=(short,),
+        sizes=sizes,
+        expired_index=26,
     )
     assert unfinished_images(contents) == ["begun", "flat"]
     assert contents.without(["a", "i"]) == replace(contents, images=(images[0], images[2]))

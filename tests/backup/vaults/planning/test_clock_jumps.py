@@ -8,7 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.backup.vaults.format.manifest import OWN_LOG, ImageManifest, SliceName
+from rewinddb.backup.vaults.format.base_state import LOG_START
+from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
 from rewinddb.backup.vaults.format.plan import IdleMark, LogEndsEarly, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.vault import NotInVault
 from rewinddb.backup.vaults.format.vault_contents import VaultContents
@@ -42,7 +43,7 @@ class Log:
             segments.append(SliceName(first, first + len(part) - 1, part[0], max(part)))
         catalog = tuple(step_effect(step) for step in steps)
         image = ImageManifest("first", "c", 0, 1, 1, 1, 1, "", (), catalog, ())
-        self.contents = VaultContents((image,), tuple(segments), frozenset(), (), ())
+        self.contents = VaultContents((image,), tuple(segments), (), ())
 
     def read(self, plan):
         for replay in plan.replays:
@@ -119,7 +120,7 @@ def test_logged_clock_step_corrects_a_week():
 
 def test_local_log_has_no_segment_times():
     log = Log(each_second(60, [(20, 26, DAY)]))
-    image = replace(log.contents.images[0], image=OWN_LOG)
+    image = replace(log.contents.images[0], image=LOG_START)
     whole, mark = SliceName(1, 60, 0, 0), IdleMark(60, BEGAN + 90 * SECOND)
     log.contents = replace(log.contents, images=(image,), segments=(whole,), marks=(mark,))
     assert [log.last_at(at * SECOND + 1) for at in (10, 40, 80)] == [10, 40, 60]

@@ -10,7 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.backup.vaults.format.manifest import OWN_LOG, ImageManifest, SliceName
+from rewinddb.backup.vaults.format.base_state import LOG_START
+from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
 from rewinddb.backup.vaults.format.plan import IdleMark, LogGap, NoBaseImage, ReplayPlan, StopPoint
 from rewinddb.backup.vaults.format.vault_contents import VaultContents
 from rewinddb.backup.vaults.planning.recovery_target import (
@@ -137,7 +138,7 @@ def image(name: str, log_index: int, *catalog: Effect) -> ImageManifest:
 
 def shelf_of(images: list[ImageManifest], log: dict[int, list[Effect]]) -> tuple[VaultContents, list[str]]:
     segments = tuple(SliceName(index, index, index * 1000, index * 1000) for index in sorted(log))
-    return VaultContents(tuple(images), segments, frozenset(), (), (("images/torn/manifest", "torn"),)), []
+    return VaultContents(tuple(images), segments, (), (("images/torn/manifest", "torn"),)), []
 
 
 def reader(log: dict[int, list[Effect]]):
@@ -250,7 +251,7 @@ def test_walk_records_replication_gaps() -> None:
         for at, state in enumerate(states, 11)
     ]
     image = ImageManifest("i", "c", 10, 1, 10_000, 0, 0, "t", (), (), ())
-    walk = LogWalk(ReplayPlan(image, (), None), entries)
+    walk = LogWalk(image, entries)
     assert [step.log_index for step in walk] == [11, 12]
     [gap] = walk.replication_gaps.between(7, 0, 1 << 60)
     assert (gap.since_ms, gap.until_ms) == (4000, 6000)
@@ -285,7 +286,7 @@ def walk_along(start: ImageManifest, *log: list[Effect], **how: bool) -> LogWalk
     entries = [
         (at, at + 5, 1000 * at * bool(made), encode(made, at * 1000) if made else b"") for at, made in enumerate(log, 2)
     ]
-    return LogWalk(ReplayPlan(start, (), None), entries, **how)
+    return LogWalk(start, entries, **how)
 
 
 def test_walk_tracks_its_position_and_catalog_changes() -> None:
@@ -348,7 +349,7 @@ def table_in(uuid: str, table_id: int = 1) -> Effect:
 )
 def test_local_log_assumes_the_current_databases(log: list[Effect], databases: dict[str, object]) -> None:
     """The current database is `shop`. One whose earlier name is not in the log goes by its UUID."""
-    walk = walk_along(image(OWN_LOG, 1, database("shop", "today")), log)
+    walk = walk_along(image(LOG_START, 1, database("shop", "today")), log)
     list(walk)
     assert {
         name: (one.uuid, [found.table_id for found in one.tables.values()])
@@ -412,11 +413,10 @@ def test_contiguous_replay_ends_at_the_first_gap() -> None:
 def test_named_image_is_used_with_its_own_selection() -> None:
     whole, part = image("whole", 2), replace(image("part", 2), selection=("shop",))
     contents, _ = shelf_of([whole, part], {3: []})
-    contents = replace(contents, describe=lambda one: replace(one, next_id=7), marks=(IdleMark(3, 9000),))
+    contents = replace(contents, marks=(IdleMark(3, 9000),))
 
     def planned(moment: str, *requested: str) -> tuple[str, int]:
         plan = plan_recovery(contents, parse_recovery_target(moment, 9000), reader({3: []}), requested)
-        assert plan.image.next_id == 7
         return plan.image.image, plan.last_index
 
     assert planned("image:part") == planned("image:part", "shop.a") == ("part", 2)
