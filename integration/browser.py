@@ -34,6 +34,7 @@ KEYS = {
 }
 CONTROL = "\ue009"
 SHIFT = "\ue008"
+ALT = "\ue00a"
 
 
 class Browser:

@@ -135,7 +135,7 @@ JAVASCRIPT = Language(
         "t.filter(row => row('n') !== null).delete();",
         "if (t.isEmpty()) t.delete();",
         "Array.of(1).forEach(_ => WRITE);",
-        "const VAR = WRITE;",
+        "const VAR = WRITE; t.delete();",
     ],
 )
 

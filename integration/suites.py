@@ -54,7 +54,7 @@ REQUIREMENTS = (
     (
         "npm and its registry",
         _has_npm,
-        ("test_console_scripts.py*node", "test_cutover_apps.py*", "test_drivers_js.py*", "test_install.py*azure]"),
+        ("test_console*node", "test_cutover_apps.py*", "test_drivers_js.py*", "test_install.py*azure]"),
     ),
     ("a C compiler, to give servers their own clocks", _has("cc"), ("test_*clocks.py*",)),
     (
@@ -68,9 +68,13 @@ REQUIREMENTS = (
     ("chromedriver", _has("chromedriver"), ("test_console*", "test_site.py*")),
     ("the site: run `make site`", (ROOT / "build/site").exists, ("test_site.py*",)),
     (
-        "axe-core: run `make console`",
+        "the console's packages: run `make console`",
         (ROOT / "console/node_modules/axe-core").exists,
-        ("test_console_accessibility.py*", "test_console_undo.py::test_conflict_is_overwritten*"),
+        (
+            "test_console_accessibility.py*",
+            "test_console_terms.py*",
+            "test_console_undo.py::test_conflict_is_overwritten*",
+        ),
     ),
     ("the packages: run `make dist`", (ROOT / "dist").exists, ("test_dist.py*",)),
     ("nginx and caddy", _has("nginx", "caddy"), ("test_reverse_proxy.py*",)),

@@ -54,13 +54,16 @@ def test_random_scripts_match_node(server, conn, table, page, programs):  # noqa
 
 
 STOPPED = {
-    "t.delete(); let t": "Syntax error",
+    "t.delete(); t.get(": "Syntax error",
     "console.log(await t.delete()); switch (1) {}": "does not support",
     "console.log(await t.delete()); misspelled": "not defined",
     "await t.delete().run(conn); t.filter(row => typeof row('n') !== 'number')": "`typeof` cannot",
     "t.filter(row => [1].some(n => row('n').eq(n))).delete()": "`some` cannot",
     "t.filter(row => ![row('n')].includes(1)).delete()": "`includes` cannot",
     "t.filter(row => !Number.isInteger(row('n'))).delete()": "`isInteger` cannot",
+    "t.filter(t.filter({n: r.row('id')}).isEmpty().not()).delete()": "Cannot use r.row in nested queries",
+    "t.filter(row => row('tags').length).delete()": ".count() for the length",
+    "t.delete().run(conn, options)": "`options` is not defined",
     "t.filter(({n}) => n).delete()": "cannot see the fields",
     "t.replace(row => ({...row, id: row('id')}))": "cannot see the fields",
     "t.update(row => { row.n = 1; return row })": "Only plain objects",
@@ -72,7 +75,7 @@ STOPPED = {
     "if (t.isEmpty().run(conn)) t.delete()": "Put `await`",
     "async function wipe() { await t.delete() }; wipe()": "Put `await`",
     "t.count().run(conn, () => t.delete().run(conn))": "In place of a callback",
-    "const queue = [t.delete()]; queue.pop()": "would not run",
+    "const copy = t.insert({id: 50})": "would not run",
     "const conn = await r.connect({port: 1})": "connected to this server",
     "while (true) {}": "without a query",
     f"const result = await {DUPLICATE}; console.log(result.inserted)": "After query 1: 1 write failed",
@@ -88,6 +91,30 @@ def test_mistakes_stop_the_script_before_its_next_write(conn, table, page):
         assert message in error_of(browser, f"{text};\nt.delete()"), text
         assert table.order_by("id").run(conn) == ROWS, text
     capture(browser, "failed-write")
+
+
+PASTED = {
+    "t.get(3)('n').run(conn, callback)": 3,
+    "t.get(3)('n').run(connection, {readMode: 'outdated'}, (error, n) => response.json(n))": 3,
+    "t.map(r.row('nick').default(r.row('n'))).max()": 9,
+    "t.filter(r.row('n').eq(3)).union(t.filter(r.row('n').eq(6))).sum('n')": 9,
+    "t.map(package => package('n')).reduce(() => 7)": 7,
+    "const n = t.count(); const n = t.max('n')('n'); [n].pop()": 9,
+    "r.binary(Buffer.from('6869', 'hex')).coerceTo('string').match(new RegExp('H', 'i'))('str')": "h",
+    "r.expr(isNaN('x') ? encodeURIComponent('a b') + Buffer.from('hi').toString('base64') : '')": "a%20baGk=",
+    "const wipe = t.delete(); t.count()": 4,
+    "const steps = {up: t.count(), down: t.delete()}; steps.up": 4,
+}
+
+
+def test_pasted_queries_run_and_skipped_writes_are_reported(conn, table, page):
+    browser = page("explore")
+    for text, expected in PASTED.items():
+        assert error_of(browser, text) == "", text
+        browser.click("text=JSON")
+        assert json.loads(browser.until(".results pre")) == expected, text
+    assert browser.text(".output").strip() == "Warning: 1 write did not run (line 2)."
+    assert table.order_by("id").run(conn) == ROWS
 
 
 def test_atomic_covers_the_whole_script(conn, table, page):

@@ -55,6 +55,9 @@ export const ago = (ms: number): string => {
   return passed < 5 ? 'just now' : `${seconds(passed)} ago`;
 };
 
+export const base64Of = (data: Uint8Array): string =>
+  btoa(Array.from(data, byte => String.fromCharCode(byte)).join(''));
+
 interface Pseudo {
   $reql_type$?: string;
   epoch_time?: number;

@@ -1,12 +1,9 @@
 // Edits a document as text, with buttons that insert a date or a file.
 import { useLayoutEffect, useRef } from 'preact/hooks';
-import { bytes, isoOf, localOffset } from '../format';
+import { base64Of, bytes, isoOf, localOffset } from '../format';
 import { notify, notifyError } from './controls';
 
 const MAX_FILE_BYTES = 4_000_000;
-
-const base64Of = async (file: File): Promise<string> =>
-  btoa(Array.from(new Uint8Array(await file.arrayBuffer()), byte => String.fromCharCode(byte)).join(''));
 
 export function DocumentEditor({ text, onChange }: { text: string; onChange: (text: string) => void }) {
   const field = useRef<HTMLTextAreaElement>(null);
@@ -26,7 +23,7 @@ export function DocumentEditor({ text, onChange }: { text: string; onChange: (te
     const file = input.files?.[0];
     input.value = '';
     if (file && file.size > MAX_FILE_BYTES) notify(`The editor accepts files of up to ${bytes(MAX_FILE_BYTES)}.`);
-    else if (file) base64Of(file).then(data => insert(`Binary("${data}")`), notifyError);
+    else if (file) file.arrayBuffer().then(data => insert(`Binary("${base64Of(new Uint8Array(data))}")`), notifyError);
   };
   return (
     <>

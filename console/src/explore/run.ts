@@ -4,13 +4,12 @@
 import { useRef, useState } from 'preact/hooks';
 import { seconds } from '../format';
 import { Connection } from '../reql/connection';
-import { type Raw, r } from '../reql/terms';
-import { viewedTime } from '../state/route';
-import { viewOptions, trackError } from '../state/session';
+import { r } from '../reql/terms';
+import { trackError } from '../state/session';
 import type { Editor } from './editor';
 import { ifSlow } from './index_advice';
 import { language, tableOf } from './language';
-import { isSecret } from './storage';
+import { type Draft, isSecret } from './storage';
 import type { Result } from './results';
 import { Execution } from './script/execute';
 import { SourceError } from './script/source';
@@ -31,12 +30,13 @@ export interface Running {
 }
 
 /** A finished query with its first batch of rows. */
-export interface HistoryEntry {
-  text: string;
+export interface HistoryEntry extends Draft {
   result: Result;
   from: [string, string] | undefined;
   ranAt: number;
 }
+
+type Runnable = Draft & { database: string };
 
 export interface Runner {
   result: Result | undefined;
@@ -56,7 +56,7 @@ export interface Runner {
   from: [string, string] | undefined;
   isBusy: boolean;
   isPaused: boolean;
-  run: (editor: Editor, database: string, runOptions: Record<string, Raw>) => Promise<void>;
+  run: (editor: Editor, draft: Runnable, isProfiled: boolean) => Promise<void>;
   stop: () => void;
   more: () => void;
   /** Reads and returns the complete result. onProgress: receives the number of rows so far. */
@@ -82,8 +82,8 @@ function latestOf(changes: unknown[]): Partial<Result> {
   return last ? { rows: [last.new_val], isValue: true } : {};
 }
 
-/** onDone: receives the text of each query that succeeds. */
-export function useRunner(onDone: (text: string) => void): Runner {
+/** onDone: receives each query that succeeds. */
+export function useRunner(onDone: (draft: Draft) => void): Runner {
   const [result, setResult] = useState<Result>();
   const [error, setError] = useState<Error>();
   const [from, setFrom] = useState<[string, string]>();
@@ -154,8 +154,8 @@ export function useRunner(onDone: (text: string) => void): Runner {
     }
   };
 
-  const run = async (editor: Editor, database: string, runOptions: Record<string, Raw>): Promise<void> => {
-    const text = editor.text();
+  const run = async (editor: Editor, draft: Runnable, isProfiled: boolean): Promise<void> => {
+    const { text, database, isAtomic, at } = draft;
     if (!text.trim()) return;
     stop();
     const generation = now.generation;
@@ -172,7 +172,14 @@ export function useRunner(onDone: (text: string) => void): Runner {
     now.script = new AbortController();
     const execution = new Execution({
       connection,
-      options: { db, max_batch_rows: FIRST_ROWS, first_batch_scaledown_factor: 1, ...viewOptions(), ...runOptions },
+      options: {
+        db,
+        max_batch_rows: FIRST_ROWS,
+        first_batch_scaledown_factor: 1,
+        ...(at !== null && { at }),
+        ...(isAtomic && { atomic: true }),
+        ...(isProfiled && { profile: true }),
+      },
       signal: now.script.signal,
       onRequest: (token, label) => updateRunning({ token, began, label }),
       log: (...values) => setOutput((lines = `${lines}${values.map(printed).join(' ')}\n`.slice(-OUTPUT_CHARACTERS))),
@@ -192,9 +199,9 @@ export function useRunner(onDone: (text: string) => void): Runner {
         isFeed: response.isFeed,
         isOpen: response.isPartial,
         isTruncated: false,
-        at: viewedTime.value,
+        at,
         tookMs,
-        profile: runOptions.profile ? response.profile : undefined, // otherwise it has only the total time
+        profile: isProfiled ? response.profile : undefined, // otherwise it has only the total time
         slowQuery: ifSlow(raw, db, response.profile),
         total: response.items.length,
         isLive: isLiveQuery(raw),
@@ -204,7 +211,10 @@ export function useRunner(onDone: (text: string) => void): Runner {
       setResult(found);
       if (!isSecret(text))
         setEarlier(old =>
-          [{ text: text.trim(), result: found, from: source, ranAt: Date.now() }, ...old].slice(0, MAX_HISTORY),
+          [{ ...draft, text: text.trim(), result: found, from: source, ranAt: Date.now() }, ...old].slice(
+            0,
+            MAX_HISTORY,
+          ),
         );
     };
     try {
@@ -214,7 +224,7 @@ export function useRunner(onDone: (text: string) => void): Runner {
         if (!now.running) throw new Error('Nothing was run: the script reached no query in this text.');
         setStopped('The script has ended without a result.');
       }
-      onDone(text.trim());
+      onDone({ ...draft, text: text.trim() });
       if (execution.last?.response.isFeed) await readFeed(generation, execution.last.response.token);
     } catch (failure) {
       if (now.generation !== generation) return;

@@ -1,9 +1,12 @@
-// The editor's tabs, and the query history behind Alt+Up and Alt+Down.
+// The editor's tabs with their run settings, and the query history behind Alt+Up and Alt+Down.
+//
+// The viewed time belongs to the whole console. Selecting a tab sets it, and changing it here changes the tab.
 import { type RefObject } from 'preact';
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { Icon } from '../components/icons';
+import { viewAt, viewedTime } from '../state/route';
 import type { Editor } from './editor';
-import { type Tab, isSecret, store, loadStored } from './storage';
+import { type Draft, type Tab, isSecret, loadStored, storageKey, store } from './storage';
 
 const STORE_DELAY_MS = 400,
   MAX_HISTORY = 100;
@@ -14,57 +17,95 @@ export interface Tabs {
   choose: (tab: Tab) => void;
   add: () => void;
   close: (tab: Tab) => void;
-  changed: (text: string) => void;
-  remember: (text: string) => void;
+  /** Changes the chosen tab, and returns it. */
+  change: (changes: Partial<Draft>) => Tab;
+  /** Puts an earlier query with its settings into the chosen tab. */
+  recall: (draft: Draft) => void;
+  remember: (draft: Draft) => void;
   navigate: (by: number) => void;
 }
 
+const draftOf = ({ text, database, isAtomic, at }: Draft): Draft => ({ text, database, isAtomic, at });
+
 export function useTabs(editor: RefObject<Editor | undefined>): Tabs {
-  const [stored] = useState(loadStored);
-  const [tabs, setTabs] = useState<Tab[]>(stored.tabs);
-  const [chosenId, setChosen] = useState(stored.chosen);
-  const past = useRef(stored.past);
-  const step = useRef<{ at: number; draft: string }>({ at: stored.past.length, draft: '' });
-  const now = useRef({ tabs, chosen: chosenId });
-  now.current = { tabs, chosen: chosenId };
-  useEffect(() => {
-    const timer = setTimeout(() => store({ tabs, chosen: chosenId, past: past.current }), STORE_DELAY_MS);
-    return () => clearTimeout(timer);
-  }, [tabs, chosenId]);
-  const choose = (tab: Tab): void => {
-    now.current.chosen = tab.id; // `setText` calls `changed` synchronously
-    setChosen(tab.id);
-    editor.current?.setText(tab.text);
+  const [key] = useState(storageKey); // the session may have ended when the page is left
+  const [state] = useState(() => loadStored(key)); // mutable, because the editor's callbacks run between renders
+  const [, setVersion] = useState(0);
+  const timer = useRef<ReturnType<typeof setTimeout>>(undefined);
+  const step = useRef<{ at: number; draft?: Draft }>({ at: state.past.length });
+  const current = (): Tab => state.tabs.find(tab => tab.id === state.chosen) ?? state.tabs[0]!;
+  const flush = (): void => {
+    if (timer.current === undefined) return;
+    clearTimeout(timer.current);
+    timer.current = undefined;
+    store(key, state);
+  };
+  const touch = (): void => {
+    timer.current ??= setTimeout(flush, STORE_DELAY_MS);
+    setVersion(old => old + 1);
+  };
+  const change = (changes: Partial<Draft>): Tab => {
+    touch();
+    return Object.assign(current(), changes);
+  };
+  const show = (): void => {
+    const { text, at } = current();
+    viewAt(at);
+    editor.current?.setText(text);
     editor.current?.mark([]);
     editor.current?.focus();
   };
+  // A time in the link takes precedence, but the tab keeps its own until it runs.
+  const isMounted = useRef(false);
+  useLayoutEffect(() => {
+    if (isMounted.current) change({ at: viewedTime.value });
+    else if (viewedTime.value === null && current().text) viewAt(current().at, true);
+    isMounted.current = true;
+  }, [viewedTime.value]);
+  useLayoutEffect(() => {
+    addEventListener('pagehide', flush);
+    return () => {
+      removeEventListener('pagehide', flush);
+      flush();
+    };
+  }, []);
+
+  const choose = (tab: Tab): void => {
+    state.chosen = tab.id;
+    touch();
+    show();
+  };
   const add = (): void => {
-    const tab = { id: Math.max(...tabs.map(one => one.id)) + 1, text: '' };
-    setTabs([...tabs, tab]);
-    choose(tab);
+    const { database, isAtomic } = current();
+    const id = Math.max(...state.tabs.map(one => one.id)) + 1;
+    state.tabs.push({ id, text: '', database: database ?? undefined, isAtomic, at: viewedTime.value });
+    choose(state.tabs.at(-1)!);
   };
   const close = (tab: Tab): void => {
-    const rest = tabs.filter(one => one !== tab);
-    const left = rest.length ? rest : [{ id: tab.id + 1, text: '' }];
-    setTabs(left);
-    if (tab.id === chosenId) choose(left.at(-1)!);
+    const wasChosen = tab === current();
+    state.tabs = state.tabs.filter(one => one !== tab);
+    if (wasChosen) choose(state.tabs.at(-1)!);
+    else touch();
   };
-  const changed = (text: string): void =>
-    setTabs(old => old.map(tab => (tab.id === now.current.chosen ? { ...tab, text } : tab)));
-  const remember = (text: string): void => {
-    if (!isSecret(text)) past.current = [...past.current.filter(one => one !== text), text].slice(-MAX_HISTORY);
-    step.current = { at: past.current.length, draft: '' };
-    store({ ...now.current, past: past.current });
+  const recall = (draft: Draft): void => {
+    change(draftOf(draft));
+    show();
+  };
+  const remember = (draft: Draft): void => {
+    const others = state.past.filter(one => one.text !== draft.text || one.database !== draft.database);
+    if (!isSecret(draft.text)) state.past = [...others, draftOf(draft)].slice(-MAX_HISTORY);
+    step.current = { at: state.past.length };
+    touch();
+    flush();
   };
   const navigate = (by: number): void => {
     const { at, draft } = step.current,
-      next = Math.min(Math.max(at + by, 0), past.current.length);
+      next = Math.min(Math.max(at + by, 0), state.past.length);
     if (next === at || !editor.current) return;
-    step.current = { at: next, draft: at === past.current.length ? editor.current.text() : draft };
-    editor.current.setText(past.current[next] ?? step.current.draft);
+    step.current = { at: next, draft: at === state.past.length ? draftOf(current()) : draft };
+    recall(state.past[next] ?? step.current.draft!);
   };
-  const chosen = tabs.find(tab => tab.id === chosenId) ?? tabs[0]!;
-  return { tabs, chosen, choose, add, close, changed, remember, navigate };
+  return { tabs: state.tabs, chosen: current(), choose, add, close, change, recall, remember, navigate };
 }
 
 const TITLE = 28;

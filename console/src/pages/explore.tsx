@@ -8,6 +8,7 @@ import { openBranch } from '../state/branch';
 import { language } from '../explore/language';
 import { Results, type View } from '../explore/results';
 import { type Running, useRunner } from '../explore/run';
+import type { Tab } from '../explore/storage';
 import { TabRow, useTabs } from '../explore/tabs';
 import { ErrorMessage, notifyError } from '../components/controls';
 import { Drawer } from '../components/drawer';
@@ -53,6 +54,14 @@ function Elapsed({ began, label }: Running) {
   );
 }
 
+/** The database in which a tab runs. Null if the user has to select it. */
+function databaseOf({ database }: Tab, loaded: DatabaseName[] | undefined): string | null {
+  if (database === null && (!loaded || loaded.length > 1)) return null;
+  const databases = loaded ?? [];
+  const filled = databases.filter(one => one.tables.length);
+  return database ?? (filled.find(one => one.name === 'test') ?? filled[0] ?? databases[0])?.name ?? 'test';
+}
+
 export default function Explore() {
   const container = useRef<HTMLDivElement>(null);
   const editor = useRef<Editor | undefined>(undefined);
@@ -60,23 +69,28 @@ export default function Explore() {
   const runner = useRunner(tabs.remember);
   const { result, error, isBusy, isPaused, from, running, stopped } = runner;
   const [ranIn, setRanIn] = useState<number>();
-  const [database, setDatabase] = useState('test');
-  const [isAtomic, setAtomic] = useState(false);
   const [view, setView] = useState<View>('table');
   const [showsHistory, setShowsHistory] = useState(false);
   const known = useQuery(signal => loadCatalog(viewedTime.value === null, signal), [viewedTime.value]);
   const databases = known.value ?? [];
+  const { chosen } = tabs;
+  const database = databaseOf(chosen, known.value);
   useEffect(() => {
-    if (databases.length && !databases.some(one => one.name === database && one.tables.length))
-      setDatabase((databases.find(one => one.tables.length) ?? databases[0]!).name);
-  }, [known.value]);
+    if (chosen.text && known.value && chosen.database !== database) tabs.change({ database });
+  });
+  const isGone =
+    typeof chosen.database === 'string' &&
+    known.value?.length &&
+    !known.isLoading &&
+    chosen.database !== 'rethinkdb' &&
+    !databases.some(one => one.name === database);
+  const selector = useRef<HTMLSelectElement>(null);
   const run = (): void => {
+    if (database === null) return selector.current?.focus();
     if (!editor.current) return;
-    setRanIn(latest.current.tabs.chosen.id);
-    void runner.run(editor.current, database, {
-      ...(view === 'profile' && { profile: true }),
-      ...(isAtomic && { atomic: true }),
-    });
+    const tab = tabs.change({ database, at: viewedTime.value });
+    setRanIn(tab.id);
+    void runner.run(editor.current, { ...tab, database }, view === 'profile').then(() => isGone && known.reload());
   };
 
   // The editor outlives a render, so its callbacks read the latest values from this ref.
@@ -87,7 +101,7 @@ export default function Explore() {
   useEffect(() => {
     let isActive = true;
     const completions: CompletionSource = {
-      database: () => latest.current.database,
+      database: () => latest.current.database ?? '',
       databases: () => latest.current.databases.map(one => one.name),
       tables: db => tablesOf(db).map(one => one.name),
       indexes: (db, table) => tablesOf(db).find(one => one.name === table)?.indexes ?? [],
@@ -104,7 +118,7 @@ export default function Explore() {
         },
         earlier: () => latest.current.tabs.navigate(-1),
         later: () => latest.current.tabs.navigate(1),
-        changed: text => latest.current.tabs.changed(text),
+        changed: text => latest.current.tabs.change({ text }),
       });
       editor.current.focus();
     }, runner.fail);
@@ -160,9 +174,16 @@ export default function Explore() {
         )}
         <label class="row">
           <span class="muted">in</span>
-          <select aria-label="Database" value={database} onChange={event => setDatabase(event.currentTarget.value)}>
-            {[...new Set([database, ...databases.map(one => one.name)])].map(name => (
-              <option key={name}>{name}</option>
+          <select
+            aria-label="Database"
+            ref={selector}
+            value={database ?? ''}
+            onChange={event => tabs.change({ database: event.currentTarget.value })}
+          >
+            {[...new Set([...databases.map(one => one.name), database])].map(name => (
+              <option key={name} value={name ?? ''} disabled={name === null}>
+                {name ?? 'Select …'}
+              </option>
             ))}
           </select>
         </label>
@@ -170,8 +191,8 @@ export default function Explore() {
           <input
             type="checkbox"
             name="atomic"
-            checked={isAtomic}
-            onChange={event => setAtomic(event.currentTarget.checked)}
+            checked={chosen.isAtomic}
+            onChange={event => tabs.change({ isAtomic: event.currentTarget.checked })}
           />
           Atomic
         </label>
@@ -193,11 +214,21 @@ export default function Explore() {
           </span>
         )}
       </div>
+      {(isGone || (database === null && known.value)) && (
+        <p class="note" role="note" aria-label="Missing database">
+          <Icon name="warning" />
+          <span class="grow">
+            {database === null
+              ? 'This query was stored without its database. Select the database in which it should run.'
+              : `This query was written for the database ${database}, which ${viewedTime.value === null ? 'no longer exists' : 'did not exist at the viewed time'}. Select another one to run it there.`}
+          </span>
+        </p>
+      )}
       {showsHistory && (
         <History
           earlier={runner.earlier}
           onChoose={one => {
-            editor.current?.setText(one.text);
+            tabs.recall(one);
             setRanIn(tabs.chosen.id);
             runner.showAgain(one);
             setShowsHistory(false);

@@ -2,6 +2,8 @@
 //
 // Names ignore case and underscores, so getAll, get_all and GET_ALL are the same. A plain object after the required
 // arguments is the term's options, if it has any. An unknown option is an error, and never becomes an argument.
+// integration/test_console_terms.py compares the queries with those of the official JavaScript driver.
+import { base64Of } from '../format';
 
 export type Raw = unknown;
 
@@ -27,6 +29,8 @@ const VAR = 10,
   MAKE_ARRAY = 2,
   IMPLICIT_VAR = 13,
   FUNCALL = 64,
+  ASC = 73,
+  DESC = 74,
   BRACKET = 170;
 const SYNONYMS: Record<string, string> = {
   do: 'funcall',
@@ -58,37 +62,28 @@ const BARE = new Set([
   'november',
   'december',
 ]);
-// Terms whose arguments are wrapped in a function if they contain `r.row`, as in RethinkDB's drivers.
-const WRAPS = new Set([
-  'filter',
-  'map',
-  'concatmap',
-  'update',
-  'replace',
-  'insert',
-  'merge',
-  'orderby',
-  'group',
-  'count',
-  'sum',
-  'avg',
-  'min',
-  'max',
-  'contains',
-  'offsetsof',
-  'foreach',
-  'funcall',
-  'indexcreate',
-  'eqjoin',
-  'reduce',
-  'fold',
-  'innerjoin',
-  'outerjoin',
-  'asc',
-  'desc',
-  'default',
-  'setwritehook',
-]);
+const LAST = -1;
+/** The first position, counting the receiver, from which a term's arguments become functions if they contain `r.row`. */
+const FUNCTIONS_FROM: Record<string, number> = {
+  ...{ asc: 0, desc: 0, fold: 2, indexcreate: 2, map: LAST, funcall: LAST },
+  ...{ filter: 1, concatmap: 1, merge: 1, orderby: 1, group: 1, contains: 1, offsetsof: 1, eqjoin: 1 },
+  ...{ update: 1, replace: 1, foreach: 1, reduce: 1, count: 1, sum: 1, avg: 1, min: 1, max: 1 },
+};
+
+function takesFunction(term: string, position: number, count: number): boolean {
+  const first = FUNCTIONS_FROM[term] ?? Infinity;
+  if (term === 'eqjoin') return position === first;
+  return first === LAST ? position === count - 1 : position >= first;
+}
+
+/** Whether `matches` accepts a term or any of its subterms, also within functions. */
+function contains(raw: Raw, matches: (term: Raw[]) => boolean): boolean {
+  if (raw === null || typeof raw !== 'object') return false;
+  if (Array.isArray(raw) && matches(raw)) return true;
+  return (Array.isArray(raw) ? [...raw[1], raw[2]] : Object.values(raw)).some(part => contains(part, matches));
+}
+
+const hasRow = (raw: Raw): boolean => contains(raw, ([number]) => number === IMPLICIT_VAR);
 
 export const letters = (name: string): string => name.toLowerCase().replaceAll('_', '');
 
@@ -120,6 +115,7 @@ export function makeR(terms: TermRow[]): Term {
     if (value instanceof Date && Number.isNaN(value.getTime()))
       throw new TypeError('A query cannot contain an invalid date.');
     if (value instanceof Date) return { $reql_type$: 'TIME', epoch_time: value.getTime() / 1000, timezone: '+00:00' };
+    if (value instanceof Uint8Array) return { $reql_type$: 'BINARY', data: base64Of(value) };
     if (Array.isArray(value)) return [MAKE_ARRAY, Array.from(value, rawOf)];
     if (value !== null && typeof value === 'object') {
       return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, rawOf(item)]));
@@ -131,14 +127,18 @@ export function makeR(terms: TermRow[]): Term {
     const numbers = Array.from({ length: Math.max(1, write.length) }, () => ++variables);
     const body = write(...numbers.map(number => wrap([VAR, [number]])));
     if (body === undefined) throw new TypeError('A function returned `undefined`. Is a `return` missing?');
-    return [FUNC, [[MAKE_ARRAY, numbers], rawOf(body)]];
+    const raw = rawOf(body);
+    // A function without parameters accepts any number of arguments. `(...args) => args[0]` has length 0 too.
+    const usesArgument = (term: Raw[]): boolean =>
+      term[0] === IMPLICIT_VAR || (term[0] === VAR && (term[1] as Raw[])[0] === numbers[0]);
+    return [FUNC, [[MAKE_ARRAY, write.length || contains(raw, usesArgument) ? numbers : []], raw]];
   }
 
-  function hasRow(raw: Raw): boolean {
-    if (raw === null || typeof raw !== 'object') return false;
-    if (!Array.isArray(raw)) return Object.values(raw).some(hasRow);
-    if (raw[0] === IMPLICIT_VAR) return true;
-    return raw[0] !== FUNC && raw.slice(1).some(part => (Array.isArray(part) ? part.some(hasRow) : hasRow(part)));
+  /** Makes an argument that contains `r.row` a function, even if a subquery has bound that `r.row` already. The server
+   *  then refuses it as nested, since it could mean either row. */
+  function bindRow(raw: Raw): Raw {
+    const isFinished = Array.isArray(raw) && [FUNC, ASC, DESC].includes(raw[0]);
+    return isFinished || !hasRow(raw) ? raw : [FUNC, [[MAKE_ARRAY, [++variables]], raw]];
   }
 
   function call(name: string, self: Raw, given: unknown[]): Term {
@@ -159,13 +159,13 @@ export function makeR(terms: TermRow[]): Term {
         const known = [...spec.options.values()].join(', ');
         throw new TypeError(`\`${name}\` has no option \`${key}\`.${known && ` Its options are: ${known}.`}`);
       }
-      options[option] = rawOf(value);
+      if (value !== undefined) options[option] = rawOf(value);
     }
-    let raws = args.map(rawOf);
-    if (WRAPS.has(term)) raws = raws.map(raw => (hasRow(raw) ? [FUNC, [[MAKE_ARRAY, [++variables]], raw]] : raw));
-    if (self !== undefined) raws.unshift(self);
+    const raws = [...(self === undefined ? [] : [self]), ...args.map(rawOf)].map((raw, position, all) =>
+      takesFunction(term, position, all.length) ? bindRow(raw) : raw,
+    );
     if (spec.number === FUNCALL) raws.unshift(raws.pop());
-    return wrap(written.length ? [spec.number, raws, options] : [spec.number, raws]);
+    return wrap(Object.keys(options).length ? [spec.number, raws, options] : [spec.number, raws]);
   }
 
   function wrap(raw: Raw): Term {
@@ -181,7 +181,8 @@ export function makeR(terms: TermRow[]): Term {
   }
 
   const r = (...values: unknown[]): Term => {
-    if (values.length !== 1) throw new TypeError('`r.expr` takes one value.');
+    const hasNestingDepth = values.length === 2 && typeof values[1] === 'number'; // a limit of the drivers
+    if (values.length !== 1 && !hasNestingDepth) throw new TypeError('`r.expr` takes one value.');
     return wrap(rawOf(values[0]));
   };
   return new Proxy(r, {

@@ -57,8 +57,9 @@ addEventListener('hashchange', () => {
 const ONE_STEP_MS = 1000;
 let pointed = { names: '', at: 0 };
 
-/** Updates URL parameters; null removes one. Rapid changes to the same parameters share one history entry. */
-export function setParams(changes: Record<string, string | null>): void {
+/** Updates URL parameters; null removes one. Rapid changes to the same parameters share one history entry.
+ *  isCorrection: the URL replaces the current history entry, so that Back does not return to it. */
+export function setParams(changes: Record<string, string | null>, isCorrection = false): void {
   const next = new URLSearchParams(query.value);
   for (const [name, value] of Object.entries(changes)) {
     if (value === null) next.delete(name);
@@ -69,14 +70,14 @@ export function setParams(changes: Record<string, string | null>): void {
     isSameStep = names === pointed.names && Date.now() - pointed.at < ONE_STEP_MS;
   pointed = { names, at: Date.now() };
   const address = urlOf(next);
-  if (isSameStep) history.replaceState(null, '', address);
+  if (isSameStep || isCorrection) history.replaceState(null, '', address);
   else history.pushState(null, '', address);
   query.value = next;
   if (openBranch === null) viewedTime.value = next.get('at');
 }
 
 /** Changes the viewed time and stays on the current page. */
-export const viewAt = (at: string | null): void => setParams({ at });
+export const viewAt = (at: string | null, isCorrection = false): void => setParams({ at }, isCorrection);
 
 effect(() => {
   document.documentElement.toggleAttribute('data-past', viewedTime.value !== null);

@@ -1,6 +1,7 @@
 // The part of JavaScript's library that a script may use.
 import { type Term, isPlain, isTerm } from '../../reql/terms';
 import { parseDocument } from '../../state/document_text';
+import { bufferOf } from './buffer';
 
 export type Callable = (...args: unknown[]) => unknown;
 
@@ -14,12 +15,15 @@ const literal =
   };
 
 const date = Object.assign(literal('Date'), { now: Date.now, parse: Date.parse, UTC: Date.UTC });
-const { assign, entries, fromEntries, hasOwn, keys, values } = Object;
+const buffer = Object.freeze({ from: bufferOf });
+const { assign, entries, freeze, fromEntries, getOwnPropertyNames, hasOwn, is, keys, values } = Object;
 
 export const GLOBALS = new Map<string, unknown>(
   entries({
     ...{ Array, Boolean, Error, JSON, Math, Number, String, parseFloat, parseInt, undefined, Infinity, NaN },
-    Object: Object.freeze({ assign, entries, fromEntries, hasOwn, keys, values }),
+    ...{ RegExp, isFinite, isNaN, decodeURI, decodeURIComponent, encodeURI, encodeURIComponent },
+    Object: freeze({ assign, entries, freeze, fromEntries, getOwnPropertyNames, hasOwn, is, keys, values }),
+    Buffer: buffer,
     Date: date,
     Binary: literal('Binary'),
     True: true,
@@ -31,6 +35,8 @@ export const CONSTRUCTORS = new Map<unknown, Function>([
   [date, Date],
   [Array, Array],
   [Error, Error],
+  [RegExp, RegExp],
+  [buffer, bufferOf],
 ]);
 export const FORBIDDEN_PROPERTY = /^(constructor|prototype|__proto__|__(define|lookup)[GS]etter__)$/;
 
@@ -44,9 +50,21 @@ export function termsIn(value: unknown, seen = new Set<unknown>()): Term[] {
 
 const arrayMethods = (names: string): unknown[] => names.split(' ').map(name => Reflect.get([], name));
 /** These pass their arguments and the results of their callbacks on, without examining them. */
-const CARRY_TERMS = new Set([Array.of, ...arrayMethods('push unshift concat fill map flatMap forEach reduce')]);
+const CARRY_TERMS = new Set([
+  Array.of,
+  ...arrayMethods('push unshift concat fill map flatMap forEach reduce reduceRight'),
+]);
 /** These do that with the contents of their arguments. */
-const CARRY_NESTED_TERMS = new Set<unknown>([Array.from, Array.isArray, assign, entries, fromEntries, keys, values]);
+const CARRY_NESTED_TERMS = new Set<unknown>([
+  Array.from,
+  Array.isArray,
+  assign,
+  entries,
+  freeze,
+  fromEntries,
+  keys,
+  values,
+]);
 const EXAMINE_ITEMS = new Set(arrayMethods('includes indexOf lastIndexOf sort toSorted join toString'));
 export const STORE_ARGUMENTS = new Set([assign, ...arrayMethods('push unshift fill')]);
 

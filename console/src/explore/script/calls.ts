@@ -14,7 +14,6 @@ import {
   property,
   settle,
 } from './expressions';
-import { onlyPrints } from './parse';
 import { Scope } from './scope';
 import { Thrown, at, errorAt } from './source';
 import { hoistVariables, runBlock } from './statements';
@@ -90,7 +89,7 @@ function isForeignConnection(node: js.Node | undefined, scope: Scope): boolean {
 
 function* runOptions(context: Context, node: Call, scope: Scope): Steps<Record<string, Raw>> {
   const args = node.arguments.slice(isForeignConnection(node.arguments[0], scope) ? 1 : 0);
-  if (args.at(-1)?.type.endsWith('FunctionExpression') && onlyPrints(args.at(-1)!)) args.pop();
+  if (context.script.ignoredCallbacks.has(args.at(-1)!)) args.pop();
   const options: Record<string, Raw> = {};
   for (const value of yield* reqlArguments(context, args, scope)) {
     if (value === CONNECTION) continue;

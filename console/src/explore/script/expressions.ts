@@ -229,12 +229,16 @@ export function* evaluateLink(context: Context, node: js.Node, scope: Scope): St
       const of = yield* evaluateLink(context, node.object, scope);
       if (of === SKIPPED || (node.optional && (of === null || of === undefined))) return SKIPPED;
       const key = yield* keyOf(context, node, scope);
-      if (isTerm(of) && !node.computed) throw errorAt(node, `Write ("${key}") for a field, or .${key}(…) for a term.`);
+      if (isTerm(of) && !node.computed)
+        throw errorAt(
+          node,
+          `Write ("${key}") for a field, or ${key === 'length' ? '.count() for the length' : `.${key}(…) for a term`}.`,
+        );
       return context.positions.record(isTerm(of) ? at(node, () => of(key)) : property(context, node, of, key), node);
     }
     case 'NewExpression': {
       const kind = CONSTRUCTORS.get(yield* evaluate(context, node.callee, scope));
-      if (!kind) throw errorAt(node, '`new` supports only Date, Array and Error.');
+      if (!kind) throw errorAt(node, '`new` supports only Array, Buffer, Date, Error and RegExp.');
       const args = yield* items(context, node.arguments, scope);
       at(node, () => refuseTerms('new', ...args));
       return at(node, () => Reflect.construct(kind, args));

@@ -8,8 +8,8 @@ export interface ParsedScript {
   program: Program;
   /** The variables that are read, other than to print them. */
   usedNames: Set<string>;
-  /** The variables that an `if` decides to run as queries. */
-  optionalNames: Set<string>;
+  /** The callbacks of `run` that have no effect on the script or the database. */
+  ignoredCallbacks: Set<Node>;
 }
 
 const SUPPORTED = new RegExp(
@@ -29,6 +29,8 @@ const REMEDIES = new Map([
   ['LabeledStatement', 'Labels are not supported. Write r.expr({…}) for an object.'],
 ]);
 const NOT_CODE = /^(typeAnnotation|typeParameters|typeArguments|returnType|directives)$/;
+/** Only strict mode reserves names such as `package`, and several pasted queries often declare the same name. */
+const TOLERATED = /^(UnexpectedReservedWord|StrictEvalArgumentsBinding|VarRedeclaration)$/;
 const CONNECTION = /^(this\.|self\.)?\w+$/;
 
 /** The name in `a.name(…)`. */
@@ -81,15 +83,42 @@ export function bindings(node: Node | null | undefined): (Node & { type: 'Identi
   }
 }
 
+const isCallback = (node: Node): boolean =>
+  node.type === 'Identifier' ? /callback$|^(cb|done|next)$/i.test(node.name) : node.type.endsWith('FunctionExpression');
+
+/** Whether a callback uses none of `names` and runs no query, so that it serves only the program it was copied from. */
+function isForeign(node: Node, names: Set<string>): boolean {
+  if (node.type === 'Identifier') return !names.has(node.name);
+  const parameters = node.type.endsWith('FunctionExpression') ? bindings(node).map(one => one.name) : [];
+  const visible = parameters.length ? new Set([...names].filter(name => !parameters.includes(name))) : names;
+  return methodOf(node) !== 'run' && children(node).every(part => isForeign(part, visible));
+}
+
 /** Whether a callback of `run` only prints the result, which Explore shows anyway. */
-export function onlyPrints(node: Node): boolean {
+function onlyPrints(node: Node): boolean {
   const isPrinting = /^(console|JSON)$/.test(receiverOf(node) ?? '') || /^(toArray|each)$/.test(methodOf(node) ?? '');
   return (isPrinting || !/(Call|Assignment|Update)Expression$/.test(node.type)) && children(node).every(onlyPrints);
 }
 
 function parseProgram(text: string): Program {
   try {
-    return parse(text, { sourceType: 'module', plugins: ['typescript'], attachComment: false }).program;
+    const { program, errors } = parse(text, {
+      sourceType: 'module',
+      plugins: ['typescript'],
+      attachComment: false,
+      errorRecovery: true,
+    });
+    for (const error of errors ?? []) if (!TOLERATED.test(error.reasonCode)) throw error;
+    const last = program.directives.at(-1); // a text that is only a string is a value
+    if (last && !program.body.length) {
+      const expression = {
+        ...last.value,
+        type: 'StringLiteral',
+        value: last.value.extra!.expressionValue as string,
+      } as const;
+      program.body = [{ type: 'ExpressionStatement', expression, start: last.start, end: last.end }];
+    }
+    return program;
   } catch (error) {
     if (!(error instanceof SyntaxError)) throw error;
     const from = Math.max(0, Math.min((error as { pos?: number }).pos ?? 0, text.length - 1));
@@ -102,12 +131,13 @@ function parseProgram(text: string): Program {
 
 /** Throws SourceError. */
 export function parseScript(text: string): ParsedScript {
-  const script = { program: parseProgram(text), usedNames: new Set<string>(), optionalNames: new Set<string>() };
-  const declared = new Set(['r', 'conn', 'console', ...GLOBALS.keys()]);
+  const script = { program: parseProgram(text), usedNames: new Set<string>(), ignoredCallbacks: new Set<Node>() };
+  const declared = new Set(['r', 'conn']);
+  const callbacks: Node[] = [];
   const targets = new Set<Node>();
   const references = new Map<string, Node>();
 
-  function visit(node: Node, parent: Node, isPrinted: boolean, isInIf: boolean): void {
+  function visit(node: Node, isPrinted: boolean): void {
     if (!SUPPORTED.test(node.type) || ('generator' in node && node.generator))
       throw errorAt(node, REMEDIES.get(node.type) ?? UNSUPPORTED);
     if (node.type === 'ImportDeclaration' && !/^rethinkdb(-ts|dash)?$/.test(node.source.value))
@@ -118,7 +148,6 @@ export function parseScript(text: string): ParsedScript {
       if (targets.has(node)) return;
       if (!references.has(node.name)) references.set(node.name, node);
       if (!isPrinted) script.usedNames.add(node.name);
-      if (isInIf && /^(ExpressionStatement|AwaitExpression)$/.test(parent.type)) script.optionalNames.add(node.name);
       return;
     }
     for (const target of bindings(node)) {
@@ -129,16 +158,23 @@ export function parseScript(text: string): ParsedScript {
     if (node.type === 'CallExpression') isPrinted = receiverOf(node) === 'console';
     if (node.type === 'AwaitExpression') isPrinted = false;
     if (node.type === 'CallExpression' && methodOf(node) === 'run') {
-      if (isInIf) script.optionalNames.add(receiverOf(node) ?? '');
       const [first] = node.arguments; // a pasted query may call its connection anything
       parts = parts.filter(part => part !== first || !CONNECTION.test(text.slice(part.start!, part.end!)));
+      if (node.arguments.length && isCallback(node.arguments.at(-1)!)) {
+        callbacks.push(node.arguments.at(-1)!);
+        parts = parts.filter(part => part !== node.arguments.at(-1));
+      }
     }
-    for (const part of parts) visit(part, node, isPrinted, isInIf || node.type === 'IfStatement');
+    for (const part of parts) visit(part, isPrinted);
   }
 
-  visit(script.program, script.program, false, false);
+  visit(script.program, false);
+  for (const callback of callbacks)
+    if (isForeign(callback, declared) || (callback.type !== 'Identifier' && onlyPrints(callback)))
+      script.ignoredCallbacks.add(callback);
+    else visit(callback, false);
   for (const [name, node] of references)
-    if (!declared.has(name))
+    if (!declared.has(name) && !GLOBALS.has(name) && name !== 'console')
       throw errorAt(node, `\`${name}\` is not defined${name in globalThis ? ' in Explore' : ''}.`);
   return script;
 }

@@ -17,11 +17,12 @@ import {
 import { bindings, children, methodOf } from './parse';
 import { Scope, UNINITIALIZED } from './scope';
 import { Thrown, errorAt } from './source';
+import { isWrite, subterms } from './trees';
 
 /** How a statement has ended, unless normally. */
 type Jump = { type: 'BreakStatement' | 'ContinueStatement' | 'ReturnStatement'; value?: unknown } | undefined;
 
-/** These may return queries, but not in order to run them. */
+/** These may return queries, but not in order to run them. Only reads at the end of a script run. */
 const CONTAINER_METHODS = /^(pop|shift|splice|reverse|fill|assign)$/;
 
 export function* runProgram(context: Context): Steps<void> {
@@ -31,7 +32,8 @@ export function* runProgram(context: Context): Steps<void> {
   for (const [name, value] of [...GLOBALS, ...Object.entries(own)]) globals.declare(name, value, true);
   hoistVariables(script.program, globals);
   yield* runBlock(context, script.program.body, globals);
-  context.writes.finish();
+  const warning = context.writes.finish();
+  if (warning) log(warning);
 }
 
 /** Declares the `var` variables of a function's body. */
@@ -78,7 +80,11 @@ function* runExpression(context: Context, node: js.Expression, scope: Scope, isL
     yield* settle(context, node, value, false);
     return;
   }
-  if (node.type === 'UpdateExpression' || CONTAINER_METHODS.test(methodOf(node) ?? '')) return;
+  if (node.type === 'UpdateExpression') return;
+  if (CONTAINER_METHODS.test(methodOf(node) ?? '')) {
+    const terms = termsIn(value).flatMap(term => subterms(term.raw));
+    if (!isLast || !terms.length || terms.some(isWrite)) return;
+  }
   if (node.type === 'CallExpression' && context.writes.hasRun(value))
     throw errorAt(node, 'This call returns a write that has already run. To run it again, add .run(conn).');
   if (termsIn(value).length || (isLast && value !== undefined)) yield* context.query(value, node, false);

@@ -23,6 +23,8 @@ const describe = (failure: WriteResult): string =>
 export class WriteTracker {
   /** The writes that no variable holds, with the depth of the statement that has to use them. */
   readonly #loose = new Map<Raw, number>();
+  /** The writes in variables that the script never reads. */
+  readonly #forgotten = new Set<Raw>();
   readonly #unsent = new Map<Raw, Node>();
   readonly #known = new WeakSet<object>();
   readonly #sent = new WeakSet<object>();
@@ -41,13 +43,10 @@ export class WriteTracker {
 
   /** Records that a variable or, without `name`, an array or an object holds the writes in `value`. */
   store(value: unknown, name?: string): void {
-    const isOptional = name !== undefined && this.script.optionalNames.has(name);
-    if (!(isOptional ? this.#unsent : this.#loose).size) return;
-    if (name !== undefined && !this.script.usedNames.has(name)) return;
-    for (const write of termsIn(value).flatMap(term => subterms(term.raw))) {
-      this.#loose.delete(write);
-      if (isOptional) this.#unsent.delete(write);
-    }
+    if (!this.#loose.size) return;
+    const isRead = name === undefined || this.script.usedNames.has(name);
+    for (const write of termsIn(value).flatMap(term => subterms(term.raw)))
+      if (this.#loose.delete(write) && !isRead) this.#forgotten.add(write);
   }
 
   /** Runs a statement, which has to run or store each write that it builds. */
@@ -73,8 +72,10 @@ export class WriteTracker {
     this.#sent.add(query as object);
     for (const write of writes) {
       this.#loose.delete(write);
+      this.#forgotten.delete(write);
       this.#unsent.delete(write);
     }
+    for (const write of this.#forgotten) this.#refuse(write); // as in `const copy = archive.insert(t); t.delete()`
     return true;
   }
 
@@ -91,9 +92,12 @@ export class WriteTracker {
     if (ERROR_FIELDS.includes(name)) this.#failures.delete(object);
   }
 
-  finish(): void {
+  /** Ends the script. Returns a warning if it has skipped writes, as a dry run does. */
+  finish(): string | undefined {
     this.#checkFailures();
-    for (const write of this.#unsent.keys()) this.#refuse(write);
+    if (!this.#unsent.size) return undefined;
+    const lines = [...new Set([...this.#unsent.values()].map(node => node.loc!.start.line))];
+    return `Warning: ${plural(this.#unsent.size, 'write')} did not run (${lines.length > 1 ? 'lines' : 'line'} ${lines.join(', ')}).`;
   }
 
   #checkFailures(): void {
