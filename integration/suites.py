@@ -7,6 +7,7 @@ import functools
 import shutil
 import subprocess
 from fnmatch import fnmatchcase
+from importlib.util import find_spec
 
 from integration import ROOT, named_hosts, small_disk
 from integration.rethinkdb_process import BINARY
@@ -14,6 +15,7 @@ from integration.rethinkdb_process import BINARY
 EXTENDED = (
     "test_beside_rethinkdb.py*",
     "test_branches.py::test_hundred_branches*",
+    "test_buckets.py*azure]",
     "test_console*",
     "test_cutover_apps.py*",
     "test_cutover_command.py::*-follow]",
@@ -54,8 +56,10 @@ REQUIREMENTS = (
     (
         "npm and its registry",
         _has_npm,
-        ("test_console*node", "test_cutover_apps.py*", "test_drivers_js.py*", "test_install.py*azure]"),
+        ("test_console*node", "test_cutover_apps.py*", "test_drivers_js.py*", "test_*azure]"),
     ),
+    ("the extra `gcs`", lambda: find_spec("gcsfs"), ("test_buckets.py*gcs]",)),
+    ("the extra `azure`", lambda: find_spec("adlfs"), ("test_buckets.py*azure]",)),
     ("a C compiler, to give servers their own clocks", _has("cc"), ("test_*clocks.py*",)),
     (
         "a RethinkDB server, named by the environment variable RETHINKDB",

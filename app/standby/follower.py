@@ -76,7 +76,7 @@ class Follower:
         With `until`, it ignores the delay and works toward that entry.
         """
         watch, position = self._watch, self._rows.position
-        watch.poll(position)
+        watch.poll(position, is_routine=until is None)
         if position is None or position.cluster_id != watch.archive.cluster_id:
             self._restore(until)
             return True

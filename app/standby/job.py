@@ -32,7 +32,6 @@ from rewinddb.app.standby.replayed_rows import ReplayedRows
 from rewinddb.app.standby.vault_watch import VaultWatch
 from rewinddb.backup.vaults.archiving.writers import OfflineTool
 from rewinddb.backup.vaults.format.access import open_vault
-from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.format.plan import LATEST
 from rewinddb.backup.vaults.planning.lineage import ID_DIGITS, cluster_location
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, parse_recovery_target
@@ -49,8 +48,6 @@ from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.server.host.heap import limit_malloc_arenas
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
-LOCAL_POLL_S: Final = 0.5
-REMOTE_POLL_S: Final = 2.0  # object stores charge for listings
 REQUEST_POLL_S: Final = 0.05
 MAX_RETRY_S: Final = 30.0
 PROGRESS_INTERVAL_S: Final = 1.0
@@ -81,8 +78,7 @@ class StandbyJob:
         self._watch = VaultWatch(bootstrap_vault_access(settings), settings.cluster, seconds)
         self._rows = ReplayedRows(files, self._on_progress)
         self._follower = Follower(self._watch, self._rows, settings.delay_ms, say, seconds, now_s)
-        self._poll_s = REMOTE_POLL_S if local_directory(self._watch.access.url) is None else LOCAL_POLL_S
-        self._backoff = Backoff(self._poll_s, MAX_RETRY_S)
+        self._backoff = Backoff(self._watch.pause_s, MAX_RETRY_S)
         self._report("restoring", "It is reading the vault.")
 
     def run(self) -> None:
@@ -118,7 +114,7 @@ class StandbyJob:
         state: State = "lagging" if watch.quiet_s > MAX_LAG_S else "following"  # which a delay would hide
         self._report(state, quiet if watch.quiet_s >= QUIET_S else "")
         self._backoff.reset()
-        return 0.0 if has_more else self._poll_s
+        return 0.0 if has_more else watch.pause_s
 
     # -- promotion
 
@@ -156,7 +152,7 @@ class StandbyJob:
             raise self._passed(target)
         while watch.quiet_s < QUIET_S and watch.changes == changes and self._files.pending_request() == request:
             self._report("promoting", f"Checking that the vault stays unchanged for {QUIET_S:.0f} seconds.")
-            self._sleep(self._poll_s)
+            self._sleep(watch.pause_s)
             watch.poll(self._rows.position)
         if self._files.pending_request() != request:
             raise RewindError("The command was interrupted.")

@@ -4,6 +4,9 @@ store          the interface and its error contract
 factory        opens the backend that a URL names
 directory      local and mounted directories
 sftp           SFTP servers
-fsspec_store   S3, Google Cloud, Azure and other fsspec file systems
+fsspec_store   any fsspec file system
+bucket         what the three cloud stores share
+s3, google, azure
+               their listings and other requests
 deadlines      timeouts for client libraries that lack them
 """

@@ -14,11 +14,12 @@ from rewinddb.backup.stores.directory import DirectoryStore
 from rewinddb.backup.stores.store import ObjectStore, StoreTraits
 from rewinddb.model.errors import BadSetting
 
-CACHED_LISTINGS: Final = frozenset({"s3", "s3a", "gs", "gcs", "abfs", "az"})
-# Stores whose writes are atomic.
-ATOMIC_PUTS: Final = CACHED_LISTINGS | {"memory"}
 SSH_SCHEMES: Final = frozenset({"ssh", "sftp"})
 S3_SCHEMES: Final = frozenset({"s3", "s3a"})
+GOOGLE_SCHEMES: Final = frozenset({"gs", "gcs"})
+AZURE_SCHEMES: Final = frozenset({"abfs", "abfss", "az"})
+BUCKET_SCHEMES: Final = S3_SCHEMES | GOOGLE_SCHEMES | AZURE_SCHEMES
+ATOMIC_PUTS: Final = BUCKET_SCHEMES | {"memory"}
 S3_ATTEMPTS: Final = 2
 """Each attempt takes at most 20 s without progress, and a write must finish before another server may take over
 (`lease.LEASE_TIMEOUT_S`).
@@ -31,7 +32,9 @@ def open_store(url: str, options: Mapping[str, Any]) -> tuple[ObjectStore, str]:
     """Returns the store and the vault's root path in it. Raises BadSetting or an error of the client library."""
     from fsspec.core import url_to_fs  # type: ignore[import-untyped]  # takes 50 ms to import
 
-    from rewinddb.backup.stores.fsspec_store import BoundedFileSystem, FsspecStore  # imports asyncio
+    from rewinddb.backup.stores.azure import AzureStore  # these import asyncio
+    from rewinddb.backup.stores.fsspec_store import BoundedFileSystem, FsspecStore
+    from rewinddb.backup.stores.google import GoogleStore
     from rewinddb.backup.stores.s3 import S3Store
 
     scheme = urlsplit(url).scheme
@@ -46,16 +49,17 @@ def open_store(url: str, options: Mapping[str, Any]) -> tuple[ObjectStore, str]:
         store = _open_sftp(open_fs, options)
         return store, opened[0]
     # Cached listings would show deleted objects and hide new ones.
-    fresh = {"use_listings_cache": False} if scheme in CACHED_LISTINGS else {}
+    fresh = {"use_listings_cache": False} if scheme in BUCKET_SCHEMES else {}
     fs = open_fs({**fresh, **(_without_client_retries(options) if scheme in S3_SCHEMES else options)})
     if scheme in S3_SCHEMES:
         fs.retries = S3_ATTEMPTS
         return S3Store(fs), opened[0]
+    if scheme in BUCKET_SCHEMES:
+        kind = GoogleStore if scheme in GOOGLE_SCHEMES else AzureStore
+        return kind(BoundedFileSystem(fs, opened[0])), opened[0]
     protocols = {fs.protocol} if isinstance(fs.protocol, str) else set(fs.protocol)
     if protocols & {"file", "local"}:
         return DirectoryStore(opened[0]), opened[0]
-    if scheme in CACHED_LISTINGS:
-        fs = BoundedFileSystem(fs, opened[0])
     return FsspecStore(fs, bool(ATOMIC_PUTS & protocols), StoreTraits(is_local="memory" in protocols)), opened[0]
 
 

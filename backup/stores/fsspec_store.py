@@ -1,4 +1,4 @@
-"""Vault storage backend for fsspec file systems: Google Cloud, Azure and others.
+"""Vault storage backend for any fsspec file system.
 
 Uses only the fsspec functions that raise when the store is unreachable: `info`, `ls`, and `find` where the file system
 implements it natively.
@@ -23,27 +23,23 @@ class BoundedFileSystem:
     def __init__(self, fs: Any, root: str) -> None:
         self.wrapped = fs
         self._probed = f"{root}/{LABEL}"
-        self.invalidate_cache = fs.invalidate_cache
 
     def cat_file(self, path: str) -> Any:
-        return self._run(self.wrapped._cat_file(path))
+        return self.run(self.wrapped._cat_file(path))
 
     def info(self, path: str) -> Any:
-        return self._run(self.wrapped._info(path))
+        return self.run(self.wrapped._info(path))
 
     def pipe_file(self, path: str, content: bytes) -> None:
-        self._run(self.wrapped._pipe_file(path, content), write_deadline_s(len(content)))
+        self.run(self.wrapped._pipe_file(path, content), write_deadline_s(len(content)))
 
     def rm_file(self, path: str) -> None:
-        self._run(self.wrapped._rm_file(path), write_deadline_s(0))
-
-    def find(self, path: str, detail: bool) -> Any:
-        return self._run(self.wrapped._find(path, detail=detail))
+        self.run(self.wrapped._rm_file(path), write_deadline_s(0))
 
     def ls(self, path: str, detail: bool) -> Any:
-        return self._run(self.wrapped._ls(path, detail=detail))
+        return self.run(self.wrapped._ls(path, detail=detail))
 
-    def _run(self, request: Awaitable[Any], deadline_s: float | None = None) -> Any:
+    def run(self, request: Awaitable[Any], deadline_s: float | None = None) -> Any:
         bounded = run_with_probe(request, lambda: self.wrapped._info(self._probed), deadline_s)
         return asyncio.run_coroutine_threadsafe(bounded, self.wrapped.loop).result()
 
@@ -55,7 +51,7 @@ class FsspecStore:
         self.traits = traits
         self._fs = fs
         self._is_atomic = is_atomic
-        self._has_find = _has_native_find(fs.wrapped if isinstance(fs, BoundedFileSystem) else fs)
+        self._has_find = not isinstance(fs, BoundedFileSystem) and _has_native_find(fs)
 
     def read(self, path: str) -> bytes:
         content: bytes = self._fs.cat_file(path)
@@ -121,7 +117,7 @@ class FsspecStore:
             return []
 
     def directories(self, directory: str) -> list[str]:
-        """Returns nothing: in these stores a directory is only a prefix of object names."""
+        """Returns nothing: empty directories are left alone."""
         return []
 
     def delete_empty(self, directory: str) -> None:

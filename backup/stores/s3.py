@@ -8,17 +8,16 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Any, Final
 
-from rewinddb.backup.stores.fsspec_store import FsspecStore
-from rewinddb.backup.stores.store import StoreTraits
+from rewinddb.backup.stores.bucket import BucketStore, Listing
 
 MAX_DELETES: Final = 1000  # S3's limit for one DeleteObjects request
 
 
-class S3Store(FsspecStore):
-    """Stores objects through `fs`, an s3fs file system. Paths are "bucket/key"."""
+class S3Store(BucketStore):
+    """Stores objects through `fs`, an s3fs file system."""
 
     def __init__(self, fs: Any) -> None:
-        super().__init__(fs, True, StoreTraits(lists_ranges=True, has_leftovers=False, max_deletes=MAX_DELETES))
+        super().__init__(fs, MAX_DELETES)
         fs.max_concurrency = 1  # otherwise a read first requests the object's size
 
     def size(self, path: str) -> int | None:
@@ -43,15 +42,6 @@ class S3Store(FsspecStore):
             return paths  # some compatible stores lack this request
         return paths if response.get("Errors") else ()
 
-    def files(self, directory: str, after: str = "") -> list[tuple[str, int]]:
-        try:
-            found = self._list_objects(directory, after)
-        except OSError:
-            if not after:
-                raise
-            found = self._list_objects(directory, "")  # some compatible stores refuse StartAfter
-        return [(path, size) for path, size in found if path > after]
-
     def has_location(self, root: str) -> bool:
         bucket, _, prefix = f"{root}/".partition("/")
         try:  # HeadBucket would need a permission on the whole bucket
@@ -60,18 +50,24 @@ class S3Store(FsspecStore):
             return False
         return True
 
-    def _list_objects(self, directory: str, after: str) -> list[tuple[str, int]]:
-        bucket, _, prefix = f"{directory}/".partition("/")
-        position = {"StartAfter": after.partition("/")[2]} if after else {}
-        found: list[tuple[str, int]] = []
+    def _list_bucket(self, bucket: str, prefix: str, after: str = "", is_shallow: bool = False) -> Listing:
+        query = {"Bucket": bucket, "Prefix": prefix, **({"Delimiter": "/"} if is_shallow else {})}
+        if after:
+            with suppress(OSError):  # some compatible stores refuse StartAfter
+                return self._list_pages(query, {"StartAfter": after})
+        return self._list_pages(query, {})
+
+    def _list_pages(self, query: dict[str, str], position: dict[str, str]) -> Listing:
+        found = Listing([], [])
         while True:
             try:
-                page = self._fs.call_s3("list_objects_v2", Bucket=bucket, Prefix=prefix, **position)
+                page = self._fs.call_s3("list_objects_v2", **query, **position)
             except FileNotFoundError:  # no such bucket
-                if found:
+                if any(found):
                     raise
-                return []
-            found += [(f"{bucket}/{one['Key']}", int(one["Size"])) for one in page.get("Contents", ())]
+                return found
+            found.objects.extend((one["Key"], int(one["Size"])) for one in page.get("Contents", ()))
+            found.prefixes.extend(one["Prefix"] for one in page.get("CommonPrefixes", ()))
             if not page.get("IsTruncated"):
                 return found
             position = {"ContinuationToken": page["NextContinuationToken"]}

@@ -22,7 +22,7 @@ class StoreTraits(NamedTuple):
 
     Attributes:
         is_local: a request is a system call, which is neither billed nor slow.
-        lists_ranges: listing the end of a directory costs nothing for the rest of it.
+        lists_ranges: listing the end of a directory, or its subdirectories, costs nothing for the other objects.
         has_leftovers: an interrupted write may leave an object with PARTIAL_MARKER in its name.
         max_deletes: how many objects one request deletes.
     """
@@ -60,7 +60,7 @@ class ObjectStore(Protocol):
         """
 
     def directories(self, directory: str) -> list[str]:
-        """Lists subdirectories, including empty ones. Returns nothing if directories are only name prefixes."""
+        """Lists subdirectories, including empty ones. May return nothing unless `traits.lists_ranges`."""
 
     def delete_empty(self, directory: str) -> None:
         """Recursively removes the directories that contain no objects, including `directory` itself."""

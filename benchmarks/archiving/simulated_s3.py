@@ -77,6 +77,10 @@ class SimulatedS3:
         prefix = self._request("LIST", arguments["Prefix"])
         after = arguments.get("ContinuationToken") or arguments.get("StartAfter") or prefix
         start, end = bisect_right(self._keys, after), bisect_left(self._keys, prefix + "\x7f")
+        if "Delimiter" in arguments:
+            below = (key.removeprefix(prefix).partition("/") for key in self._keys[start:end])
+            names = sorted({prefix + name + slash for name, slash, _ in below if slash})
+            return {"CommonPrefixes": [{"Prefix": name} for name in names]}
         page = self._keys[start : min(end, start + PAGE_KEYS)]
         self.counts["listed"] += len(page)
         return {

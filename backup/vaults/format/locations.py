@@ -15,7 +15,7 @@ from rewinddb.model.user_paths import expand_home
 
 LOCAL_SCHEMES: Final = frozenset({"file", "local"})
 SSH_SCHEMES: Final = frozenset({"ssh", "sftp"})
-_SCHEME_ALIASES: Final = {"local": "file", "sftp": "ssh", "s3a": "s3", "gcs": "gs", "az": "abfs"}
+_SCHEME_ALIASES: Final = {"local": "file", "sftp": "ssh", "s3a": "s3", "gcs": "gs", "az": "abfs", "abfss": "abfs"}
 
 
 def directory_url(directory: str) -> str:

@@ -164,7 +164,7 @@ class Vault:
         return sorted((path[len(self._root) + 1 :], size) for path, size in found)
 
     def directories(self, directory: str) -> list[str]:
-        """Lists subdirectories, including empty ones, if the store has directories."""
+        """Lists subdirectories, including empty ones (see `ObjectStore.directories`)."""
         found = self._with_retries(f"list {directory}", lambda store: store.directories(self._path(directory)))
         return list(filter(is_object_name, found))
 

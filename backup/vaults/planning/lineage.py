@@ -13,7 +13,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from rewinddb.backup.vaults.format.vault import LABEL, DamagedLabel, Vault
@@ -41,6 +41,7 @@ class ClusterArchive:
         last_index: the last entry of its archived log.
         images: the names of its base backups.
         has_label: without a readable label, `cluster_id` may be short or empty, and `created_ms` is 0.
+        tail_index: the first entry of its last segment.
     """
 
     url: str
@@ -52,6 +53,7 @@ class ClusterArchive:
     last_index: int = 0
     images: frozenset[str] = frozenset()
     has_label: bool = True
+    tail_index: int = field(default=0, compare=False)
 
 
 def base_url(url: str) -> str:
@@ -69,20 +71,30 @@ def cluster_location(url: str, cluster_id: str, predecessor: str = "") -> str:
     return f"{base_url(url)}/{CLUSTERS}/{cluster_id[:ID_DIGITS]}{succession}"
 
 
-def list_cluster_archives(url: str, open_at: Callable[[str], Vault]) -> list[ClusterArchive]:
-    """The archives of all clusters in a vault. Raises VaultUnavailable or UnfitArchive."""
+def list_cluster_archives(
+    url: str, open_at: Callable[[str], Vault], known: Sequence[ClusterArchive] = ()
+) -> list[ClusterArchive]:
+    """The archives of all clusters in a vault. Raises VaultUnavailable or UnfitArchive.
+
+    With `known`, an earlier result, only the end of each log is listed.
+    """
+    tails = {one.url: one.tail_index for one in known}
     locations = (base_url(url), *nested_locations(url, open_at))
-    return [archive for location in locations if (archive := _read_archive(open_at(location), location))]
+    return [archive for one in locations if (archive := _read_archive(open_at(one), one, tails.get(one, 0)))]
 
 
 def nested_locations(url: str, open_at: Callable[[str], Vault]) -> list[str]:
     """Returns the locations of all clusters in a vault but the first. Raises VaultUnavailable."""
     base = base_url(url)
-    below = {"/".join([base, *name.split("/")[:2]]) for name, _ in open_at(base).names(CLUSTERS)}
-    return sorted(filter(_LOCATION.search, below))
+    vault = open_at(base)
+    if vault.traits.lists_ranges:
+        names = set(vault.directories(CLUSTERS))
+    else:  # which follows symbolic links, and omits empty directories
+        names = {name.split("/")[1] for name, _ in vault.names(CLUSTERS)}
+    return sorted(filter(_LOCATION.search, (f"{base}/{CLUSTERS}/{name}" for name in names)))
 
 
-def _read_archive(vault: Vault, location: str) -> ClusterArchive | None:
+def _read_archive(vault: Vault, location: str, tail_index: int) -> ClusterArchive | None:
     """Returns None if there is no vault."""
     label, found = None, _LOCATION.search(location)
     with suppress(DamagedLabel):
@@ -94,7 +106,9 @@ def _read_archive(vault: Vault, location: str) -> ClusterArchive | None:
         cluster_id = label["cluster_id"]
     else:
         cluster_id = found["id"] if found else next((one.cluster_id for one in list_contents(vault).images), "")
-    marks, segments = list_marks(vault), list_segments(vault)
+    marks, segments = list_marks(vault), list_segments(vault, tail_index)
+    if tail_index and not segments:  # that segment was merged or deleted
+        segments = list_segments(vault)
     return ClusterArchive(
         url=location,
         cluster_id=cluster_id,
@@ -105,6 +119,7 @@ def _read_archive(vault: Vault, location: str) -> ClusterArchive | None:
         last_index=max((segment.last_index for segment in segments), default=0),
         images=images,
         has_label=label is not None,
+        tail_index=segments[-1].first_index if segments else 0,
     )
 
 

@@ -46,9 +46,9 @@ class Crash(BaseException):
 class Site:
     """A cluster's history and vault, and a standby. Each entry takes a second, on both clocks."""
 
-    def __init__(self, folder, seed):
+    def __init__(self, folder, seed, url=None):
         self.folder, self.history = folder, IndexedHistory(folder / "history", seed)
-        self.vault = OfflineVault((folder / "vault").as_uri())
+        self.vault = OfflineVault(url or (folder / "vault").as_uri())
         self.vault.claim(CLUSTER, 1)
         self.first = self.history.back_up(self.vault)
         (folder / "data").mkdir()

@@ -1,0 +1,44 @@
+"""Vault storage backend for Azure Blob Storage. adlfs cannot list from a name on, so listings use Azure's client."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Any, Final
+
+from rewinddb.backup.stores.bucket import BucketStore, Listing
+from rewinddb.backup.stores.fsspec_store import BoundedFileSystem
+
+_DIRECTORY_FLAGS: Final = frozenset({"hdi_isfolder", "is_directory"})  # of a hierarchical namespace, and of adlfs
+
+
+class AzureStore(BucketStore):
+    """Stores objects through an adlfs file system."""
+
+    _fs: BoundedFileSystem
+
+    def _list_bucket(self, bucket: str, prefix: str, after: str = "", is_shallow: bool = False) -> Listing:
+        found = Listing([], [])
+
+        async def fill() -> None:
+            options = {"name_starts_with": prefix, "include": ["metadata"], **({"start_from": after} if after else {})}
+            async with self._fs.wrapped.service_client.get_container_client(bucket) as container:
+                async for blob in (container.walk_blobs if is_shallow else container.list_blobs)(**options):
+                    if blob.name.endswith("/") or _is_directory(blob):
+                        found.prefixes.append(blob.name)
+                    else:
+                        found.objects.append((blob.name, blob.size))
+
+        try:
+            self._fs.run(fill())
+        except Exception as error:
+            status = getattr(error, "status_code", None)
+            # An endpoint that does not know `start_from` either ignores it or refuses the request.
+            if after and status == HTTPStatus.BAD_REQUEST:
+                return self._list_bucket(bucket, prefix)
+            if status != HTTPStatus.NOT_FOUND or any(found):
+                raise
+        return found
+
+
+def _is_directory(blob: Any) -> bool:
+    return any(key.lower() in _DIRECTORY_FLAGS and value == "true" for key, value in (blob.metadata or {}).items())

@@ -1,0 +1,41 @@
+"""What S3, Google Cloud and Azure share: atomic writes, directories that are name prefixes, and billed requests."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from typing import Any, NamedTuple
+
+from rewinddb.backup.stores.fsspec_store import FsspecStore
+from rewinddb.backup.stores.store import StoreTraits
+
+
+class Listing(NamedTuple):
+    """The (key, size) of objects, and the prefixes of subdirectories."""
+
+    objects: list[tuple[str, int]]
+    prefixes: list[str]
+
+
+class BucketStore(FsspecStore, ABC):
+    """Paths are "bucket/key". A listing takes one request for each page."""
+
+    def __init__(self, fs: Any, max_deletes: int = 1) -> None:
+        super().__init__(fs, True, StoreTraits(lists_ranges=True, has_leftovers=False, max_deletes=max_deletes))
+
+    def files(self, directory: str, after: str = "") -> list[tuple[str, int]]:
+        bucket, _, prefix = f"{directory}/".partition("/")
+        after = after.partition("/")[2]
+        listing = self._list_bucket(bucket, prefix, after)
+        return [(f"{bucket}/{key}", size) for key, size in listing.objects if key > after]
+
+    def directories(self, directory: str) -> list[str]:
+        bucket, _, prefix = f"{directory}/".partition("/")
+        listing = self._list_bucket(bucket, prefix, is_shallow=True)
+        return sorted({one.removeprefix(prefix).rstrip("/") for one in listing.prefixes} - {""})
+
+    @abstractmethod
+    def _list_bucket(self, bucket: str, prefix: str, after: str = "", is_shallow: bool = False) -> Listing:
+        """Lists the keys with a prefix, and may omit those up to `after`. A missing bucket counts as empty.
+
+        With `is_shallow`, the keys in a subdirectory are replaced by its prefix.
+        """
