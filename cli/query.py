@@ -18,8 +18,9 @@ from rewinddb.cli.options import client_options, combine, pop_connection_params,
 from rewinddb.cli.output import EXIT_CODES, Output
 from rewinddb.cli.query_output import FORMATS, print_result
 from rewinddb.cli.query_session import QuerySession
-from rewinddb.cli.scripts.runner import run_script
-from rewinddb.cli.shell import Shell
+from rewinddb.cli.script_text import ScriptText
+from rewinddb.cli.scripts.runner import Script
+from rewinddb.cli.shell import Shell, warn_of_unsent_writes
 from rewinddb.dump.driver_client import ConnectionParams, r
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import parse_duration_ms
@@ -55,7 +56,9 @@ def query(text: str, spreadsheet: bool, **flags: Any) -> None:
             raise BadSetting("--spreadsheet needs --format csv.")
         with closing(_open_session(flags)) as session:
             show = partial(print_result, form=None if output.quiet else form, for_spreadsheet=spreadsheet)
-            run_script(sys.stdin.read() if text == "-" else text, session, show)
+            script = Script(session, show, is_shell=False)
+            with warn_of_unsent_writes(script):
+                script.run(ScriptText().take(sys.stdin.read() if text == "-" else text))
 
 
 @click.command("shell", cls=SectionedCommand, epilog=EXIT_CODES)

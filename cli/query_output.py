@@ -1,6 +1,7 @@
 """Prints the result of a query as a table, JSON or CSV.
 
 A stream of any length takes constant memory, unless it is part of another value, as with `profile`.
+In a terminal, a table that is too wide has one field per line, and long output goes to a pager.
 Times are printed in ISO 8601 and binary values in base64. A grouped result has one row for each group.
 """
 
@@ -19,8 +20,9 @@ import click
 from rethinkdb.net import Cursor
 
 from rewinddb.cli.admin_client import times_to_iso
-from rewinddb.cli.output import format_table
-from rewinddb.cli.scripts.driver_hooks import is_feed
+from rewinddb.cli.output import format_table, terminal_width
+from rewinddb.cli.query_session import is_feed
+from rewinddb.cli.terminal_output import fits_width, format_records, page
 from rewinddb.dump.exports import encode_rows
 from rewinddb.dump.projection import Projection
 from rewinddb.model.errors import BadSetting
@@ -47,28 +49,39 @@ def print_result(value: Any, form: str | None, *, for_spreadsheet: bool = False)
     rows = map(_plain, value) if isinstance(value, Cursor) else iter(value if is_sequence else [value])
     if form is None:
         deque(rows, maxlen=0)
-    elif form == "csv":
-        _print_csv(rows, for_spreadsheet)
+        return
+    chunks: Iterable[str | bytes]
+    if form == "csv":
+        chunks = _format_csv(rows, for_spreadsheet)
     elif form == "table" and (is_sequence or isinstance(value, dict)):
-        _print_table(rows, has_footer=is_sequence)
+        chunks = _format_table(rows, has_footer=is_sequence)
     elif form == "table":
-        click.echo(escape_line(_cell(value)))
+        chunks = [f"{escape_line(_cell(value))}\n"]
     elif form == "json" and is_sequence:
-        _print_array(rows)
+        chunks = _format_array(rows)
     else:
-        for row in rows:
-            click.echo(_json(row))
+        chunks = (f"{_json(row)}\n" for row in rows)
+    if terminal_width() is None or is_feed(value):
+        for chunk in chunks:
+            click.echo(chunk, nl=False)
+    else:
+        page(chunk if isinstance(chunk, str) else chunk.decode() for chunk in chunks)
+        if isinstance(value, Cursor):
+            value.close()  # the user may have left the pager early
 
 
-def _print_table(rows: Iterator[Any], has_footer: bool) -> None:
-    count = 0
-    while page := [_summarize_keys(_as_object(row)) for row in islice(rows, PAGE_ROWS)]:
-        fields = _field_names(page)
-        cells = ([_cell(row[field]) if field in row else "" for field in fields] for row in page)
-        click.echo("\n" * bool(count) + "\n".join(format_table(fields, cells)))
-        count += len(page)
+def _format_table(rows: Iterator[Any], has_footer: bool) -> Iterator[str]:
+    count, width, is_expanded = 0, terminal_width(), False
+    while batch := [_summarize_keys(_as_object(row)) for row in islice(rows, PAGE_ROWS)]:
+        fields = _field_names(batch)
+        records = [{field: _cell(row[field]) for field in fields if field in row} for row in batch]
+        lines = format_table(fields, ([record.get(field, "") for field in fields] for record in records))
+        if width is not None and (is_expanded := is_expanded or not fits_width(lines, width)):
+            lines = format_records(records, width)
+        yield "\n" * bool(count) + "\n".join(lines) + "\n"
+        count += len(batch)
     if has_footer:
-        click.echo(f"({plural(count, 'row')})")
+        yield "\n" * is_expanded + f"({plural(count, 'row')})\n"
 
 
 def _summarize_keys(row: dict[str, Any]) -> dict[str, Any]:
@@ -78,16 +91,16 @@ def _summarize_keys(row: dict[str, Any]) -> dict[str, Any]:
     return row
 
 
-def _print_array(rows: Iterator[Any]) -> None:
+def _format_array(rows: Iterator[Any]) -> Iterator[str]:
     """The array stays open if the stream fails, so that no parser takes a part for the whole."""
     separator = "[\n"
     for row in rows:
-        click.echo(separator + _json(row), nl=False)
+        yield separator + _json(row)
         separator = ",\n"
-    click.echo("[]" if separator == "[\n" else "\n]")
+    yield "[]\n" if separator == "[\n" else "\n]\n"
 
 
-def _print_csv(rows: Iterator[Any], for_spreadsheet: bool) -> None:
+def _format_csv(rows: Iterator[Any], for_spreadsheet: bool) -> Iterator[bytes]:
     """The header needs the fields of all rows, so the rows wait in a temporary file."""
     with tempfile.TemporaryFile() as spool:
         fields: dict[str, None] = {}
@@ -99,8 +112,7 @@ def _print_csv(rows: Iterator[Any], for_spreadsheet: bool) -> None:
         spool.seek(0)
         batches = iter(lambda: list(islice(spool, PAGE_ROWS)), [])
         columns = Projection(_field_names([fields]))
-        for chunk in encode_rows(batches, "csv", columns, ",", for_spreadsheet=for_spreadsheet):
-            click.echo(chunk, nl=False)
+        yield from encode_rows(batches, "csv", columns, ",", for_spreadsheet=for_spreadsheet)
 
 
 def _field_names(rows: Iterable[dict[str, Any]]) -> list[str]:
@@ -135,7 +147,7 @@ def _plain(value: Any) -> Any:
     if kind == "TIME":
         return times_to_iso(value)
     if kind == "BINARY":
-        return value["data"]
+        return "".join(value["data"].split())  # the server wraps it into lines
     if kind == "GROUPED_DATA":
         return [{"group": _plain(group), "reduction": _plain(reduction)} for group, reduction in value["data"]]
     return {name if isinstance(name, str) else _cell(_plain(name)): _plain(item) for name, item in value.items()}

@@ -7,14 +7,15 @@ read or write the present by mistake.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any
 
 from rethinkdb import r
-from rethinkdb.ast import Repl, ReQLDecoder, RqlQuery
+from rethinkdb.ast import Changes, Repl, ReQLDecoder, RqlQuery
 from rethinkdb.errors import ReqlError
+from rethinkdb.net import Cursor
 
-from rewinddb.cli.scripts.driver_hooks import print_values
+from rewinddb.cli.scripts.terms import contains
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.model.errors import ToolFailed
 
@@ -27,6 +28,10 @@ class _Decoder(ReQLDecoder):  # type: ignore[misc]
             return super().convert_time(obj)
         except (ValueError, OverflowError, OSError):
             return obj
+
+
+def is_feed(value: object) -> bool:
+    return isinstance(value, Cursor) and contains(value.query.term, Changes)
 
 
 class QuerySession:
@@ -42,7 +47,6 @@ class QuerySession:
         self.db = db
         self.names: dict[str, Any] = {"r": r, "conn": self, "true": True, "false": False, "null": None}
         self.names["__name__"] = "__main__"
-        self.names["print"] = print_values
         Repl.set(self)
 
     def use(self, db: str) -> None:
@@ -55,9 +59,12 @@ class QuerySession:
         self._connection.close(noreply_wait=False)
 
     def list_names(self, query: Any) -> list[str]:
-        """Runs a query for completion, where an error only means that there is nothing to offer."""
-        with suppress(ReqlError, ToolFailed):
-            return list(query.run(self))
+        """Runs a query for completion, where an error only means that there is nothing to offer.
+
+        It has a connection of its own, so that another thread can wait for it while the session goes on.
+        """
+        with suppress(ReqlError, ToolFailed), closing(self._server.connect()) as connection:
+            return list(query.run(connection, **self._options))
         return []
 
     def _start(self, term: RqlQuery, **options: Any) -> Any:

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import ast
+import asyncio
+import codeop
 import os
 import re
 import select
 import sys
-from collections.abc import Iterator
+import threading
+import warnings
+from collections.abc import Iterable, Iterator
+from concurrent.futures import Future
 from pathlib import Path
 from typing import Final
 
@@ -22,15 +28,21 @@ from prompt_toolkit.key_binding.bindings.completion import display_completions_l
 from prompt_toolkit.output import create_output
 from prompt_toolkit.shortcuts import CompleteStyle
 from rethinkdb import r
-from rethinkdb.ast import RqlQuery, Table
+from rethinkdb.ast import DB, RqlQuery, Table
 
 from rewinddb.cli.query_session import QuerySession
-from rewinddb.cli.scripts.parser import is_incomplete
+from rewinddb.cli.script_text import join_chains
+from rewinddb.dump.driver_client import log as connection_log
 
 HISTORY_FILE: Final = "~/.rewinddb_history"
 HISTORY_ENTRIES: Final = 1000
 PASTE_GAP_S: Final = 0.02  # without bracketed paste, text that follows a key this closely counts as pasted
 
+_THREAD_NAME: Final = "completion"
+_DRIVER_INTERNALS: Final = re.compile(
+    r"_|(ast|build|compose|connection_type|errors|make_connection|net|optargs|query|set_loop_type|statement|term_type)$"
+    r"|[A-Z](?!eql\w+Error$)"
+)
 _MAY_HOLD_SECRET: Final = re.compile(r"passw|passphrase|secret|token", re.IGNORECASE)
 _TABLE: Final = r"""(?:db\(["'](?P<db>[\w-]+)["']\)\.)?table\(["']"""
 _OPEN_DB: Final = re.compile(r"""(?:\bdb\(["']|^\\use +)[\w-]*$""")
@@ -38,37 +50,69 @@ _OPEN_TABLE: Final = re.compile(rf"{_TABLE}[\w-]*$")
 _OPEN_INDEX: Final = re.compile(rf"""{_TABLE}(?P<table>[\w-]+)["'].*\bindex *= *["'][\w-]*$""")
 
 
-def completions(session: QuerySession, line: str, word: str) -> list[str]:
-    """Returns the names that can follow `line`, which ends with their beginning `word`."""
-    before = line.removesuffix(word)
+def _names_query(line: str, db: str) -> RqlQuery | None:
+    """Returns the query for the names that can follow `line`, if only the server knows them."""
     if _OPEN_DB.search(line):
-        names = session.list_names(r.db_list())
-    elif match := _OPEN_TABLE.search(line):
-        names = session.list_names(r.db(match["db"] or session.db).table_list())
-    elif match := _OPEN_INDEX.search(line):
-        names = session.list_names(r.db(match["db"] or session.db).table(match["table"]).index_list())
-    elif re.search(r"(?<![\w.])r\.$", before):
+        return r.db_list()
+    if match := _OPEN_TABLE.search(line):
+        return r.db(match["db"] or db).table_list()
+    if match := _OPEN_INDEX.search(line):
+        return r.db(match["db"] or db).table(match["table"]).index_list()
+    return None
+
+
+def local_names(before: str, variables: Iterable[str]) -> list[str]:
+    """Returns the terms or variables that can follow the text `before`."""
+    if not before.endswith("."):
+        return [name for name in variables if not name.startswith("_")]
+    if re.search(r"(?<![\w.])r\.$", before):
         names = dir(r)
     elif re.search(r"\bdb\([^()]*\)\.$", before):
-        names = dir(r.db(session.db))
-    elif re.search(r"\btable\([^()]*\)\.$", before):
-        names = dir(Table)
+        names = dir(DB)
     else:
-        names = dir(RqlQuery) if before.endswith(".") else list(session.names)
-    return sorted(name for name in names if name.startswith(word) and not name.startswith("_"))
+        names = dir(Table if re.search(r"\btable\([^()]*\)\.$", before) else RqlQuery)
+    return [name for name in names if not _DRIVER_INTERNALS.match(name)]
 
 
 class _QueryCompleter(Completer):
+    """Requests names from the server in a thread, so that the prompt stays usable while the server does not answer."""
+
     def __init__(self, session: QuerySession) -> None:
         self._session = session
+        self._listed: list[str] | None = None
+        self._listing = threading.Lock()  # one request at a time
+        connection_log.addFilter(lambda record: record.threadName != _THREAD_NAME)  # it would write into the prompt
+
+    def complete(self, event: KeyPressEvent) -> None:
+        self._listed = None
+        query = _names_query(event.current_buffer.document.current_line_before_cursor, self._session.db)
+        if query is None:
+            display_completions_like_readline(event)
+        else:
+            event.app.create_background_task(self._complete_later(event, event.current_buffer.document, query))
+
+    async def _complete_later(self, event: KeyPressEvent, document: Document, query: RqlQuery) -> None:
+        names: Future[list[str]] = Future()
+
+        def request() -> None:
+            with self._listing:
+                if names.set_running_or_notify_cancel():
+                    names.set_result(self._session.list_names(query))
+
+        threading.Thread(target=request, name=_THREAD_NAME, daemon=True).start()  # an executor would delay the exit
+        listed = await asyncio.wrap_future(names)
+        if event.current_buffer.document == document:
+            self._listed = listed
+            display_completions_like_readline(event)
 
     def get_completions(self, document: Document, complete_event: CompleteEvent) -> Iterator[Completion]:
         line = document.current_line_before_cursor
         word = re.split(r"[^\w-]", line)[-1]
-        quote = line.removesuffix(word)[-1:]
-        closing = quote if quote in "\"'" and document.current_char != quote else ""
-        for name in completions(self._session, line, word):
-            yield Completion(name + closing, -len(word), display=name)
+        before = line.removesuffix(word)
+        closing = before[-1:] if before[-1:] in "\"'" and document.current_char != before[-1:] else ""
+        for name in sorted(local_names(before, self._session.names) if self._listed is None else self._listed):
+            if name.startswith(word):
+                yield Completion(name + closing, -len(word), display=name)
 
 
 class _PrivateHistory(History):
@@ -97,37 +141,50 @@ class _PrivateHistory(History):
 
 
 def create_prompt(session: QuerySession) -> PromptSession[str]:
-    keys = KeyBindings()
+    keys, completer = KeyBindings(), _QueryCompleter(session)
     keys.add("enter", filter=has_focus(DEFAULT_BUFFER))(_on_enter)
-    keys.add("tab", filter=has_focus(DEFAULT_BUFFER))(_on_tab)
+    keys.add("tab", filter=has_focus(DEFAULT_BUFFER))(lambda event: _on_tab(event, completer))
     keys.add("escape", "enter")(lambda event: event.current_buffer.insert_text("\n"))
     return PromptSession(
         multiline=True,
         prompt_continuation=lambda width, line, wraps: "" if wraps else "... ".rjust(width),
         key_bindings=keys,
         history=_PrivateHistory(),
-        completer=_QueryCompleter(session),
+        completer=completer,
         complete_style=CompleteStyle.READLINE_LIKE,
         enable_suspend=True,
         output=None if sys.stdout.isatty() else create_output(sys.stderr),
     )
 
 
+def is_incomplete(text: str) -> bool:
+    """Whether the prompt should wait for another line. A block is complete after a blank line."""
+    with warnings.catch_warnings(action="ignore"):
+        try:
+            if codeop.compile_command(text, symbol="exec") is None:
+                return True
+            statements = ast.parse(text).body
+        except (SyntaxError, ValueError, RecursionError):
+            return False  # running it reports the error
+    ends_with_block = bool(statements) and not {"body", "cases"}.isdisjoint(statements[-1]._fields)
+    return ends_with_block and bool(text.rpartition("\n")[2].strip())
+
+
 def _on_enter(event: KeyPressEvent) -> None:
     """New lines are not indented, because that would change a paste which the terminal does not mark."""
     buffer = event.current_buffer
-    if not buffer.document.on_last_line or _is_pasting(event) or is_incomplete(buffer.text):
+    if not buffer.document.on_last_line or _is_pasting(event) or is_incomplete(join_chains(buffer.text)):
         buffer.insert_text("\n")
     else:
         buffer.validate_and_handle()
 
 
-def _on_tab(event: KeyPressEvent) -> None:
+def _on_tab(event: KeyPressEvent, completer: _QueryCompleter) -> None:
     buffer = event.current_buffer
     if _is_pasting(event):
         buffer.insert_text("\t")
     elif buffer.document.current_line_before_cursor.strip():
-        display_completions_like_readline(event)
+        completer.complete(event)
     else:
         buffer.insert_text("    ")
 

@@ -54,7 +54,14 @@ PYTHON = Language(
         'r.expr({"a": [WRITE]})',
         "VAR = WRITE; VAR",
     ],
-    statements=["total += NUMBER", 'total += t.sum("n").run(conn) % 7', 'total += WRITE.run(conn)["errors"]'],
+    statements=[
+        "total += NUMBER",
+        'total += t.sum("n").run(conn) % 7',
+        'total += WRITE.run(conn)["errors"]',
+        'total += WRITE["inserted"].run(conn)',
+        "VAR = WRITE\ntotal += len(f'{VAR}') > 0",
+        "def VAR(write):\n    return write if total % 2 else write.run(conn)['errors']\nVAR(WRITE)",
+    ],
     blocks=[
         "if NUMBER > 2:\nBODY",
         "if t.get(KEY).run(conn) is None:\nBODY\nelse:\nBODY",
@@ -68,8 +75,7 @@ PYTHON = Language(
         't.filter(lambda row: row["n"] in [1, 2]).delete()',
         't.filter(lambda row: row["n"] is not None).delete()',
         "if t.is_empty(): t.delete()",
-        "print(WRITE)",
-        "VAR = WRITE",
+        "(lambda write: write)(WRITE)",
     ],
 )
 

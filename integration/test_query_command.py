@@ -100,7 +100,7 @@ def test_csv_has_the_fields_of_late_rows(server, shop):
         ('r.table("people").insert({"id": 1})', 1, "Duplicate primary key"),
         ('r.table("people").get_all(1, {index: "a"})', 1, "Python driver's syntax"),
         ('r.table("people").filter(x => x)', 2, "not valid Python"),
-        ('done = r.table("people").delete(); 1', 2, "would not run"),
+        ('(lambda write: write)(r.table("people").delete())', 2, "Add .run()"),
         ('r.range(100000).map(lambda n: r.branch(n < 90000, n, r.error("late")))', 1, "late"),
     ],
 )
@@ -159,10 +159,28 @@ def test_script_stops_at_its_first_error(server, shop):
     assert r.table("people").count().run(shop) == 3
 
 
+def test_open_pipe_gets_each_answer(server, shop):
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    with subprocess.Popen([*COMMAND, *words(server, "shell")], text=True, **pipes) as process:
+
+        def send(text):
+            process.stdin.write(text)
+            process.stdin.flush()
+            return process.stdout.readline()
+
+        assert send('t = r.table("people")\nprint("ready")\nif False:\n    pass\n\n') == "ready\n"
+        assert send('    t.delete()\nfirst = t.insert({"id": 1}).run()\nt.count()\n') == "2\n"
+        assert send('first["errors"]\nsecond = t.insert({"id": 2}).run()\n') == "1\n"
+        assert send("t.delete()\n") == ""
+        assert process.wait(DEADLINE_S) == 1 and "Line 10: 1 write failed" in process.stderr.read()
+    assert r.table("people").count().run(shop) == 2
+
+
 class Terminal:
     def __init__(self, command, home):
         self._fd, child = pty.openpty()
         environment = {**os.environ, "HOME": str(home), "TERM": "xterm", "PROMPT_TOOLKIT_NO_CPR": "1"}
+        environment |= {"COLUMNS": "80", "LINES": "24", "PAGER": "sed s/^/paged:/"}
         self.process = subprocess.Popen(command, stdin=child, stdout=child, stderr=child, env=environment)
         os.close(child)
         self._unread = ""
@@ -218,11 +236,27 @@ def test_paste_is_parsed_whole(server, shop, tmp_path, paste):
     terminal.enter(paste.format('if False:\r\tpass\r\r\tr.table("people").delete()\r6 * 7'), "42\r\n")
     terminal.enter(paste.format('r.table("people").delete()\r)'), "Nothing was run")
     terminal.enter(paste.format('    r.table("people").delete()'), "unexpected indent")
-    terminal.enter('wipe = r.table("people").delete()\r', "has not run")
+    terminal.enter('wipe = r.table("people").delete()\r', "have not run")
     assert r.table("people").count().run(shop) == 2
     terminal.enter("wipe\r", "deleted")
     assert r.table("people").count().run(shop) == 0
     terminal.quit()
+
+
+def test_terminal_gets_fitting_results_and_survives_a_stalled_server(server, shop, tmp_path):
+    terminal = Terminal([*COMMAND, *words(server, "shell")], tmp_path)
+    terminal.enter('r.expr({"a": "x" * 50, "b": "y" * 50})\r', f"a  {'x' * 50}\r\nb  {'y' * 50}\r\n")
+    terminal.enter("r.range(30)\r", "paged:(30 rows)")
+    terminal.enter("\x1b[200~r.range(9)\r  .filter(r.row > 1)  # seven\r  .count()\x1b[201~\r", "7\r\n")
+    terminal.type('r.table("peo', "peo")
+    os.kill(server.pid, signal.SIGSTOP)
+    try:
+        terminal.type("\t", "")
+        time.sleep(0.2)  # a key that follows at once would make the Tab part of a paste
+        terminal.enter("\x03", "Cancelled.")
+        terminal.quit()
+    finally:
+        os.kill(server.pid, signal.SIGCONT)
 
 
 @pytest.mark.parametrize("is_busy", [False, True])

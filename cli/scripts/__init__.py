@@ -1,5 +1,5 @@
 """Runs the Python text of `rewinddb query` and `rewinddb shell`. docs/shell.md states the rules.
 
-`parser` compiles a text whole, and `runner` executes it. Meanwhile `driver_hooks` refuses operations that Python cannot
-apply to a term, and reports each write to `write_tracker`.
+`parser` judges how each statement is written, and adds calls of the hooks in `runner`, which apply the rules to the
+values. Meanwhile `driver_hooks` refuses operations that Python cannot apply to a term, and checks the writes.
 """

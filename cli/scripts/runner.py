@@ -2,110 +2,113 @@
 
 from __future__ import annotations
 
+import sys
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
-from traceback import walk_tb
+from traceback import walk_stack, walk_tb
 from types import CoroutineType, GeneratorType
-from typing import Any
+from typing import Any, Final
 
 from rethinkdb import r
-from rethinkdb.ast import DB, RqlQuery, Table
-from rethinkdb.errors import ReqlError
+from rethinkdb.ast import DB, Func, RqlQuery, Table
+from rethinkdb.errors import ReqlError, ReqlRuntimeError
 from rethinkdb.net import Cursor
 
-from rewinddb.cli.query_session import QuerySession
-from rewinddb.cli.scripts.driver_hooks import driver_hooks, has_run, is_building_function, is_feed, refuse
-from rewinddb.cli.scripts.parser import HOOKS, SOURCE_NAME, SYNTAX_HINT, CommandParser, compile_script
-from rewinddb.cli.scripts.terms import contains, depends_on_row
-from rewinddb.cli.scripts.write_tracker import ScriptStopped, WriteTracker
+from rewinddb.cli.query_session import QuerySession, is_feed
+from rewinddb.cli.scripts.analysis import Role
+from rewinddb.cli.scripts.driver_hooks import ScriptStopped, Writes, driver_hooks, refuse, unused_failures
+from rewinddb.cli.scripts.parser import HOOKS, SOURCE_NAME, SYNTAX_HINT, compile_script
+from rewinddb.cli.scripts.terms import WRITES, contains, depends_on_row, is_parameter, raise_hidden_failures, walk
 from rewinddb.dump.driver_client import RAW_FORMATS
 from rewinddb.model.errors import BadSetting, RewindError, ToolFailed
 
-
-def run_script(
-    text: str,
-    session: QuerySession,
-    show: Callable[[Any], None],
-    commands: CommandParser | None = None,
-    *,
-    is_interactive: bool = False,
-) -> list[str]:
-    """Runs a text, and passes its results to `show`. Raises BadSetting or ToolFailed.
-
-    If it `is_interactive`, a write may stay in a variable for a later text; the names of such writes are returned.
-    """
-    # At the prompt, an indented text may be the rest of a block that a blank line has ended.
-    code = compile_script(text, commands, allows_margin=not is_interactive)
-    hooks = session.names[HOOKS] = _Hooks(session, show, commands)
-    with _reported_errors(session, names_line="\n" in text.strip()), driver_hooks(hooks.writes):
-        try:
-            exec(code, session.names)
-        except SystemExit as request:
-            if not request.code:
-                hooks.writes.check_at_end(keeps_variables=is_interactive)
-            raise
-        return hooks.writes.check_at_end(keeps_variables=is_interactive)
+_CONTAINER_METHODS: Final = ("pop", "popleft", "popitem", "setdefault")  # return a query, but not in order to run it
+_KEPT: Final = ("runs", "stores")
 
 
-@dataclass(frozen=True, slots=True)
-class _Hooks:
-    """What the compiled script calls."""
+class Script:
+    """One script, which may arrive in parts. The methods after `run` are the hooks of its compiled text."""
 
-    session: QuerySession
-    show: Callable[[Any], None]
-    commands: CommandParser | None
-    writes: WriteTracker = field(default_factory=WriteTracker)
+    def __init__(self, session: QuerySession, show: Callable[[Any], None], *, is_shell: bool) -> None:
+        self._session = session
+        self._show = show
+        self._is_shell = is_shell
+        self.writes = Writes()
 
-    def command(self, line: str) -> None:
-        assert self.commands is not None
-        self.commands(line)()
+    def run(self, text: str, first_line: int = 1, *, is_last: bool = True) -> None:
+        """Runs a part, and passes its results to `show`. Raises BadSetting or ToolFailed."""
+        code = compile_script(text, first_line, is_shell=self._is_shell)
+        self._session.names[HOOKS] = self
+        with _reported_errors(self._session, first_line > 1 or "\n" in text.strip()), driver_hooks(self.writes):
+            try:
+                exec(code, self._session.names)
+            except SystemExit as request:
+                if not request.code:
+                    self.writes.check_unread()
+                raise
+            if is_last:
+                self.writes.check_unread()
 
-    def statement(self, value: Any, *, is_shown: bool, shows_query: bool, is_call: bool) -> None:
+    def statement(self, value: Any, is_shown: bool, shows_query: bool) -> None:
         if isinstance(value, GeneratorType | CoroutineType | map):
             raise refuse(f"This {type(value).__name__} would not run.", "Use a `for` loop, or list(...).")
         if isinstance(getattr(value, "__self__", None), RqlQuery):
             raise refuse(f"`{value.__name__}` is not called.", "Add ().")
-        if not contains(value, RqlQuery):
-            self.result(value, is_shown=is_shown)
-            return
-        if is_building_function():
-            raise refuse("This query would not run: only the result of a ReQL function does.", "Return it.")
-        if is_call and has_run(value):
-            raise refuse("This call returns a write that has already run.", "To run it again, add .run().")
-        result = r.expr(value).run(self.session, group_format="raw", **RAW_FORMATS)
-        if isinstance(result, Cursor) and not shows_query:
-            if is_feed(result):
-                raise refuse("Nothing would read this changefeed.", "Call .run(), and loop over the result.")
-            deque(result, maxlen=0)  # a late row may fail
-        elif shows_query:
-            self.show(result)
-        self.writes.raise_failure_in(result)
+        if is_query := contains(value, RqlQuery):
+            if any(frame.f_code is Func.__init__.__code__ for frame, _ in walk_stack(sys._getframe())):
+                raise refuse("This query would not run: only the result of a ReQL function does.", "Return it.")
+            if any(getattr(term, "_role", None) in _KEPT for term in walk(value)):
+                raise refuse("This write comes from a function that decides whether it runs.", "Add .run().")
+            value = raise_hidden_failures(r.expr(value)).run(self._session, group_format="raw", **RAW_FORMATS)
+        failures = unused_failures(value)
+        if shows_query if is_query else is_shown and value is not None:
+            self._show(value)
+        elif is_query and is_feed(value):
+            raise refuse("Nothing would read this changefeed.", "Call .run(), and loop over the result.")
+        elif is_query and isinstance(value, Cursor):
+            deque(value, maxlen=0)  # a late row may fail
+        if failures:
+            raise ReqlRuntimeError(failures[0].message)
 
-    def result(self, value: Any, *, is_shown: bool) -> None:
-        if is_shown and value is not None:
-            self.show(value)
-        self.writes.raise_failure_in(value)
+    def called(self, callee: Any, value: Any, is_shown: bool) -> Any:
+        """Receives a call's result that a statement would run. Returns None in its place if it must not run."""
+        is_written_as_query = callee is eval or str(getattr(callee, "__module__", "")).startswith("rethinkdb.")
+        if is_written_as_query or not contains(value, RqlQuery):
+            return value
+        role, name = getattr(value, "_role", None), getattr(callee, "__name__", "")
+        if role == "runs" or (role == "stores" and not is_shown) or name in _CONTAINER_METHODS:
+            return None
+        is_built = role == "builds" or (role == "builds and acts" and is_shown)
+        if contains(value, WRITES) and not (is_built and value._returned_by is getattr(callee, "__code__", None)):
+            raise refuse("This call returns a write, but the statement is not written as a query.", "Add .run().")
+        return value
+
+    def returned(self, value: Any, role: Role) -> Any:
+        if isinstance(value, RqlQuery) and getattr(value, "_role", None) not in _KEPT and contains(value, WRITES):
+            value._role, value._returned_by = role, sys._getframe(1).f_code
+        return value
+
+    def unread(self, value: Any) -> Any:
+        self.writes.unread += unused_failures(value)
+        return value
 
     def optional(self, value: Any) -> Any:
-        """Receives the value of a variable that an `if` decides to run or not."""
-        self.writes.release(value)
+        if isinstance(value, RqlQuery) and not is_parameter(value):
+            value._is_optional = True  # for the truth test that follows
         return value
 
-    def unused(self, value: Any) -> Any:
-        self.writes.mark_unused(value)
-        return value
-
-    def identity(self, value: Any) -> Any:
-        if isinstance(value, RqlQuery) and not isinstance(value, DB | Table):
-            raise refuse("`is` cannot be applied to a ReQL term.", "Use == or != in a query, or call .run() first.")
-        return value
-
-    def inspected(self, value: Any) -> Any:
-        if isinstance(value, RqlQuery) and depends_on_row(value):
-            raise refuse("Python cannot inspect a row within a query.", "Use .type_of() or .has_fields(...).")
-        return value
+    def operand(self, value: Any, operation: str, inline: bool | Callable[[], Any]) -> Any:
+        if not isinstance(value, RqlQuery) or isinstance(value, (DB, Table, *WRITES)):
+            return value
+        is_inline = isinstance(inline(), RqlQuery | type(r)) if callable(inline) else inline
+        if not (is_inline or is_parameter(value)) or (operation in ("type", "hasattr") and not depends_on_row(value)):
+            return value
+        if operation in ("str", "format"):
+            hint = 'Call .run() first, or use .coerce_to("string") and +. repr() shows the source text.'
+            raise refuse("Python would convert this term to its source text, not to its result.", hint)
+        hint = "In a query, use ==, !=, .type_of() or .has_fields(...). To test a result, call .run() first."
+        raise refuse(f"`{operation}` would test the ReQL term, not its result.", hint)
 
 
 @contextmanager

@@ -20,28 +20,38 @@ WRITES: Final = (
 ERROR_FIELDS: Final = ("errors", "first_error")
 
 
-def subterms(value: object) -> Iterator[RqlQuery]:
-    """Yields each term in a term, or in nested lists, tuples and dictionaries."""
+def walk(value: object) -> Iterator[Any]:
+    """Yields a value and all that is in it, through terms, lists, tuples and dictionaries."""
     stack, seen = [value], set()
     while stack:
-        item = stack.pop()
+        yield (item := stack.pop())
         if isinstance(item, RqlQuery):
-            yield item
             stack += (*item._args, *item.optargs.values())
         elif isinstance(item, list | tuple | dict) and id(item) not in seen:
             seen.add(id(item))
-            stack += item.values() if isinstance(item, dict) else item
+            stack += reversed(dict.values(item) if isinstance(item, dict) else item)
 
 
 def contains(value: object, kinds: type | tuple[type, ...]) -> bool:
-    return any(isinstance(term, kinds) for term in subterms(value))
+    return any(isinstance(term, kinds) for term in walk(value))
 
 
-def depends_on_row(term: RqlQuery) -> bool:
+def depends_on_row(term: RqlQuery, kinds: Any = (reql.Var, reql.ImplicitVar)) -> bool:
     """Whether the term uses `r.row`, or a parameter of a function around it."""
-    if isinstance(term, reql.Var | reql.ImplicitVar):
-        return True
-    return not isinstance(term, reql.Func) and any(map(depends_on_row, (*term._args, *term.optargs.values())))
+    parts = () if isinstance(term, reql.Func) else (*term._args, *term.optargs.values())
+    return isinstance(term, kinds) or any(depends_on_row(part, kinds) for part in parts)
+
+
+def is_parameter(term: RqlQuery) -> bool:
+    """Whether the term is a parameter of a ReQL function, or a field of one."""
+    return is_parameter(term._args[0]) if isinstance(term, reql.Bracket | reql.GetField) else isinstance(term, reql.Var)
+
+
+def is_always_true(term: RqlQuery) -> bool:
+    """Whether Python and the server agree that the term is true, whatever the data is."""
+    if isinstance(term, reql.Datum | reql.MakeArray | reql.MakeObj):
+        return bool(getattr(term, "data", None) or term._args or term.optargs)
+    return isinstance(term, reql.DB | reql.Table | reql.Asc | reql.Desc | type(r.minval))
 
 
 def raise_hidden_failures(query: RqlQuery) -> RqlQuery:
@@ -49,7 +59,7 @@ def raise_hidden_failures(query: RqlQuery) -> RqlQuery:
 
     Otherwise `insert(...)["inserted"]` and `insert(...).do(...)` would hide the failure from the client.
     """
-    return query if any(map(_reads_errors, subterms(query))) else _guard(query, is_seen=True)
+    return query if any(map(_reads_errors, walk(query))) else _guard(query, is_seen=True)
 
 
 def _reads_errors(term: RqlQuery) -> bool:
