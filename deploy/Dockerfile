@@ -23,6 +23,8 @@ EXPOSE 28015 29015 8080
 # In the place of RethinkDB's image, with its command line, user and volume: docker build --target rethinkdb -t rethinkdb ...
 # As there, everybody who reaches it is `admin`, unless `--initial-password` or REWINDDB_PASSWORD gives a password.
 FROM server AS rethinkdb
+# Health checks for that image use curl.
+RUN apt-get update && apt-get install -y --no-install-recommends curl && rm -rf /var/lib/apt/lists/*
 CMD ["rethinkdb", "--bind", "all"]
 
 FROM server

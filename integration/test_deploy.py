@@ -120,3 +120,8 @@ def test_default_image_has_the_client_for_the_manifest_vault():
     extras = re.search(r"^ARG EXTRAS=(.*)$", (DEPLOY / "Dockerfile").read_text(), re.MULTILINE)[1].split(",")
     optional = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
     assert client in {Requirement(line).name for extra in filter(None, extras) for line in optional[extra]}
+
+
+def test_drop_in_image_has_curl_for_health_checks():
+    [stage] = [one for one in (DEPLOY / "Dockerfile").read_text().split("\nFROM ") if " AS rethinkdb\n" in one]
+    assert re.search(r"^RUN .*apt-get install .* curl ", stage, re.MULTILINE)

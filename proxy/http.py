@@ -184,7 +184,7 @@ class Root(resource.Resource):
             if self._path and request.path.startswith(self._path + b"/"):
                 request.path = request.path[len(self._path) :]
             page = self._files.get(request.path)
-            if page is not None and _is_browser_request(request):
+            if page is not None and _is_public(request):
                 return _send_static_file(page, request)
         except HttpError as refused:
             return error_response(request, refused)
@@ -308,11 +308,14 @@ def _send_index_suggestion(request: Any) -> Any:
     return suggestion
 
 
-def _is_browser_request(request: Any) -> bool:
-    """Whether a browser is requesting a console file. Other clients must authenticate first."""
-    return request.method in (b"GET", b"HEAD") and (
-        request.path.startswith(b"/assets/") or "text/html" in (header(request, "accept") or "")
-    )
+def _is_public(request: Any) -> bool:
+    """Whether a console file is sent without a login: to a browser, or to a health check of `/` as for RethinkDB.
+
+    If another client sends credentials, they are checked.
+    """
+    is_browser = request.path.startswith(b"/assets/") or "text/html" in (header(request, "accept") or "")
+    is_health_check = request.path == b"/" and header(request, "authorization") is None
+    return request.method in (b"GET", b"HEAD") and (is_browser or is_health_check)
 
 
 def _send_static_file(page: StaticFile, request: Any) -> Any:

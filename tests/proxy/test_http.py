@@ -221,7 +221,7 @@ async def test_login_is_required_when_admin_has_a_password(web):
     server.users["admin"] = make_credential("hunter2", 10)
 
     def session():
-        for url in ("/", "/metrics", "/ajax/reql/open-new-connection"):
+        for url in ("/metrics", "/ajax/reql/open-new-connection"):
             answer = (post if "ajax" in url else get)(server.url + url)
             assert answer.status_code == 401
             assert answer.headers["www-authenticate"].startswith("Basic ")
@@ -258,8 +258,24 @@ async def test_public_port_always_requires_a_login(web):
     server = await web(is_public=True)
 
     def session():
-        assert get(server.url).status_code == 401
-        assert get(server.url, auth=("admin", "")).status_code == 200
+        assert get(f"{server.url}/metrics").status_code == 401
+        assert get(f"{server.url}/metrics", auth=("admin", "")).status_code == 200
+
+    await in_thread(session)
+
+
+@pytest.mark.parametrize(("password", "refusal"), [("", 421), ("hunter2", 401)])
+@pytest_twisted.ensureDeferred
+async def test_health_check_gets_the_login_page_and_no_data(web, password, refusal):
+    server = await web(is_public=True)
+    server.users["admin"] = make_credential(password, 10)
+
+    def session():
+        by_service_name = {"host": "rethinkdb:8080"}
+        page = get(server.url, headers=by_service_name)
+        assert (page.status_code, page.text) == (200, get(server.url, headers={"accept": "text/html"}).text)
+        assert get(f"{server.url}/metrics", headers=by_service_name).status_code == refusal
+        assert post(f"{server.url}/ajax/reql/open-new-connection", headers=by_service_name).status_code == refusal
 
     await in_thread(session)
 
