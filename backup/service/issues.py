@@ -87,6 +87,9 @@ class BackupIssues:
         if status.state in (UNAVAILABLE, REFUSED):
             text = f"The log cannot be archived to vault {name}: {status.error}"
             yield Issue("backup_vault_unavailable", name, True, text, info)
+        elif vault.pause and self._inventory.is_missing(vault):
+            text = f"The paused vault {name} is not at {vault.url}. Check that its volume is mounted."
+            yield Issue("backup_vault_unavailable", name, True, text, info)
         else:
             yield from self._loss_issues(vault)
             if gap_s > self._max_gap_s:
@@ -159,7 +162,8 @@ class BackupIssues:
             return
         age_s = self._inventory.age_s()
         if age_s is None:
-            if not any(map(self._inventory.has_lost_all, vaults)):  # otherwise reported as `backup_lost`
+            inventory = self._inventory  # a vault that is missing or has lost its backups has its own issue
+            if not any(inventory.is_missing(vault) or inventory.has_lost_all(vault) for vault in vaults):
                 text = "There are vaults, but none is known to hold a backup of the whole server."
                 yield Issue("backup_too_old", "all", False, text, {"age": None})
         elif age_s > self._max_age_s:

@@ -28,6 +28,7 @@ from rewinddb.model.documents import Row, replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
+from rewinddb.model.issue import Issue
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp, time_at
 from rewinddb.server.jobs.queue import ACTIVE, JobDocument
 
@@ -77,6 +78,17 @@ class BackupScheduler:
             }
             due_ms = _due_ms(schedule)
             yield {**row, **ScheduleStatus(next_run=None if due_ms is None else time_at(due_ms))}
+
+    def issues(self) -> Iterator[Issue]:
+        """Yields an issue for each enabled schedule without a next run, as when this machine lacks its time zone."""
+        for schedule in self._documents.all(SCHEDULES).values():
+            try:
+                if schedule.enabled:
+                    _next_due_ms(schedule.cron, schedule.timezone, schedule.last_due_ms)
+            except BadSetting as error:
+                text = f"Schedule {schedule.name} has no next run on the leader. {error}"
+                info = {"schedule": schedule.name, "error": error.message}
+                yield Issue("backup_schedule_stopped", schedule.name, True, text, info)
 
     def _first_due(self, catalog: Catalog) -> ScheduleDocument | None:
         """Returns a schedule that is due, or whose last run must be reset."""
@@ -132,12 +144,11 @@ def _create_job(catalog: Catalog, schedule: ScheduleDocument, now_ms: int) -> Ef
 
 
 def _due_ms(schedule: ScheduleDocument) -> int | None:
-    return _cached_due_ms(schedule.cron, schedule.timezone, schedule.last_due_ms) if schedule.enabled else None
-
-
-@lru_cache(maxsize=4096)
-def _cached_due_ms(cron: str, zone: str, after_ms: int) -> int | None:
+    """Returns None if the schedule is disabled, or has an issue."""
     try:
-        return next_due_ms(cron, zone, after_ms)
-    except BadSetting:  # a time zone that this machine does not know
+        return _next_due_ms(schedule.cron, schedule.timezone, schedule.last_due_ms) if schedule.enabled else None
+    except BadSetting:
         return None
+
+
+_next_due_ms: Final = lru_cache(maxsize=4096)(next_due_ms)  # errors are not cached, so a repair takes effect at once

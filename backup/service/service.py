@@ -54,6 +54,7 @@ from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.storage.compactions import COMPACTIONS
 
 LIST_RETRY_S: Final = 10.0
+MISSING_RETRY_S: Final = 60.0
 CHECKING: Final = "checking"
 
 
@@ -115,7 +116,8 @@ class BackupService:
         self._log_store = server.log_store
         self.key_filters = KeyFilterUpdater(launcher)
         self._checks = VaultChecks(launcher, documents)
-        self.issue_sources: list[Callable[[], Iterable[Issue]]] = [self.backup_issues.issues]  # read on the leader
+        # Read on the leader.
+        self.issue_sources: list[Callable[[], Iterable[Issue]]] = [self.backup_issues.issues, self.scheduler.issues]
         self._is_begun = self._is_archiving_stopped = False
         self._image_requests: ImageRequestHandler | None = None
         self._listed: dict[str, tuple[float, str]] = {}  # vault ID -> (time of the last listing, state then)
@@ -323,12 +325,16 @@ class BackupService:
             if not vault.claimed or (status.state == STARTING and not vault.pause):
                 continue
             listed_s, state = self._listed.get(vault.id, (0.0, ""))
-            interval_s = (
-                LIST_RETRY_S if self._is_listing_behind(status) else listing_interval_s(self.inventory.listing(vault))
-            )
-            if state != status.state or now_s - listed_s >= interval_s:
+            if state != status.state or now_s - listed_s >= self._listing_interval_s(status):
                 self._listed[vault.id] = (now_s, status.state)
                 self.tasks.list_in_background(vault)
+
+    def _listing_interval_s(self, status: ArchiveStatus) -> float:
+        if self.inventory.is_missing(status.document) and status.state != UNAVAILABLE:
+            return MISSING_RETRY_S  # no archiver will report its return
+        if self._is_listing_behind(status):
+            return LIST_RETRY_S
+        return listing_interval_s(self.inventory.listing(status.document))
 
     def _is_listing_behind(self, status: ArchiveStatus) -> bool:
         """Whether the last listing lacks the log up to the newest base backup, which has since been archived."""

@@ -55,6 +55,7 @@ class _Entry(NamedTuple):
 
     listing: VaultListing
     seen_ms: int
+    is_missing: bool
 
 
 class VaultInventory:
@@ -68,7 +69,7 @@ class VaultInventory:
         """Caches a listing, unless one that started later is already cached. None means that the vault is gone."""
         known = self._entries.get(vault.id)
         if known is None or known.seen_ms <= began_ms:
-            self._entries[vault.id] = _Entry(listing or VaultListing(url=vault.url), began_ms)
+            self._entries[vault.id] = _Entry(listing or VaultListing(url=vault.url), began_ms, listing is None)
 
     def clear(self) -> None:
         self._entries.clear()
@@ -77,6 +78,11 @@ class VaultInventory:
         """Returns a vault's latest listing, or None if it has not been listed at its current location."""
         entry = self._current(vault)
         return None if entry is None else entry.listing
+
+    def is_missing(self, vault: VaultDocument) -> bool:
+        """Whether the last listing did not find the vault. It may only be unmounted, so its backups are not lost."""
+        entry = self._current(vault)
+        return entry is not None and entry.is_missing
 
     def of(self, vault_id: str) -> Inventory | None:
         """Returns None until the vault has been listed."""
@@ -114,7 +120,7 @@ class VaultInventory:
     def lost(self, vault: VaultDocument) -> list[tuple[BackupJob, StoredImage]]:
         """Returns the backups that are missing from a vault although they were not expired."""
         entry = self._current(vault)
-        return [] if entry is None else self.absent(vault, entry.listing, entry.seen_ms)
+        return [] if entry is None or entry.is_missing else self.absent(vault, entry.listing, entry.seen_ms)
 
     def absent(self, vault: VaultDocument, listing: VaultListing, began_ms: int) -> list[tuple[BackupJob, StoredImage]]:
         """Returns the backups that would count as lost if this listing were recorded."""

@@ -62,6 +62,7 @@ issues:
   backup_verify_failed: The last [verification](verification.md) failed
   backup_drill_failed: The last [restore drill](verification.md) failed
   backup_retention_failed: The last run of a vault's [retention policy](retention.md#safeguards) failed. Remove the cause, and run `rewinddb expire`
+  backup_schedule_stopped: An enabled schedule has no next run, as when the leader does not know its time zone. Upgrade the Python package `tzdata`, or change the schedule
   backup_task_failed: The last scheduled `sync`, `consolidate` or `synthesise` of a vault failed
   branch_failed: A branch's process does not start. See `branches/NAME/server.log` in the data directory
   branch_is_a_copy: A branch shares less than half of its files, and has at least 64 MB of its own
@@ -76,7 +77,7 @@ issues:
   disk_full: "Writes are refused until [space is freed](troubleshooting.md#the-disk-is-full)"
   disk_nearly_full: A server's disk is nearly full
   expiry_paused: "[Row expiry](row-expiry.md#pausing) is paused for some tables, as after a restore"
-  log_write_error: A server cannot write its server log
+  log_write_error: "A server cannot write its [server log](server-log.md#when-the-log-stalls), or drops lines because nothing reads it"
   member_not_in_peers: "A member is [missing from `--peers`](disaster-recovery.md#from-five-servers-to-three)"
   older_members: "A member was downgraded to a version that lacks [a feature in use](atomic-queries.md#upgrades-and-cutovers)"
   past_short: "The [recovery window](point-in-time-recovery.md#without-a-vault) is short, for everything or for one table"

@@ -2,7 +2,7 @@
 
 from bisect import bisect_right
 from datetime import UTC, datetime
-from zoneinfo import ZoneInfo
+from zoneinfo import ZoneInfo, reset_tzpath
 
 import pytest
 
@@ -126,3 +126,12 @@ def test_unreadable_number_is_a_bad_setting_with_a_short_message(field):
     with pytest.raises(BadSetting, match="is not a cron expression") as refused:
         next_due_ms(f"{field} * * * *", "UTC", 0)
     assert len(str(refused.value)) < 300
+
+
+def test_time_zones_do_not_depend_on_the_system():
+    reset_tzpath([])
+    ZoneInfo.clear_cache()
+    try:
+        assert next_due_ms("0 3 * * *", "US/Eastern", 0) == 8 * HOUR_MS
+    finally:
+        reset_tzpath()

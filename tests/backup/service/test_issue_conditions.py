@@ -83,6 +83,16 @@ def test_retained_log_is_reported_long_before_the_limit(server):
     assert (issue.kind, issue.info["log_bytes"], issue.info["limit_bytes"]) == ("backup_log_grows", 6, 20)
 
 
+@pytest.mark.parametrize(("pause", "kinds"), [(False, []), (True, ["backup_vault_unavailable"])])
+def test_unmounted_vault_has_lost_nothing(server, pause, kinds):
+    """Unless it is paused, the archiver reports it. Here the archiver has seen its return before a listing has."""
+    server.add_backup("a")
+    server.change_vault(pause=pause)
+    server.advance(1)
+    server.inventory.record(server.vault(), None, server.now_ms)
+    assert (server.kinds(max_age_s=HOUR_S), server.inventory.lost(server.vault())) == (kinds, [])
+
+
 def test_lost_backups_are_reported_until_the_next_one(server):
     server.add_backup("a")
     server.advance(1)

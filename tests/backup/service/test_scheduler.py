@@ -131,3 +131,5 @@ def test_disabled_or_unusable_schedule_does_not_block_others(server):
     assert [job.schedule for job in server.run(1)] == ["s", "t"]
     next_run = time_at(server.now_ms + HOUR_MS)
     assert [row["next_run"] for row in server.scheduler.rows()] == [None, None, next_run, next_run]
+    [issue] = server.scheduler.issues()
+    assert (issue.kind, issue.info["schedule"]) == ("backup_schedule_stopped", "unknown_zone")
