@@ -10,7 +10,6 @@ import logging
 import os
 import signal
 import socket
-import sys
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -31,6 +30,7 @@ from rewinddb.branches.disk import disk_for_branch
 from rewinddb.branches.http_relay import RelayServer
 from rewinddb.branches.record import USED_FILE
 from rewinddb.model.errors import Overloaded, RewindError
+from rewinddb.server.host import log_output
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.event_loop import install_reactor
 
@@ -74,8 +74,7 @@ def serve(launch: process.BranchLaunch, channel: Connection) -> None:
     except BaseException:
         logging.getLogger("rewinddb.server").critical("the branch cannot be served", exc_info=True)
     finally:
-        logging.shutdown()
-        sys.stdout.flush()
+        log_output.shut_down()
         os._exit(code)  # blocked threads would delay a normal exit
 
 

@@ -17,23 +17,22 @@ import threading
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import click
-
 from rewinddb.app.inherited import NOTHING_INHERITED, Inherited
 from rewinddb.app.initial_data import check_initial_password
 from rewinddb.app.standby.role import finish_promotion, is_standby
 from rewinddb.app.storage_files import free_disk_space
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import BadSetting, RewindError
-from rewinddb.model.escaping import escape_line
 from rewinddb.open_files import raise_open_file_limit
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.data_loss_guard import DataMissing, check_data_expected
-from rewinddb.server.host import log_output
+from rewinddb.server.host import log_output, log_writer
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.event_loop import GC_THRESHOLDS, GIL_SWITCH_INTERVAL_S, RECURSION_LIMIT, install_reactor
 from rewinddb.server.host.heap import limit_malloc_arenas
+from rewinddb.server.host.log_output import print_line
 from rewinddb.server.host.ports import check_ports_free
+from rewinddb.server.host.start_notice import notify_started
 from rewinddb.server.host.tls import reload_certificates
 
 if TYPE_CHECKING:
@@ -42,8 +41,9 @@ if TYPE_CHECKING:
 log = logging.getLogger("rewinddb.server")
 
 ERROR_GRACE_S = 2.0  # time for drivers to read their errors after a fatal error
-FLUSH_TIMEOUT_S = 60.0  # time allowed for flushing at shutdown, in addition to the timeout for queries
+FLUSH_TIMEOUT_S = 75.0  # time allowed for archiving and flushing at shutdown, in addition to the timeout for queries
 FATAL_EXIT_TIMEOUT_S = 20.0  # shutdown limit after a fatal error; unflushed data is in the WAL
+READY_FLUSH_TIMEOUT_S = 0.25  # lets the log get the warnings of startup before the ready line appears
 FORCED_EXIT_TIMEOUT_S = 6.0  # shutdown limit after a second signal
 
 
@@ -64,7 +64,22 @@ def init_process(settings: Settings) -> None:
 def run(settings: Settings) -> int:
     """Runs a server and returns its exit code. Raises RewindError if it cannot start."""
     init_process(settings)
-    _print_line(f"Running rewinddb {VERSION}...")
+    try:
+        return _run(settings)
+    except RewindError as error:
+        if _has_own_log(settings):
+            log.critical("the server could not start: %s", error)
+        log_writer.flush(log_output.EXIT_TIMEOUT_S)  # before the caller prints the error
+        raise
+
+
+def _has_own_log(settings: Settings) -> bool:
+    """Whether the log may go elsewhere than to standard error. The cause of a failed start belongs in both."""
+    return bool(settings.logging.file or settings.logging.config_file)
+
+
+def _run(settings: Settings) -> int:
+    print_line(f"Running rewinddb {VERSION}...")
     check_data_expected(settings)
     check_initial_password(settings)
     path = Path(settings.server.data_dir)
@@ -72,7 +87,7 @@ def run(settings: Settings) -> int:
         check_ports_free(settings)  # first, so that a failed start leaves no directory behind
     directory = DataDirectory(path)
     if directory.is_new:
-        _print_line(f"Initializing directory {directory.path}")
+        print_line(f"Initializing directory {directory.path}")
     cluster, follows_vault = settings.cluster, is_standby(settings.bootstrap, directory)
     is_separating = cluster.as_new_cluster or directory.identity.is_separating
     if cluster.join:
@@ -80,7 +95,7 @@ def run(settings: Settings) -> int:
 
         if is_separating:
             raise BadSetting("cluster.as_new_cluster and a token in cluster.join are both set; set only one of them")
-        settings = join(settings, directory, _print_line)
+        settings = join(settings, directory, print_line)
     loop = install_reactor()
     if is_separating or cluster.peers or (settings.bootstrap.vault and not directory.has_cluster):
         from rewinddb.app.cluster_startup import resolve_cluster
@@ -90,19 +105,19 @@ def run(settings: Settings) -> int:
             if follows_vault:
                 from rewinddb.app.standby.startup import follow_until_promoted
 
-                follow_until_promoted(settings, directory, loop, _print_line)
+                follow_until_promoted(settings, directory, loop, print_line)
             else:
-                settings = resolve_cluster(settings, directory, loop, _print_line)
+                settings = resolve_cluster(settings, directory, loop, print_line)
         except StartupInterrupted:
-            _print_line("Server got a signal before it had a cluster; shutting down...")
+            print_line("Server got a signal before it had a cluster; shutting down...")
             return 0
     elif directory.is_own_cluster:
         from rewinddb.app.cluster_startup import note_absent_flag
 
-        note_absent_flag(directory, _print_line)
+        note_absent_flag(directory, print_line)
     if directory.identity.doubt:
         raise DataMissing(directory.identity.doubt)
-    _print_line(f"Loading data from directory {directory.path}")
+    print_line(f"Loading data from directory {directory.path}")
     free_disk_space(directory)
     try:
         return Daemon(settings, directory, loop).run()
@@ -113,19 +128,6 @@ def run(settings: Settings) -> int:
 def _exit_on_sigterm() -> None:
     """Makes SIGTERM exit during startup. PID 1 in a container would otherwise ignore it."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-
-
-def _print_line(line: str) -> None:
-    """Prints a line to standard output. A write error does not stop the server."""
-    try:
-        click.echo(escape_line(line))
-    except BrokenPipeError:
-        # Discard buffered and later output, or Python would fail while flushing at exit.
-        nowhere = os.open(os.devnull, os.O_WRONLY)
-        os.dup2(nowhere, sys.stdout.fileno())
-        os.close(nowhere)
-    except OSError as error:
-        log.warning("could not write to standard output: %s", error)
 
 
 class Daemon:
@@ -148,7 +150,7 @@ class Daemon:
         self._loop = loop
         self._reactor: Any = reactor
         self._exit_code = 0
-        self._is_stopping = False
+        self._is_ready = self._is_stopping = False
         self.assembly = Assembly(
             settings, directory, reactor=reactor, loop=loop, on_fatal=self.fail, inherited=inherited
         )
@@ -176,7 +178,7 @@ class Daemon:
             self._reactor.callLater(0, self._stop_reactor)
             return
         self._is_stopping = True
-        _print_line(f"Server got {reason}; shutting down...")
+        print_line(f"Server got {reason}; shutting down...")
         timeout_s = self._settings.server.shutdown_timeout_ms / 1000
         self._force_exit_after(timeout_s + FLUSH_TIMEOUT_S)
         drained = self._server.drain(timeout_s)
@@ -203,9 +205,12 @@ class Daemon:
         if self._is_stopping:
             return
         finish_promotion(self._directory)
+        log_writer.flush(READY_FLUSH_TIMEOUT_S)
         for line in self._server.announcements():
             self._server.note(line)
-            _print_line(line)
+            print_line(line)
+        self._is_ready = True
+        notify_started()
 
     def _fail(self, error: BaseException) -> None:
         if self._exit_code:
@@ -213,6 +218,8 @@ class Daemon:
         self._exit_code = 1
         is_known = isinstance(error, RewindError)
         log.critical("fatal error, shutting down: %s", error, exc_info=None if is_known else error)
+        if not self._is_ready and _has_own_log(self._settings):
+            print_line(f"The server could not start: {error}")
         self._force_exit_after(FATAL_EXIT_TIMEOUT_S)
         if self._is_stopping:
             self._reactor.callLater(
@@ -231,7 +238,7 @@ class Daemon:
 
         def end() -> None:
             log.critical("the server did not exit within %.0f s: a disk may be unresponsive", seconds)
-            logging.shutdown()
+            log_output.shut_down()
             os._exit(1)
 
         timer = threading.Timer(seconds, end)

@@ -5,14 +5,18 @@ This must happen before any file is opened or thread started. systemd and contai
 
 from __future__ import annotations
 
+import fcntl
 import grp
 import os
 import pwd
+import select
+import signal
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.server.host.start_notice import when_started
 
 
 def switch_user(user: str, group: str, directory: Path) -> None:
@@ -40,28 +44,130 @@ def switch_user(user: str, group: str, directory: Path) -> None:
 
 
 def daemonize() -> None:
-    """Forks and detaches from the terminal. The parent exits with code 0, and the call returns in the child."""
-    if os.fork():
-        os._exit(0)
+    """Forks, detaches from the terminal, and returns in the child.
+
+    The parent relays the child's output. It exits with code 0 once the child has started (`start_notice`), and
+    otherwise with the child's exit code. There is no timeout, since a recovery or a restore may take long.
+    """
+    for stream in (0, 1, 2):
+        if not _is_open(stream):  # or a pipe would get its number
+            os.set_inheritable(os.open(os.devnull, os.O_RDWR), True)
+    (output, output_end), (errors, errors_end), (notice, notice_end) = os.pipe(), os.pipe(), os.pipe()
+    child = os.fork()
+    for end in (output_end, errors_end, notice_end) if child else (output, errors, notice):
+        os.close(end)
+    if child:
+        os._exit(_wait_for_start(child, notice, {output: 1, errors: 2}))
     os.setsid()
-    nowhere = os.open(os.devnull, os.O_RDWR)
-    for stream in range(3):
-        os.dup2(nowhere, stream)
-    os.close(nowhere)
+    _redirect(os.open(os.devnull, os.O_RDONLY), 0)
+    _redirect(output_end, 1)
+    _redirect(errors_end, 2)
+
+    def detach() -> None:
+        _redirect(os.open(os.devnull, os.O_WRONLY), 1, 2)
+        with suppress(BrokenPipeError):  # the parent was killed
+            os.write(notice_end, b"1")
+        os.close(notice_end)
+
+    when_started(detach)
+
+
+def _is_open(fd: int) -> bool:
+    with suppress(OSError):
+        return bool(os.fstat(fd))
+    return False
+
+
+def _redirect(fd: int, *streams: int) -> None:
+    for stream in streams:
+        os.dup2(fd, stream)
+    os.close(fd)
+
+
+def _wait_for_start(child: int, notice: int, relays: dict[int, int]) -> int:
+    """Returns the parent's exit code. `relays` maps each pipe to the stream that gets its content."""
+    signal.signal(signal.SIGINT, lambda *_: os.kill(child, signal.SIGTERM))  # Ctrl-C does not reach its session
+    while (readable := select.select([notice, *relays], [], [])[0]) != [notice]:
+        for pipe in relays.keys() & readable:
+            if data := os.read(pipe, 1 << 16):
+                _write_if_possible(relays[pipe], data)
+            else:
+                del relays[pipe]
+    if os.read(notice, 1):
+        return 0
+    code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    if code <= 0:
+        how = f"was killed by signal {-code}" if code else "was stopped"
+        _write_if_possible(2, f"Error: The server {how} before it was ready.\n".encode())
+    return max(code, 1)
+
+
+def _write_if_possible(fd: int, data: bytes) -> None:
+    with suppress(OSError):
+        while data:
+            data = data[os.write(fd, data) :]
 
 
 @contextmanager
 def pid_file(path: str) -> Iterator[None]:
-    """Maintains a PID file for the duration of the block. Does nothing if `path` is ""."""
+    """Maintains a PID file for the duration of the block. Does nothing if `path` is "".
+
+    The file is locked meanwhile, so one that a crash has left behind is replaced, and that of a running server is not.
+    """
     if not path:
         yield
         return
-    file = Path(path)
+    file, is_written = Path(path), False
+
+    def write() -> None:
+        nonlocal is_written
+        os.ftruncate(fd, os.pwrite(fd, f"{os.getpid()}\n".encode(), 0))
+        is_written = True
+
     try:
-        file.write_text(f"{os.getpid()}\n", encoding="ascii")
+        fd = _lock_pid_file(file)
+        if _is_another_process(_read_pid(fd)):
+            when_started(write)  # it may be a server of an earlier version, which does not lock the file
+        else:
+            write()
     except OSError as error:
         raise BadSetting(f"--pid-file: {path} cannot be written: {error.strerror}") from error
     try:
         yield
     finally:
-        file.unlink(missing_ok=True)
+        if is_written:
+            file.unlink(missing_ok=True)
+        os.close(fd)
+
+
+def _lock_pid_file(file: Path) -> int:
+    while True:
+        fd = os.open(file, os.O_RDWR | os.O_CREAT, 0o666)
+        try:
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise RewindError(
+                f"The PID file {file} belongs to a running server, process {_read_pid(fd) or 'unknown'}.",
+                "Stop that server, or give this one its own --pid-file.",
+            ) from None
+        if os.fstat(fd).st_nlink:
+            return fd
+        os.close(fd)  # its server has just exited and deleted it
+
+
+def _read_pid(fd: int) -> int:
+    """Returns 0 if the file has no process ID."""
+    text = os.pread(fd, 32, 0).strip()
+    return int(text) if text.isdigit() else 0
+
+
+def _is_another_process(pid: int) -> bool:
+    if pid in (0, os.getpid()):
+        return False
+    try:
+        os.kill(pid, 0)
+    except (ProcessLookupError, OverflowError):
+        return False
+    except PermissionError:
+        return True
+    return True

@@ -14,6 +14,7 @@ from twisted.internet.protocol import Factory
 from rewinddb.conf.settings import Cluster, Driver, Http, Settings
 from rewinddb.server.cluster.links import cluster_certificate
 from rewinddb.server.host.ports import cannot_listen
+from rewinddb.server.host.start_notice import notify_started
 from rewinddb.server.host.tls import load_certificate
 
 T = TypeVar("T")
@@ -67,6 +68,8 @@ class StartupPorts:
                 ports.append(self._listen("HTTP", "http", http, tls, site))
                 if pages is not None:
                     self.say(f"Serving health probes and metrics on port {ports[-1].getHost().port}")
+            if cluster_factory is not None or driver_factory is not None:  # it waits for other servers or an operator
+                notify_started()
             return self._until_done(work)
         finally:
             work.close()

@@ -5,18 +5,25 @@ Fields logged with `extra={...}` remain separate fields in both formats.
 
 from __future__ import annotations
 
+import atexit
 import json
 import logging
 import re
 import sys
 import threading
+from contextlib import suppress
+from functools import cache, partial
 from types import TracebackType
-from typing import Any, Final
+from typing import Any, Final, TextIO
 
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.escaping import escape_indented, escape_line
 from rewinddb.model.formatting import format_time
 from rewinddb.model.text_files import read_text
+from rewinddb.server.host import log_writer
+from rewinddb.server.host.log_writer import BackgroundHandler
+
+EXIT_TIMEOUT_S: Final = 2.0
 
 _log: Final = logging.getLogger("rewinddb.server")
 _STANDARD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
@@ -30,6 +37,10 @@ def _fields(record: logging.LogRecord) -> dict[str, Any]:
     return {name: value for name, value in vars(record).items() if name not in _STANDARD_FIELDS}
 
 
+def _traceback(formatter: logging.Formatter, record: logging.LogRecord) -> str | None:
+    return formatter.formatException(record.exc_info) if record.exc_info else record.exc_text
+
+
 def message_of(record: logging.LogRecord) -> str:
     """Formats a record as `message key=value`, escaped to a single line."""
     return escape_line(record.getMessage() + "".join(f" {name}={value}" for name, value in _fields(record).items()))
@@ -40,7 +51,8 @@ class TextFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         line = f"{_time(record)} {record.levelname.lower()} {record.name}: {message_of(record)}"
-        return escape_indented(f"{line}\n{self.formatException(record.exc_info)}") if record.exc_info else line
+        traceback = _traceback(self, record)
+        return escape_indented(f"{line}\n{traceback}") if traceback else line
 
 
 class JsonFormatter(logging.Formatter):
@@ -54,8 +66,8 @@ class JsonFormatter(logging.Formatter):
             "message": record.getMessage(),
             **_fields(record),
         }
-        if record.exc_info:
-            fields["traceback"] = self.formatException(record.exc_info)
+        if traceback := _traceback(self, record):
+            fields["traceback"] = traceback
         return json.dumps(fields, default=str)
 
 
@@ -79,7 +91,25 @@ def read_logging_config(path: str) -> dict[str, Any]:
 
 
 def set_up(level: str, log_format: str, file: str, config_file: str) -> None:
-    """Configures logging for this process. Raises BadSetting if a file cannot be used."""
+    """Configures logging for this process, so that it never blocks. Raises BadSetting if a file cannot be used."""
+    configure(level, log_format, file, config_file)
+    logging.captureWarnings(True)
+    if not (warnings := logging.getLogger("py.warnings")).hasHandlers():
+        warnings.addHandler(logging.StreamHandler(sys.stderr))
+    background = cache(BackgroundHandler)
+    for logger in _loggers():
+        logger.handlers[:] = [
+            one if isinstance(one, BackgroundHandler | logging.NullHandler) else background(one)
+            for one in logger.handlers
+        ]
+    logging.lastResort = BackgroundHandler(logging.StreamHandler(sys.stderr))  # for the loggers of other libraries
+    logging.lastResort.setLevel(logging.WARNING)
+    atexit.unregister(logging.shutdown)
+    atexit.register(shut_down)
+
+
+def configure(level: str, log_format: str, file: str, config_file: str) -> None:
+    """Creates the handlers, which still block."""
     if config_file:
         from logging.config import dictConfig  # slow to import
 
@@ -103,20 +133,46 @@ def set_up(level: str, log_format: str, file: str, config_file: str) -> None:
 
 def reopen() -> None:
     """Reopens the log files after rotation. If one cannot be reopened, the old file stays in use."""
-    loggers = [logging.getLogger(), *(logging.getLogger(name) for name in logging.root.manager.loggerDict)]
-    handlers = {handler for logger in loggers for handler in logger.handlers}
-    for handler in handlers:
-        if not isinstance(handler, logging.FileHandler) or handler.stream is None:
-            continue
-        try:
-            stream = handler._open()
-        except OSError as error:
-            _log.error("cannot reopen log file %s; keeping the old file: %s", handler.baseFilename, error)
-            continue
-        before = handler.setStream(stream)
-        if before is not None:
-            before.close()
+    for handler in {handler for logger in _loggers() for handler in logger.handlers}:
+        if isinstance(handler, BackgroundHandler):
+            handler.call_in_order(partial(_reopen_file, handler.target))
+        else:
+            _reopen_file(handler)
     _log.info("reopened log files")
+
+
+def _reopen_file(handler: logging.Handler) -> None:
+    if not isinstance(handler, logging.FileHandler) or handler.stream is None:
+        return
+    try:
+        stream = handler._open()
+    except OSError as error:
+        _log.error("cannot reopen log file %s; keeping the old file: %s", handler.baseFilename, error)
+        return
+    before, handler.stream = handler.stream, stream
+    with suppress(OSError):  # it has only lines whose failure was reported
+        before.close()
+
+
+def _loggers() -> list[logging.Logger]:
+    return [logging.getLogger(), *(logging.getLogger(name) for name in list(logging.root.manager.loggerDict))]
+
+
+def print_line(line: str) -> None:
+    """Prints a line to standard output without blocking. A write error does not stop the server."""
+    if sys.stdout is not None:
+        _printer(sys.stdout).handle(logging.makeLogRecord({"msg": escape_line(line)}))
+
+
+@cache
+def _printer(stream: TextIO) -> logging.Handler:
+    return BackgroundHandler(logging.StreamHandler(stream))
+
+
+def shut_down() -> None:
+    """Writes the queued lines before the process exits, unless a destination has stalled."""
+    if log_writer.flush(EXIT_TIMEOUT_S):
+        logging.shutdown()
 
 
 def capture_python_errors() -> None:

@@ -17,6 +17,7 @@ from rewinddb.model.pseudo_time import make_time
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.reql.context.env import Env
 from rewinddb.server.host.log_output import message_of
+from rewinddb.server.host.log_writer import BackgroundHandler
 from rewinddb.server.monitoring.member_rpc import CallMembers, no_members
 from rewinddb.server.system_tables import Row, SystemTable, SystemTables
 from rewinddb.server.system_tables.table import refuse_writes
@@ -48,7 +49,7 @@ class LogRow(TypedDict):
 
 
 class RecentLog(logging.Handler):
-    """A handler that keeps the server's most recent log lines, and detects write failures of the other handlers."""
+    """A handler that keeps the server's most recent log lines."""
 
     def __init__(
         self,
@@ -59,30 +60,27 @@ class RecentLog(logging.Handler):
         """`now_ns` is the system clock, `started_s` its time at server startup, and `seconds` a monotonic clock."""
         super().__init__()
         self.lines: deque[LogLine] = deque(maxlen=MAX_LINES)
-        self.write_error: str | None = None  # the last write error, until a write succeeds
-        self._failed: logging.LogRecord | None = None
         self._now_ns = now_ns
         self._seconds = seconds
         self._started_s = seconds() - (0.0 if started_s is None else max(now_ns() / 1e9 - started_s, 0.0))
         self._last_ns = 0
 
+    @property
+    def write_error(self) -> str | None:
+        """Why another handler has not written its last record, or None."""
+        handlers = (handler for name in LOGGERS for handler in logging.getLogger(name).handlers)
+        return next((one.problem for one in handlers if isinstance(one, BackgroundHandler) and one.problem), None)
+
     def attach(self) -> None:
         """Starts capturing log records."""
         for name in LOGGERS:
-            logger = logging.getLogger(name)
-            for handler in logger.handlers:
-                if not isinstance(handler, RecentLog):
-                    handler.handleError = self._record_failure  # type: ignore[method-assign]
-            logger.addHandler(self)
+            logging.getLogger(name).addHandler(self)
 
     def detach(self) -> None:
         for name in LOGGERS:
             logging.getLogger(name).removeHandler(self)
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Keeps a record. Runs after the handlers that write it."""
-        if self._failed is not record:
-            self.write_error = None
         self.logged(record.levelname, message_of(record))
 
     def logged(self, level: str, message: str) -> None:
@@ -99,12 +97,6 @@ class RecentLog(logging.Handler):
             now_ns = self._last_ns + 1
         self._last_ns = now_ns
         self.lines.append(LogLine(now_ns, self._seconds() - self._started_s, level, message[:MAX_LINE_CHARACTERS]))
-
-    def _record_failure(self, record: logging.LogRecord) -> None:
-        import sys
-
-        self._failed = record
-        self.write_error = str(sys.exc_info()[1])
 
 
 def logs_table(system: SystemTables, recent: RecentLog, call_members: CallMembers = no_members) -> SystemTable:

@@ -76,7 +76,7 @@ class ReaderProcess:
                 self._reader.handle_message(kind, body)
         except Exception:
             log.exception("fatal error in reader")  # the server starts another one
-            logging.shutdown()
+            log_output.shut_down()
             os._exit(1)
 
     def _begin(self, body: Any) -> None:

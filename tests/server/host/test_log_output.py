@@ -6,7 +6,7 @@ import logging
 import pytest
 
 from rewinddb.model.errors import BadSetting
-from rewinddb.server.host.log_output import JsonFormatter, TextFormatter, set_up
+from rewinddb.server.host.log_output import JsonFormatter, TextFormatter, configure
 
 
 def record(**extra):
@@ -58,7 +58,7 @@ def test_traceback_is_included():
 
 def test_unwritable_log_file_is_a_bad_setting(tmp_path):
     with pytest.raises(BadSetting, match=r"logging\.file"):
-        set_up("info", "text", str(tmp_path / "absent" / "log"), "")
+        configure("info", "text", str(tmp_path / "absent" / "log"), "")
 
 
 @pytest.mark.parametrize("text", ["version: 7", "[]", "version: 1\nhandlers: {a: {class: no.such}}", ":"])
@@ -66,7 +66,7 @@ def test_invalid_config_file_is_a_bad_setting(tmp_path, text):
     path = tmp_path / "logging.yaml"
     path.write_text(text)
     with pytest.raises(BadSetting, match=r"logging\.config_file"):
-        set_up("info", "text", "", str(path))
+        configure("info", "text", "", str(path))
 
 
 @pytest.mark.parametrize("module", ["server.logs", "rewinddb.server.monitoring.log_output"])
@@ -78,5 +78,5 @@ def test_released_formatter_paths_still_work(tmp_path, module):
         "handlers: {none: {class: logging.NullHandler, formatter: lines}}\n"
         "loggers: {rewinddb.only_here: {handlers: [none]}}\n"
     )
-    set_up("info", "text", "", str(path))
+    configure("info", "text", "", str(path))
     assert isinstance(logging.getLogger("rewinddb.only_here").handlers[0].formatter, JsonFormatter)

@@ -12,6 +12,7 @@ import msgspec
 import pytest
 from rethinkdb import r
 
+from rewinddb.server.host import log_writer
 from rewinddb.server.monitoring.issues import IssueRegistry, log_write_issues
 from rewinddb.server.monitoring.recent_log import (
     MAX_LINE_CHARACTERS,
@@ -46,7 +47,7 @@ def tape() -> FakeLogFile:
 
 @pytest.fixture
 def recent(tape: FakeLogFile) -> Iterator[RecentLog]:
-    handler = logging.StreamHandler(tape)
+    handler = log_writer.BackgroundHandler(logging.StreamHandler(tape))
     logger = logging.getLogger("rewinddb")
     before = logger.level
     logger.addHandler(handler)
@@ -131,15 +132,18 @@ def test_long_line_is_truncated(recent: RecentLog) -> None:
 def test_write_error_is_an_issue_until_a_write_succeeds(world: SmallWorld, tape: FakeLogFile) -> None:
     logger = logging.getLogger("rewinddb.test")
     logger.info("fine")
+    assert log_writer.flush(60)
     assert world.run(ISSUES.count()) == 0
     tape.is_full = True
     logger.info("lost")
+    assert log_writer.flush(60)
     issue = world.run(ISSUES.nth(0))
     assert (issue["type"], issue["critical"]) == ("log_write_error", False)
     assert issue["info"] == {"message": "[Errno 28] No space left on device", "servers": ["small"]}
     assert world.run(ISSUES.get(issue["id"])) == issue
     tape.is_full = False
     logger.info("fine again")
+    assert log_writer.flush(60)
     assert world.run(ISSUES.count()) == 0
     assert world.run(LOGS["message"]) == ["fine", "lost", "fine again"]
 
