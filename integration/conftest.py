@@ -13,12 +13,15 @@ from integration import DEADLINE_S
 from integration.aging import OLD_ROWS, OLD_TABLE, AgingCluster
 from integration.cluster_kit import branch_port_flags
 from integration.console_kit import browser, page, people  # noqa: F401  (fixtures
+from integration.forking.servers import ForkedServers
 from integration.readers_kit import BY_READERS
 from integration.replication_kit import impatient, source, there  # noqa: F401  (fixtures
 from integration.server_watch import pytest_runtest_teardown, watch_servers  # noqa: F401  (a hook and a fixture
-from integration.suites import is_extended, missing_requirement
+from integration.suites import is_extended, missing_requirement, needs_real_starts
 from integration.upstream_kit import behind, front  # noqa: F401  (fixtures
 from rewinddb.app.server_process import COMMAND, ServerProcess
+
+FORKED_SERVERS = pytest.StashKey[ForkedServers]()
 
 
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects
@@ -38,9 +41,14 @@ def pytest_collection_modifyitems(config, items):
 def pytest_runtest_setup(item):
     if missing := missing_requirement(item):
         pytest.skip(f"{item.path.name} needs {missing}")
+    item.config.stash[FORKED_SERVERS].is_enabled = not (
+        item.config.getoption("--real-starts") or needs_real_starts(item)
+    )
 
 
 def pytest_configure(config):
+    config.stash[FORKED_SERVERS] = forked = ForkedServers()
+    config.add_cleanup(forked.close)
     for number, usual in ((signal.SIGINT, signal.default_int_handler), (signal.SIGHUP, signal.SIG_DFL)):
         if signal.getsignal(number) is signal.SIG_IGN:  # by a shell's `&` or nohup; children would inherit that
             signal.signal(number, usual)
@@ -58,6 +66,7 @@ def pytest_addoption(parser, pluginmanager):
     parser.addoption("--soak-servers", type=int, default=1, help="how many servers test_soak has")
     parser.addoption("--soak-megabytes", type=int, default=20, help="the size of test_soak's table beyond the cache")
     parser.addoption("--by-readers", action="store_true", help="route queries through readers: see altered_server")
+    parser.addoption("--real-starts", action="store_true", help="fork no server: see integration/forking")
     parser.addoption("--seed", type=int, default=None, help="replays the choices of an earlier run")
 
 

@@ -1,4 +1,4 @@
-"""Which integration tests CI leaves to `make test-all`, and which ones need more than Python.
+"""Which integration tests CI leaves to `make test-all`, which start real interpreters, and which need more than Python.
 
 A pattern is matched against `FILE::TEST`, without the directory.
 """
@@ -41,6 +41,36 @@ EXTENDED = (
 
 The only test of a guarantee about data does not belong here. A single case can also have the marker `extended`.
 """
+
+REAL_STARTS = (
+    # Startup, shutdown, packaging, and the resources of a process
+    "test_deploy.py*",
+    "test_dist.py*",
+    "test_guides.py*",
+    "test_install.py*",
+    "test_lifecycle.py*",
+    "test_many_feeds.py*",
+    "test_open_files.py*",
+    "test_public_surface.py*",
+    "test_query_limits.py*",
+    "test_recovery_time.py*",
+    "test_released_data.py*",
+    "test_rolling_upgrade.py*",
+    "test_soak.py*",
+    "test_temporary_server.py*",
+    "test_user_limits.py*",
+    # Libraries that read their settings when they are imported
+    "test_backup_stores.py*",
+    # Faults and failovers, in which a restart must take as long as it does in production
+    "test_chaos.py*",
+    "test_cluster.py*",
+    "test_crash.py*",
+    "test_cutover_faults.py*",
+    "test_disk.py*",
+    "test_load_failover.py*",
+    "test_replication_stress.py*",
+)
+"""The tests whose servers start as new interpreters. The others fork them: see `forking/`."""
 
 
 @functools.cache
@@ -97,6 +127,10 @@ def _matches(item, patterns):
 
 def is_extended(item):
     return _matches(item, EXTENDED)
+
+
+def needs_real_starts(item):
+    return _matches(item, REAL_STARTS)
 
 
 def missing_requirement(item):

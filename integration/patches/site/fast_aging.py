@@ -19,12 +19,12 @@ CONSTANTS = {
 
 
 def expire_on_request(policy):
-    if "--data-dir" not in sys.argv:
-        return  # a worker or a branch
-    file = Path(sys.argv[sys.argv.index("--data-dir") + 1]).with_name("expired-index")
     plain_is_due, plain_select = policy.is_due, policy.select_retained
 
     def expired_index():
+        if "--data-dir" not in sys.orig_argv:
+            return 0  # a worker or a branch
+        file = Path(sys.orig_argv[sys.orig_argv.index("--data-dir") + 1]).with_name("expired-index")
         return int(file.read_text() or 0) if file.exists() else 0
 
     def is_due(newest, now, elapsed_s):
