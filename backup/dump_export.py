@@ -96,9 +96,7 @@ def _export(
     tables = select_tables(surveyed, options.names)
     check_definitions([PastTable.of(surveyed.state.catalog, table) for table in tables])
     names = {table.table_id: str(surveyed.table_name(table)) for table in tables}
-    gaps = format_gaps(
-        surveyed.state.replication_gaps, names, resolve_target_time(planned, surveyed.state, source.read)
-    )
+    gaps = format_gaps(surveyed.state.replication_gaps, names, resolve_target_time(source, surveyed.state))
     scratch = Path(tempfile.mkdtemp(prefix="rewinddb-export-", dir=options.temp_dir))
     try:
         rebuilt = rebuild(source, scratch / "rows", progress, TableSubset(surveyed, tables))

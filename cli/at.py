@@ -126,7 +126,7 @@ def _serve_from_vault(
         bar.stop()
         state = cluster.rebuilt
         output.notice(f"{plural(state.rows, 'row')} as of log index {state.log_index} ({format_time(state.time_ms)})")
-        gaps = gaps_at_restore(state, base.source, base.contents.segments)
+        gaps = gaps_at_restore(state, base.source)
         for line in (
             *(() if cluster.missing_data is None else cluster.missing_data.in_words()),
             *format_gap_lines(gaps_field(gaps)),

@@ -241,7 +241,7 @@ def _report_new_cluster(
     from rewinddb.backup.vaults.planning.lineage import cluster_location
 
     state, built, base = cluster.rebuilt, cluster.indexes, planned.base
-    gaps = gaps_field(gaps_at_restore(state, base.source, base.contents.segments))
+    gaps = gaps_field(gaps_at_restore(state, base.source))
     warnings = [] if cluster.missing_data is None else list(cluster.missing_data.in_words())
     for line in (*warnings, *built.warnings, *paused_notices(state.catalog)):
         output.warn(line)

@@ -5,9 +5,9 @@ To the restore planner, the standby is a base state at its position.
 
 from __future__ import annotations
 
+import sys
 from collections import deque
 from collections.abc import Callable
-from dataclasses import replace
 from math import inf
 from typing import Final
 
@@ -15,14 +15,15 @@ from rewinddb.app.standby.files import Position
 from rewinddb.app.standby.replayed_rows import ReplayedRows
 from rewinddb.app.standby.vault_watch import VaultWatch
 from rewinddb.backup.images.integrity import damaged_ancestor
-from rewinddb.backup.recovery.reading.sources import vault_history
+from rewinddb.backup.recovery.reading.history import vault_history
+from rewinddb.backup.recovery.reading.log_entries import VaultLog
 from rewinddb.backup.vaults.format.base_state import BareState, BaseState
-from rewinddb.backup.vaults.format.plan import LogGap, NoBaseImage, ReplayPlan, plan_restore
+from rewinddb.backup.vaults.format.plan import LogGap, NoBaseImage, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import NotInVault
 from rewinddb.backup.vaults.format.vault_contents import VaultContents, list_contents
 from rewinddb.backup.vaults.planning.history_choice import select_history
-from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, plan_contiguous_replay, resolve_stop
+from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, resolve_stop
 from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.formatting import format_size, format_time
@@ -84,21 +85,22 @@ class Follower:
             self._say("The cluster has purged erased rows, so the standby replaces its files")
             self._restore(until)
             return True
-        plan = plan_contiguous_replay(_as_base(position), watch.segments, until)
+        last = min(watch.log.ranges.reach(position.log_index), until or sys.maxsize)
         is_delayed = until is None and self._delay_ms > 0
-        if not plan.replays and position.log_index < (until or watch.last_index or 0):
+        if last == position.log_index < (until or watch.last_index or 0):
             self._apply_erasures(position.log_index)
             self._bridge_gap(position, until)
             return True
-        self._apply_erasures(position.log_index if is_delayed else plan.last_index)
-        has_more = self._replay_delayed(plan) if is_delayed else self._replay(plan, until)
+        self._apply_erasures(position.log_index if is_delayed else last)
+        has_more = self._replay_delayed(last) if is_delayed else self._replay(last, until)
         self._rows.save_if_due()
         return has_more or self._position.purge_index > self._position.clean_index
 
     def resolve(self, target: RecoveryTarget) -> int | None:
         """Returns the log index of a target, or None if the standby has passed it."""
         watch, position, contents = self._watch, self._rows.position, self._contents()
-        stop, images = resolve_stop(contents, target, watch.read), _usable(contents)
+        log = VaultLog(watch.vault, watch.archive.cluster_id, contents.segments)
+        stop, images = resolve_stop(contents, target, log), _usable(contents)
         if position is not None and position.cluster_id == watch.archive.cluster_id:
             if stop.index is not None and stop.index < position.log_index:
                 return None
@@ -110,8 +112,8 @@ class Follower:
             return plan.last_index
         for step in plan.replays:
             if step.segment.last_ms > plan.until_ms:
-                entries = watch.read(replace(plan, replays=(step,)))
-                return max((entry[0] for entry in entries), default=step.first_index - 1)
+                entries = log.read(step.first_index, step.last_index, until_ms=plan.until_ms)
+                return max((entry.log_index for entry in entries), default=step.first_index - 1)
         return plan.last_index
 
     @property
@@ -127,51 +129,46 @@ class Follower:
         if erased.last_index > max(position.erased_index, reached_index):
             self._rows.erase(erased)
 
-    def _replay_delayed(self, plan: ReplayPlan) -> bool:
+    def _replay_delayed(self, last: int) -> bool:
         """An entry is due by its timestamp, or once it has been in the vault for the delay: its clock may be wrong."""
         now_s, delay_s, due_ms = self._seconds(), self._delay_ms / 1000, self._due_ms()
         if now_s < self._step_due_s:
             return False
-        self._sightings.append((now_s, plan.last_index))
+        self._sightings.append((now_s, last))
         while self._sightings[0][0] <= now_s - delay_s:
             self._overdue_index = self._sightings.popleft()[1]
-        last_due = max((step.last_index for step in plan.replays if step.segment.first_ms <= due_ms), default=0)
-        if self._replay(replace(self._plan_until(last_due), until_ms=due_ms)):
+        steps = self._watch.log.steps(self._position.log_index + 1, last)
+        last_due = max((step.last_index for step in steps if step.segment.first_ms <= due_ms), default=0)
+        if self._replay(last_due, until_ms=due_ms) or self._replay(min(self._overdue_index, last)):
             return True
-        if self._replay(self._plan_until(self._overdue_index)):
-            return True
-        if self._position.log_index < plan.last_index:
+        if self._position.log_index < last:
             self._idle = (self._position, due_ms)
         self._step_due_s = now_s + min(delay_s / DELAY_STEPS, MAX_STEP_S)
         return False
 
-    def _plan_until(self, log_index: int) -> ReplayPlan:
-        position = self._position
-        return plan_contiguous_replay(_as_base(position), self._watch.segments, max(log_index, position.log_index))
-
-    def _replay(self, plan: ReplayPlan, until: int | None = None) -> bool:
-        """Replays the start of a plan. Returns whether more is due."""
-        count = size = 0
-        while count < len(plan.replays) and size < ROUND_BYTES:
-            size += plan.replays[count].segment.stored_bytes
-            count += 1
-        if not count:
+    def _replay(self, last: int, until: int | None = None, until_ms: int | None = None) -> bool:
+        """Replays a round of the entries up to `last`. Returns whether more is due."""
+        log, first, end, size = self._watch.log, self._position.log_index + 1, 0, 0
+        for step in log.steps(first, last):
+            end, size = step.last_index, size + step.segment.stored_bytes
+            if size >= ROUND_BYTES:
+                break
+        if not end:
             return False
-        part = replace(plan, replays=plan.replays[:count])
         try:
-            self._rows.replay(self._watch.read(part), plan.last_index)
+            self._rows.replay(log.read(first, end, until_ms=until_ms), last)
         except (UnfitArchive, NotInVault) as error:
             if isinstance(error, UnknownKey):
                 raise
             self._apply_erasures(self._position.log_index)
             self._restore(until, error)
             return True
-        return part.last_index == self._position.log_index < (until or plan.last_index)
+        return end == self._position.log_index < (until or last)
 
     def _bridge_gap(self, position: Position, until: int | None) -> None:
         self._watch.invalidate()
         self._watch.poll(position)  # a listing can miss both a merged segment and its parts
-        if not self._plan_until(position.log_index + 1).replays:
+        if position.log_index + 1 not in self._watch.log.ranges:
             gap = LogGap(
                 f"The vault lacks the log after entry {position.log_index}.",
                 "The standby continues from the next base backup. Take one with `rewinddb backup`.",
@@ -202,7 +199,8 @@ class Follower:
         raise failure
 
     def _load(self, contents: VaultContents, image: BaseState) -> None:
-        source = vault_history(self._watch.vault, contents).source(ReplayPlan(image, (), None))
+        plan = plan_restore([image], (), StopPoint(index=image.log_index))
+        source = vault_history(self._watch.vault, contents).source(plan)
         self._sightings.clear()
         self._overdue_index, self._step_due_s, self.is_restoring = 0, -inf, True
         try:

@@ -9,7 +9,7 @@ its interval has passed or the log has changed.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from math import inf
@@ -17,16 +17,16 @@ from typing import Final
 
 from rewinddb.app.new_cluster.bootstrap_job import QUIET_S
 from rewinddb.app.standby.files import Position
-from rewinddb.backup.recovery.reading.erased_rows import hide_in_entries
-from rewinddb.backup.recovery.reading.log_entries import read_entries
+from rewinddb.backup.recovery.reading.erased_rows import hide_in_log
+from rewinddb.backup.recovery.reading.log_entries import VaultLog
 from rewinddb.backup.vaults.archiving.lease import list_tokens
 from rewinddb.backup.vaults.format.access import VaultAccess, file_fingerprints, open_vault
-from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.erasure_list import ERASURES, read_erasures
 from rewinddb.backup.vaults.format.histories import find_histories
 from rewinddb.backup.vaults.format.locations import local_directory
+from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.manifest import SliceName
-from rewinddb.backup.vaults.format.plan import IdleMark, NoBaseImage, ReplayPlan
+from rewinddb.backup.vaults.format.plan import IdleMark, NoBaseImage
 from rewinddb.backup.vaults.format.vault import LABEL, Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import is_truncated, list_marks, list_segments, read_segment
 from rewinddb.backup.vaults.planning.history_choice import AmbiguousHistory, describe_fork
@@ -122,8 +122,10 @@ class VaultWatch:
             self._signs_read_s = began_s
         self.quiet_s = max(self._signs_read_s - self._changed_s, 0)
 
-    def read(self, plan: ReplayPlan) -> Iterator[LogEntry]:
-        return hide_in_entries(self.erased, read_entries(self.vault, plan))
+    @property
+    def log(self) -> Log:
+        """The log from the standby's position on."""
+        return hide_in_log(self.erased, VaultLog(self.vault, self.archive.cluster_id, self.segments))
 
     @property
     def _survey_interval_s(self) -> float:

@@ -10,11 +10,11 @@ from operator import itemgetter
 from pathlib import Path
 
 from rewinddb.backup.recovery.reading.erased_rows import count_visible
+from rewinddb.backup.recovery.reading.history import local_history
 from rewinddb.backup.recovery.reading.image_rows import CheckpointRows, ImageRows
 from rewinddb.backup.recovery.reading.key_sorter import KeySorter
-from rewinddb.backup.recovery.reading.local_log import LocalLogInfo, LocalSegment, local_history
+from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
 from rewinddb.backup.vaults.format.manifest import TableImage
-from rewinddb.backup.vaults.format.plan import ReplayPlan, ReplayStep
 from rewinddb.branches.diff.report import DiffBranches, Differences, LogRange, TableChanges
 from rewinddb.branches.diff.rows import RowComparer, TableRows
 from rewinddb.branches.diff.schema import database_changes, pair_tables, schema_changes
@@ -83,9 +83,7 @@ def _written_keys(
     """Yields each written key once, sorted by table and key."""
     sorter = KeySorter(scratch)
     for part in writes:
-        history, first, last = local_history(part.log), part.after_index + 1, part.last_index
-        step = ReplayStep(LocalSegment(first, last, 0, 0), first, last)
-        for _, _, _, payload in history.read(ReplayPlan(history.contents.images[0], (step,), None)):
+        for _, _, _, payload in local_history(part.log).log.read(part.after_index + 1, part.last_index):
             for table_id, key, _ in payload_row_changes(payload, table_ids):
                 sorter.add((table_id, key, 0, None, table_id, False))
     return sorter.rows()

@@ -68,7 +68,7 @@ def rebuilt_tables(
     tables = select_tables(surveyed, requested)
     reached = surveyed.state
     check_definitions([PastTable.of(reached.catalog, table) for table in tables])
-    time_ms = resolve_target_time(planned, reached, source.read)
+    time_ms = resolve_target_time(source, reached)
     scratch = Path(tempfile.mkdtemp(prefix="rewinddb-restore-"))
     try:
         rebuild(source, scratch / "rows", progress, TableSubset(surveyed, tables))

@@ -112,7 +112,7 @@ def restore(vault, text):
     def read(planned):
         source, [table] = planned.source, planned.plan.image.tables
         rows = source.rows.find(table, list(source.rows.keys(table)))
-        for entry in LogWalk(planned.plan.image, source.read(planned.plan)):
+        for entry in LogWalk(planned.plan.image, source.entries()):
             for kind, *fields in entry.effects:
                 if kind == PUT_ROW:
                     rows[fields[1]] = fields[2]

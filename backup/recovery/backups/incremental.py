@@ -25,6 +25,7 @@ from rewinddb.backup.recovery.backups.log_changes import (
 )
 from rewinddb.backup.recovery.reading.key_sorter import KeySorter
 from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalLogInfo, LogSegmentReleased
+from rewinddb.backup.recovery.reading.log_entries import VaultLog
 from rewinddb.backup.vault_requests import IncrementalOptions
 from rewinddb.backup.vaults.format.manifest import CaptureRequest, ImageManifest, TableImage
 from rewinddb.backup.vaults.format.sealing import UnknownKey, key_for
@@ -73,7 +74,7 @@ def _find_changes(
     """Raises NeedsFullBackup or VaultUnavailable."""
     selected = {(table.table_id, table.uuid) for table in selected_tables(image.catalog, request.selection)}
     first, last, terms = options.log
-    info = LocalLogInfo(  # without erasures: only keys are read, and the backup must record the deletion of erased rows
+    info = LocalLogInfo(
         options.log_dir, first, last, tuple(terms), 0, erasures=(), checkpoints_folder=options.checkpoints_dir
     )
     sorter, limit, heartbeat = KeySorter(scratch), RateLimit(request.max_bytes_per_s), partial(progress, "log", 0, 0)
@@ -86,7 +87,7 @@ def _find_changes(
         contents = list_contents(vault)
         parent = _choose_parent(vault, contents, request, options.max_incrementals)
         tables = {table.table_id: table for table in parent.tables if (table.table_id, table.uuid) in selected}
-        entries = entries_since(parent, vault, contents.segments, LocalLog(info))
+        entries = entries_since(parent, VaultLog(vault, parent.cluster_id, contents.segments), LocalLog(info))
         collect_changed_keys(entries, parent, image.catalog, tables, sorter, on_read)
     except UnknownKey as error:
         raise NeedsFullBackup("the previous backup or the log after it is encrypted with another key") from error

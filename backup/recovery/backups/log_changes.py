@@ -4,7 +4,7 @@ The server's own log is read as far back as it reaches, and the vault's before t
 only if that log is this server's history and the backup is a state of it. A copy of a data directory has the same
 cluster ID, and can reach the same log indexes and Raft terms, so those prove nothing. Two comparisons do:
 
-- The newest entries that the vault and the server both have must be equal, before any of the vault's are used.
+- `JoinedLog` must find an entry that the vault and the server share, before any of the vault's are used.
 - The log must turn the backup's set of system documents into the checkpoint's. Every backup contains the document of
   the job that took it, under a random key that no other history has.
 """
@@ -12,22 +12,18 @@ cluster ID, and can reach the same log indexes and Raft terms, so those prove no
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
-from itertools import zip_longest
 from typing import Final
 
+from rewinddb.backup.recovery.reading.joined_log import DivergedHistory, JoinedLog
 from rewinddb.backup.recovery.reading.key_sorter import KeySorter
-from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalSegment
-from rewinddb.backup.recovery.reading.log_entries import read_entries
-from rewinddb.backup.vaults.format.base_state import BareState
+from rewinddb.backup.recovery.reading.local_log import LocalLog
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
-from rewinddb.backup.vaults.format.plan import LogEndsEarly, LogGap, ReplayPlan, ReplayStep, StopPoint, plan_restore
-from rewinddb.backup.vaults.format.vault import Vault
+from rewinddb.backup.vaults.format.log import Log
+from rewinddb.backup.vaults.format.manifest import ImageManifest
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import decode_for_tables, row_changes
 from rewinddb.model.effect_types import PutSystem, SystemEffect
 
-COMPARED_ENTRIES: Final = 16  # more than one, because Raft's own entries look the same in every history
 RECENT_KEYS: Final = 100_000  # remembered so that frequently written rows reach the sorter rarely
 MAX_LOG_RATIO: Final = 4  # with more log than this many times the data, a full backup reads much less
 MIN_LOG_LIMIT_BYTES: Final = 256 << 20  # this much log is always read
@@ -39,38 +35,24 @@ class NeedsFullBackup(Exception):
     """An incremental backup is impossible or not worthwhile. The message completes "It is a full backup because"."""
 
 
-def entries_since(
-    parent: ImageManifest, vault: Vault, segments: Collection[SliceName], local: LocalLog
-) -> Iterator[LogEntry]:
-    """Yields the entries from after `parent` to the end of `local`. Raises NeedsFullBackup, or errors of reading."""
-    if parent.log_index > local.last_index or local.term(parent.log_index) not in (None, parent.raft_term):
+def entries_since(parent: ImageManifest, archived: Log, local: LocalLog) -> Iterator[LogEntry]:
+    """Returns the entries from after `parent` to the end of `local`. Raises NeedsFullBackup, or errors of reading."""
+    first, last, log = parent.log_index + 1, local.last_index, JoinedLog(local, archived)
+    if parent.log_index > last or local.term(parent.log_index) not in (None, parent.raft_term):
         raise NeedsFullBackup(FOREIGN_PARENT)
-    if parent.log_index + 1 < local.first_index:
-        older = _plan(parent, segments, parent.log_index + 1, local.first_index - 1)
-        if sum(step.segment.stored_bytes for step in older.replays) > _log_limit(parent.restore_bytes):
-            raise NeedsFullBackup(TOO_MUCH_LOG)
-        last = min(local.last_index, max(segment.last_index for segment in segments))
-        first = max(local.first_index, last - COMPARED_ENTRIES + 1)
-        if first > last:
-            raise NeedsFullBackup("the vault's log does not reach this server's")
-        pairs = zip_longest(
-            read_entries(vault, _plan(parent, segments, first, last)), _read_local(parent, local, first, last)
-        )
-        if any(archived != own for archived, own in pairs):
-            raise NeedsFullBackup("the vault's log is not this server's history")
-        yield from read_entries(vault, older)
-    yield from _read_local(parent, local, max(parent.log_index + 1, local.first_index), local.last_index)
-
-
-def _plan(parent: ImageManifest, segments: Collection[SliceName], first: int, last: int) -> ReplayPlan:
+    if first >= local.first_index:
+        return local.read(first, last)
+    if log.ranges.gaps(first, last):
+        raise NeedsFullBackup("the log since the previous backup is incomplete")
+    older_bytes = sum(step.segment.stored_bytes for step in archived.steps(first, local.first_index - 1))
+    if older_bytes > _log_limit(parent.restore_bytes):
+        raise NeedsFullBackup(TOO_MUCH_LOG)
     try:
-        return plan_restore([BareState("", parent.cluster_id, first - 1, 0, 0)], list(segments), StopPoint(index=last))
-    except (LogGap, LogEndsEarly) as error:
-        raise NeedsFullBackup("the log since the previous backup is incomplete") from error
-
-
-def _read_local(parent: ImageManifest, local: LocalLog, first: int, last: int) -> Iterator[LogEntry]:
-    return local.read(ReplayPlan(parent, (ReplayStep(LocalSegment(first, last, 0, 0), first, last),), None))
+        if not log.compare(last):
+            raise NeedsFullBackup("the vault's log could not be read as far as this server's")
+    except DivergedHistory as error:
+        raise NeedsFullBackup("the vault's log is not this server's history") from error
+    return log.read(first, last)
 
 
 def _log_limit(data_bytes: int) -> int:

@@ -21,7 +21,7 @@ from rewinddb.backup.recovery.checks.verify import (
     compare_with_manifest,
     rebuild_and_compare,
 )
-from rewinddb.backup.recovery.reading.sources import vault_history
+from rewinddb.backup.recovery.reading.history import vault_history
 from rewinddb.backup.recovery.restore.gap_report import gaps_at_restore
 from rewinddb.backup.recovery.restore.raw_source import RawSource
 from rewinddb.backup.vault_requests import DrillReport
@@ -80,7 +80,7 @@ def drill(vault: WritableVault, scratch: Path, progress: Progress) -> DrillRepor
         index_seconds=round(indexes.seconds, 3),
         compared_with_log=steps is not None,
         problems=report.problems,
-        not_in_step=gaps_at_restore(rebuilt, source, contents.segments) or UNSET,
+        not_in_step=gaps_at_restore(rebuilt, source) or UNSET,
     )
 
 

@@ -10,21 +10,22 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
 from rewinddb.backup.recovery.queries.large_writes import LargeWriteDetector, LargeWriteRow, LargeWrites
-from rewinddb.backup.recovery.reading.history import HistorySpan, with_known_tables
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import (
     QueryScan,
 )
+from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.vaults.format.base_state import BareState, BaseState
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
 from rewinddb.model.effect import decode_stored, row_changes
 from rewinddb.model.effect_types import CreateDatabase, CreateTable, named
@@ -76,33 +77,25 @@ class ActivityCounter:
 
     def count_spans(self, spans: Sequence[HistorySpan]) -> bool:
         """Counts the new entries. Returns False if it ran out of time."""
-        return all(self._count_span(span) for span in spans if span.plan.last_index > self.cache.log_index)
+        return all(self._count_span(span) for span in spans if span.last_index > self.cache.log_index)
 
     def _count_span(self, span: HistorySpan) -> bool:
-        cache, image = self.cache, span.plan.image
+        cache, image = self.cache, span.base
         # A base backup at the last counted entry may know tables that are older than the log before it.
         if image.log_index > cache.log_index or (image.log_index == cache.log_index and image.knows_tables):
             if 0 < cache.log_index < image.log_index:
                 cache.gaps.append((cache.time_ms, image.time_ms))
-            if not image.knows_tables:
-                image = with_known_tables(span, image_catalog(self._counted(image))).plan.image
+            image = span.with_known_tables(image_catalog(self._counted(image))).base
             cache.catalog = [
                 effect for effect in image.catalog if isinstance(named(effect), CreateDatabase | CreateTable)
             ]
             cache.log_index, cache.time_ms = image.log_index, image.time_ms
             if not cache.since_ms:
                 cache.since_ms, cache.since_index = image.time_ms, image.log_index
-        plan = replace(
-            span.plan,
-            image=self._counted(image),
-            replays=tuple(
-                replace(step, first_index=max(step.first_index, cache.log_index + 1))
-                for step in span.plan.replays
-                if step.last_index > cache.log_index
-            ),
-        )
         origins, large = OriginReader(cache.large.origins), LargeWriteDetector(cache.large)
-        scan = QueryScan(plan.image, span.read(plan), origins, self.corrections)
+        scan = QueryScan(
+            self._counted(image), span.log.read(cache.log_index + 1, span.last_index), origins, self.corrections
+        )
         is_complete = True
         with rejecting_malformed_effects():
             for entry in scan:
@@ -190,14 +183,14 @@ class FindActivity(SimpleHistoryRequest[ActivityReport], tag="find_activity", fr
 def find_activity(request: FindActivity, pipe: SimplePipe) -> ActivityReport:
     history, cache = request.source.open(), _load_cache(request.file)
     spans, corrections = history.spans(), history.corrections
-    first, gaps = spans[0].plan.image.log_index, sum(not span.is_contiguous for span in spans[1:])
+    first, gaps = spans[0].base.log_index, sum(not span.is_contiguous for span in spans[1:])
     if (
-        cache.log_index > max(span.plan.last_index for span in spans)
+        cache.log_index > max(span.last_index for span in spans)
         or cache.since_index > first
         or (cache.since_index == first and len(cache.gaps) > gaps)  # a gap has been filled
-        or cache.clock_steps != len(history.clock_steps)
+        or cache.clock_steps != len(history.contents.clock_steps)
     ):
-        cache = ActivityCache(counted_as=CACHE_VERSION, clock_steps=len(history.clock_steps))
+        cache = ActivityCache(counted_as=CACHE_VERSION, clock_steps=len(history.contents.clock_steps))
     is_complete = ActivityCounter(cache, corrections).count_spans(spans)
     _save_cache(request.file, cache)
     from_ms, to_ms = request.from_ms, request.to_ms
@@ -207,7 +200,7 @@ def find_activity(request: FindActivity, pipe: SimplePipe) -> ActivityReport:
     else:
         for minute, (written, deleted, _) in _minutes_in(histogram, cache):
             histogram.add(max(minute * MINUTE_MS, from_ms), written, deleted)
-    since_ms = spans[0].plan.image.time_ms or cache.since_ms
+    since_ms = spans[0].base.time_ms or cache.since_ms
     return ActivityReport(
         since=format_time(since_ms) if since_ms else None,
         until=format_time(cache.time_ms) if cache.time_ms else None,
@@ -269,7 +262,7 @@ def _count_seconds(
     later = (index for minute, (_, _, index) in cache.minutes.items() if minute * MINUTE_MS >= histogram.to_ms)
     last = min(later, default=cache.log_index + 1) - 1
     until_s = time.monotonic() + TIME_LIMIT_S
-    for log_index, written_ms, payload in _entries(spans, first, last):
+    for log_index, _, written_ms, payload in _entries(spans, first, last):
         time_ms = corrected_ms(corrections, log_index, written_ms)
         if histogram.from_ms <= time_ms < histogram.to_ms and payload:
             histogram.add(time_ms, *_count_rows(decode_stored(payload).effects))
@@ -278,15 +271,7 @@ def _count_seconds(
     return True
 
 
-def _entries(spans: Sequence[HistorySpan], first: int, last: int) -> Iterator[tuple[int, int, bytes]]:
-    """Yields (log index, time, payload) of the available entries from `first` to `last`."""
+def _entries(spans: Sequence[HistorySpan], first: int, last: int) -> Iterator[LogEntry]:
+    """Yields the available entries from `first` to `last`."""
     for span in spans:
-        replays = tuple(
-            replace(step, first_index=max(step.first_index, first), last_index=min(step.last_index, last))
-            for step in span.plan.replays
-            if step.first_index <= last and step.last_index >= first
-        )
-        if replays:
-            with rejecting_malformed_effects():
-                for log_index, _, time_ms, payload in span.read(replace(span.plan, replays=replays)):
-                    yield log_index, time_ms, payload
+        yield from span.log.read(max(first, span.base.log_index + 1), min(last, span.last_index))

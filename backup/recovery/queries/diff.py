@@ -19,11 +19,12 @@ from typing import Any, Final, NamedTuple
 from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.recovery.reading.erased_rows import count_visible
+from rewinddb.backup.recovery.reading.history import History
 from rewinddb.backup.recovery.reading.image_rows import RowReducer
 from rewinddb.backup.recovery.reading.key_sorter import KeySorter, RowWrite
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.restore_plan import TargetState
-from rewinddb.backup.recovery.reading.sources import AvailableHistory, RestoreSource
+from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.reading.spill import SpilledBytes, check_result_size
 from rewinddb.backup.recovery.reading.target_scan import TargetScan, scan_to_target, select_tables
 from rewinddb.backup.recovery.restore.gap_report import format_gaps, scan_ahead_for_gaps
@@ -208,7 +209,7 @@ class _Pair(NamedTuple):
 
 
 def compare(
-    history: AvailableHistory,
+    history: History,
     first: StopPoint,
     second: StopPoint,
     names: Collection[TableName] = (),
@@ -220,11 +221,10 @@ def compare(
     `scratch` is the directory for temporary files, or None for the system's. Raises BadSetting if the second target
     precedes the first, NotFoundAtTarget, or the errors of `plan_restore`.
     """
-    contents, read = history.contents, history.read
-    early = history.plan(first)
+    contents, early = history.contents, history.plan(first)
     late = plan_restore([early.image], contents.segments, second, contents.marks)
-    source = history.source(early)
-    before, after = scan_to_target(source), scan_to_target(source := replace(source, plan=late))
+    source = history.source(late)
+    before, after = scan_to_target(replace(source, plan=early)), scan_to_target(source)
     start, end = before.state, after.state
     if end.log_index < start.log_index:
         raise BadSetting("The second recovery target is before the first.")
@@ -237,7 +237,7 @@ def compare(
         if page.rows:
             comparison.add_rows()
     found = sorted((one.diff for one in pairs if one.diff.has_changes), key=lambda diff: str(diff.after or diff.before))
-    scan_ahead_for_gaps(end.replication_gaps, early.image, contents.segments, end.log_index, end.time_ms, read)
+    scan_ahead_for_gaps(end.replication_gaps, source.log, end.log_index, end.time_ms)
     named = {pair.new or pair.old: str(pair.diff.after or pair.diff.before) for pair in pairs}
     times = (start.time_ms if first.time_ms is None else first.time_ms, second.time_ms or end.time_ms)
     return DiffResult(start, end, tuple(found), older, format_gaps(end.replication_gaps, named, *times))
@@ -297,7 +297,7 @@ class _Comparison:
     def _sort_writes(self, sorter: KeySorter, written: Collection[int]) -> int:
         """Sorts the writes to the tables, with those after the first target marked. Returns as `count_changes`."""
         plan, pair_of = self._source.plan, self._pair_of
-        walk = LogWalk(plan.image, self._source.read(replace(plan, only=rows_of(pair_of))), expand_rows=False)
+        walk = LogWalk(plan.image, self._source.entries(rows_of(pair_of)), expand_rows=False)
         known, altered = set(walk.catalog.tables), set(written)
         position = 0
         for entry in walk:
@@ -339,7 +339,7 @@ class _Comparison:
                 handles.setdefault((side, table_id), {}).update(keys | self._find(table_id, keys, spilled.put))
         table_ids = {table_id for _, table_id in handles}
         only = rows_of(table_ids, {key for rows in handles.values() for key in rows})
-        for log_index, _, _, payload in self._source.read(replace(self._source.plan, only=only)) if handles else ():
+        for log_index, _, _, payload in self._source.entries(only) if handles else ():
             for table_id, key, row in row_changes(decode_stored(payload).effects if payload else (), table_ids):
                 for side in (NEW,) if log_index > self._first_index else (OLD, NEW):
                     if key in (rows := handles.get((side, table_id), {})):

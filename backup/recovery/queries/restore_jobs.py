@@ -9,6 +9,7 @@ import time
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -18,26 +19,23 @@ from msgspec.structs import replace as replace_fields
 from rewinddb.backup.recovery.queries.diff import ALL_KEYS, DiffPage, DiffReport, compare
 from rewinddb.backup.recovery.queries.versions import DocumentVersion, VersionRow, document_versions
 from rewinddb.backup.recovery.reading.checkpoints import CheckpointDeleted
-from rewinddb.backup.recovery.reading.combined_log import check_same_history, extend_with_local_log
-from rewinddb.backup.recovery.reading.history import (
-    OLDER_TABLES_UNKNOWN,
-    HistorySpan,
-    OutsideHistory,
-    documents_at,
-)
-from rewinddb.backup.recovery.reading.history_source import CombinedHistory, HistoryRequest, SimpleHistoryRequest
-from rewinddb.backup.recovery.reading.local_log import LogSegmentReleased, local_history
+from rewinddb.backup.recovery.reading.history import History
+from rewinddb.backup.recovery.reading.history_source import HistoryRequest, SimpleHistoryRequest
+from rewinddb.backup.recovery.reading.local_log import LogSegmentReleased
 from rewinddb.backup.recovery.reading.restore_plan import (
     reporting_damaged_images,
     reporting_damaged_manifests,
     suggesting_workarounds,
 )
-from rewinddb.backup.recovery.reading.sources import RestoreSource
+from rewinddb.backup.recovery.reading.sources import HistorySpan, RestoreSource
 from rewinddb.backup.recovery.reading.spill import SpilledBytes, check_result_size
 from rewinddb.backup.recovery.reading.target_scan import (
+    OLDER_TABLES_UNKNOWN,
     NotFoundAtTarget,
+    OutsideHistory,
     PastTable,
     TargetScan,
+    documents_at,
     scan_to_target,
     select_tables,
 )
@@ -48,7 +46,8 @@ from rewinddb.backup.recovery.restore.rebuild import check_rows
 from rewinddb.backup.recovery.restore.row_chunks import table_chunks
 from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.plan import NoBaseImage, ReadEntries, ReplayPlan, StopPoint
+from rewinddb.backup.vaults.format.log import TransformedLog
+from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint
 from rewinddb.backup.vaults.planning.recovery_target import (
     MAX_TIME_MS,
     LogWalk,
@@ -140,7 +139,7 @@ class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="rea
 def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]) -> TablesRead:
     planned = request.source.plan(request.to, request.names, request.image, request.history)
     source = planned.source
-    source = replace(source, read=_with_heartbeats(source.read, pipe))
+    source = replace(source, log=TransformedLog(source.log, partial(_with_heartbeats, pipe)))
     with suggesting_workarounds(planned):
         scan = scan_to_target(source)
         with _explaining_unknown_tables(planned.plan.image):
@@ -152,7 +151,7 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
         warnings = [*planned.notes, *planned.damage_warnings()]
         pipe.send(TablesFound(plan=planned.as_plain(), lines=planned.describe(), tables=definitions, warnings=warnings))
         names = {table.table_id: str(table.name) for table in definitions}
-        gaps = format_gaps(state.replication_gaps, names, resolve_target_time(planned, state, source.read))
+        gaps = format_gaps(state.replication_gaps, names, resolve_target_time(source, state))
         documents = (
             []
             if request.keys is None
@@ -202,16 +201,13 @@ def _explaining_unknown_tables(image: BaseState) -> Iterator[None]:
         raise NoBaseImage(f"{error.message} {OLDER_TABLES_UNKNOWN}", error.hint) from error
 
 
-def _with_heartbeats(read: ReadEntries, pipe: WorkerPipe[Heartbeat, object]) -> ReadEntries:
-    def reading(plan: ReplayPlan) -> Iterator[LogEntry]:
-        sent_s = time.monotonic()
-        for entry in read(plan):
-            if time.monotonic() - sent_s >= HEARTBEAT_S:
-                pipe.send(Heartbeat())
-                sent_s = time.monotonic()
-            yield entry
-
-    return reading
+def _with_heartbeats(pipe: WorkerPipe[Heartbeat, object], entries: Iterator[LogEntry]) -> Iterator[LogEntry]:
+    sent_s = time.monotonic()
+    for entry in entries:
+        if time.monotonic() - sent_s >= HEARTBEAT_S:
+            pipe.send(Heartbeat())
+            sent_s = time.monotonic()
+        yield entry
 
 
 def _documents(
@@ -271,7 +267,7 @@ def find_versions(request: FindVersions, pipe: SimplePipe) -> DocumentHistory:
             if request.is_local:
                 return replace_fields(_history_row(request, found), more=True)
     history = source.open(StopPoint(index=0))
-    with reporting_damaged_images(), reporting_damaged_manifests(history.vault, (NoBaseImage, OutsideHistory)):
+    with reporting_damaged_images(), reporting_damaged_manifests(history, (NoBaseImage, OutsideHistory)):
         return _history_row(request, _search_versions(request, history, history.spans()))
 
 
@@ -281,7 +277,7 @@ class _FoundVersions(NamedTuple):
     gaps: list[GapReport]
 
 
-def _search_versions(request: FindVersions, history: CombinedHistory, spans: Sequence[HistorySpan]) -> _FoundVersions:
+def _search_versions(request: FindVersions, history: History, spans: Sequence[HistorySpan]) -> _FoundVersions:
     name, key, corrections = parse_name(request.table), primary_key_bytes(request.key), history.corrections
     gaps: dict[int, list[ReplicationGap]] = {}
 
@@ -292,17 +288,17 @@ def _search_versions(request: FindVersions, history: CombinedHistory, spans: Seq
     found = document_versions(spans, name, key, on_span_end, None if request.limit is None else request.limit + 1)
     return _FoundVersions(
         [replace(one, time_ms=corrected_ms(corrections, one.log_index, one.time_ms)) for one in found],
-        spans[0].plan.image if spans else None,
+        spans[0].base if spans else None,
         [{"table": str(name), **format_gap(gap)} for table_id in sorted(gaps) for gap in gaps[table_id]],
     )
 
 
 def _needs_no_older_history(found: _FoundVersions, spans: Sequence[HistorySpan], limit: int) -> bool:
     """Whether the local history has more versions than requested after a checkpoint, with their origins."""
-    complete = [span.plan.image.log_index for span in spans if span.plan.image.knows_tables]
+    complete = [span.base.log_index for span in spans if span.base.knows_tables]
     if len(found.versions) <= limit or not complete or found.versions[0].log_index <= complete[0]:
         return False
-    defined = spans[0].plan.image.log_index + WINDOW_ENTRIES
+    defined = spans[0].base.log_index + WINDOW_ENTRIES
     return all(one.log_index > defined or isinstance(one.origin, Origin) for one in found.versions[1:])
 
 
@@ -331,16 +327,9 @@ class DiffTargets(SimpleHistoryRequest[DiffReport], tag="diff_targets", frozen=T
 def diff_targets(request: DiffTargets, pipe: SimplePipe) -> DiffReport:
     source = request.source
     targets = [parse_recovery_target(text, source.now_ms) for text in (request.first, request.second)]
-    history, local = source.vault_history(), None
-    if history is None:
-        assert source.log is not None
-        history = local_history(source.log, source.without)
-    elif source.log is not None:
-        history, local = extend_with_local_log(history, source.log, *targets), local_history(source.log)
+    history = source.open_for_plans()
     with reporting_damaged_images(), reporting_damaged_manifests(history):
-        first, second = (resolve_stop(history.contents, target, history.read) for target in targets)
-        if local is not None:
-            check_same_history(history, local, history.plan(second).last_index)
+        first, second = (resolve_stop(history.contents, target, history.log) for target in targets)
         with _explaining_unknown_tables(history.plan(first).image):
             names = [parse_name(name) for name in request.names]
             return compare(history, first, second, names, request.page, source.make_scratch()).report()

@@ -27,14 +27,15 @@ from rewinddb.backup.recovery.queries.undo_targets import (
     UndoTargets,
     write_position,
 )
-from rewinddb.backup.recovery.reading.history import HistorySpan
-from rewinddb.backup.recovery.reading.history_source import CombinedHistory, HistoryRequest
+from rewinddb.backup.recovery.reading.history import History
+from rewinddb.backup.recovery.reading.history_source import HistoryRequest
 from rewinddb.backup.recovery.reading.key_sorter import ITEM_BYTES, KeySorter, RowWrite
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import (
     PROGRESS_EVERY,
 )
 from rewinddb.backup.recovery.reading.restore_plan import reporting_damaged_images
+from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.spill import SpilledBytes
 from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, ChunksTaken, send_chunks
 from rewinddb.backup.recovery.restore.row_chunks import RowChunk
@@ -86,7 +87,7 @@ class ReadRowHistories(
 def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound | ChunkReady, ChunksTaken]) -> None:
     history = request.source.open()
     spans = _spans_for_filter(history, request.filter)
-    last_index = spans[-1].plan.last_index
+    last_index = spans[-1].last_index
     request.scratch.mkdir(parents=True, exist_ok=True)
     targets = UndoTargets(request.filter, history.corrections, request.scratch)
     targets.read(spans, last_index, pipe.step)
@@ -123,7 +124,7 @@ _ENCODER: Final = msgspec.msgpack.Encoder()
 _DECODER: Final = msgspec.msgpack.Decoder(RowHistory)
 
 
-def _spans_for_filter(history: CombinedHistory, undo_filter: UndoFilter) -> list[HistorySpan]:
+def _spans_for_filter(history: History, undo_filter: UndoFilter) -> list[HistorySpan]:
     """Returns the spans that have the targeted queries and their origins.
 
     For a filter by time, raises NotInLog unless the log is complete since `from_ms`.
@@ -131,8 +132,8 @@ def _spans_for_filter(history: CombinedHistory, undo_filter: UndoFilter) -> list
     first = undo_filter.first_index
     if not undo_filter.names:
         spans = history.spans(StopPoint(time_ms=undo_filter.from_ms))
-        first = spans[0].plan.image.log_index
-        begin_ms = [spans[0], *(span for span in spans[1:] if not span.is_contiguous)][-1].plan.image.time_ms
+        first = spans[0].base.log_index
+        begin_ms = [spans[0], *(span for span in spans[1:] if not span.is_contiguous)][-1].base.time_ms
         if begin_ms > undo_filter.from_ms:
             raise NotInLog(
                 f"The log before {format_time(begin_ms)} is incomplete, so earlier writes cannot be undone.",
@@ -145,7 +146,7 @@ def _spans_from_first_target(spans: list[HistorySpan], targets: UndoTargets) -> 
     """Returns the spans from the last one that starts before the first target. Raises NotInLog if there is a gap."""
     first = next(iter(targets.positions))
     begin = max(
-        (at for at, span in enumerate(spans) if write_position(span.plan.image.log_index + 1, 0) <= first), default=None
+        (at for at, span in enumerate(spans) if write_position(span.base.log_index + 1, 0) <= first), default=None
     )
     if begin is None:
         raise NotInLog("The rows before the query are not in the available history.")
@@ -163,7 +164,7 @@ def _sort_writes(
     progress: Progress,
 ) -> None:
     """Sorts all writes to the touched rows. An undo's revert records sort first, under the negated position."""
-    first, last = spans[0].plan.image.log_index, spans[-1].plan.last_index
+    first, last = spans[0].base.log_index, spans[-1].last_index
     family_of = {table_id: number for number, family in families.items() for table_id in family.table_ids}
     places = iter(targets.positions)
     following = next(places)
@@ -196,14 +197,14 @@ def _histories(
     scratch: Path,
 ) -> Iterator[tuple[int, bytes, RowHistory]]:
     """Yields the history of each row that the targeted writes changed."""
-    tables = {image.table_id: image for image in span.plan.image.tables}
+    tables = {image.table_id: image for image in span.base.tables}
     for number, of_family in groupby(rows, itemgetter(0)):
         family = families[number]
         images = [tables[table_id] for table_id in sorted(family.table_ids) if table_id in tables]
         for batch in _batches(of_family):
             keys = {row.key for row in batch if len(family.table_ids) > 1 or _needs_image(row)}
             spilled = SpilledBytes(scratch)  # these rows may be far larger than the writes, as before a delete
-            existing = {image.table_id: span.source.rows.find(image, keys, spilled.put) for image in images if keys}
+            existing = {image.table_id: span.rows.find(image, keys, spilled.put) for image in images if keys}
             for key, head, rest in batch:
                 base = {table: spilled.get(found[key]) if key in found else None for table, found in existing.items()}
                 history = _history(chain(head, rest), base, family, units)

@@ -17,7 +17,6 @@ from msgspec import Struct
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.queries.table_lineage import TableLineage
-from rewinddb.backup.recovery.reading.history import HistorySpan
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import (
     PROGRESS_EVERY,
@@ -25,6 +24,7 @@ from rewinddb.backup.recovery.reading.query_scan import (
     ScannedEntry,
     table_name,
 )
+from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.spill import SpilledNumbers
 from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.row_filter import MAX_HASHES, RowFilter
@@ -215,7 +215,7 @@ class UndoTargets:
         origins, first = OriginReader(), max(self._filter.first_index - WINDOW_ENTRIES, 0)
         only = RowFilter(self._may_have_targets, with_origins=True)
         for span in spans:
-            scan = QueryScan(span.plan.image, span.entries(only), origins, self._corrections, first_index=first)
+            scan = QueryScan(span.base, span.entries(only), origins, self._corrections, first_index=first)
             self.lineage.add_tables(scan.catalog)
             with rejecting_malformed_effects():
                 for entry in scan:

@@ -17,16 +17,11 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
 
-from rewinddb.backup.recovery.reading.history import (
-    OLDER_TABLES_UNKNOWN,
-    HistorySpan,
-    OutsideHistory,
-    with_known_tables,
-)
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import QueryScan, ScannedEntry, table_name
-from rewinddb.backup.recovery.reading.target_scan import NotFoundAtTarget
+from rewinddb.backup.recovery.reading.sources import HistorySpan
+from rewinddb.backup.recovery.reading.target_scan import OLDER_TABLES_UNKNOWN, NotFoundAtTarget, OutsideHistory
 from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.key_filters import KeyFilter, key_hash
 from rewinddb.backup.vaults.format.row_filter import RowFilter, rows_of
@@ -146,8 +141,9 @@ def document_versions(
     ended = Catalog()  # the catalog at the end of the previous span
     with rejecting_malformed_effects():
         for span in spans:
-            whole = with_known_tables(span, ended) if not span.plan.image.knows_tables else span
-            surveys.append(survey := _Survey(whole, set(surveys[-1].table_ids if surveys else ())))
+            surveys.append(
+                survey := _Survey(span.with_known_tables(ended), set(surveys[-1].table_ids if surveys else ()))
+            )
             walk = _run_survey(survey, name, key, writes)
             on_span_end(walk, survey.table_ids)
             ended = walk.catalog
@@ -173,7 +169,7 @@ def _run_survey(survey: _Survey, name: TableName, key: bytes, places: int) -> Lo
         note_writes(run.first_index, sum(run.count(key_hash(one, key)) for one in table_ids if one in run.tables))
         return False
 
-    scan = QueryScan(span.plan.image, span.entries(RowFilter(needs)), OriginReader(), first_index=sys.maxsize)
+    scan = QueryScan(span.base, span.entries(RowFilter(needs)), OriginReader(), first_index=sys.maxsize)
     table_ids.update(_ids_named(scan.catalog, name))
     for entry in scan:
         if entry.catalog_effects:
@@ -187,16 +183,16 @@ def _run_survey(survey: _Survey, name: TableName, key: bytes, places: int) -> Lo
 
 def _unknown_table(spans: Sequence[HistorySpan], name: TableName) -> NotFoundAtTarget:
     message = f"There was no table {name} in the available history."
-    if any(not span.plan.image.knows_tables for span in spans):
+    if any(not span.base.knows_tables for span in spans):
         message = f"{message} {OLDER_TABLES_UNKNOWN}"
-    is_truncated = any(span.plan.image.log_index > 0 and not span.is_contiguous for span in spans)
+    is_truncated = any(span.base.log_index > 0 and not span.is_contiguous for span in spans)
     return OutsideHistory(message) if is_truncated else NotFoundAtTarget(message)
 
 
 def _start_of_newest(surveys: Sequence[_Survey], writes: int) -> int:
     """Returns an entry of the last span after which the key has `writes` writes and is in one table only, or 0."""
     survey = surveys[-1]
-    after = survey.span.plan.image.log_index + (WINDOW_ENTRIES if len(surveys) > 1 else 0)  # for their origins
+    after = survey.span.base.log_index + (WINDOW_ENTRIES if len(surveys) > 1 else 0)  # for their origins
     for log_index, count in sorted(survey.writes, reverse=True):
         writes -= count
         if writes <= 0:
@@ -210,7 +206,7 @@ def _all_versions(surveys: Iterable[_Survey], key: bytes) -> Iterator[DocumentVe
     origins = OriginReader()  # shared: a span may define the origins that the next one uses
     is_partial = False
     for survey in surveys:
-        span, image = survey.span, survey.span.plan.image
+        span, image = survey.span, survey.span.base
         was_partial, is_partial = is_partial, not image.knows_tables
         follows_gap = bool(last) and (was_partial or not span.is_contiguous)
         existing = _existing(survey, key)
@@ -227,7 +223,7 @@ def _all_versions(surveys: Iterable[_Survey], key: bytes) -> Iterator[DocumentVe
 
 def _existing(survey: _Survey, key: bytes) -> dict[int, DocumentVersion]:
     """Returns by table the versions in a span's base backup."""
-    image = survey.span.plan.image
+    image = survey.span.base
     catalog = image_catalog(image)
     visible = {table_id for table_id in survey.table_ids if not _is_being_restored(catalog, table_id)}
     return {
@@ -239,8 +235,8 @@ def _existing(survey: _Survey, key: bytes) -> dict[int, DocumentVersion]:
 
 
 def _base_rows(span: HistorySpan, table_ids: Collection[int], key: bytes) -> dict[int, bytes | None]:
-    tables = [table for table in span.plan.image.tables if table.table_id in table_ids]
-    return {table.table_id: row for table in tables for row in span.source.rows.find(table, (key,)).values()}
+    tables = [table for table in span.base.tables if table.table_id in table_ids]
+    return {table.table_id: row for table in tables for row in span.rows.find(table, (key,)).values()}
 
 
 def _implied_removal(last: DocumentVersion, image: BaseState) -> DocumentVersion:
@@ -259,9 +255,9 @@ def _changes(
     span, table_ids, now = survey.span, survey.table_ids, dict(before)
     has_key = rows_of(table_ids, (key,)).needs
     only = RowFilter(lambda run: run.last_index >= first_index and has_key(run), with_origins=True)
-    scan = QueryScan(span.plan.image, span.entries(only), origins)
+    scan = QueryScan(span.base, span.entries(only), origins)
     catalog = scan.catalog
-    unknown = set(catalog.tables) if not span.plan.image.knows_tables else set()  # the document may have existed there
+    unknown = set(catalog.tables) if not span.base.knows_tables else set()  # the document may have existed there
     unfinished = _base_rows(span, {one for one in table_ids if _is_being_restored(catalog, one)}, key)
     for entry in scan:
         for table_id, write in _writes_in(entry, catalog, table_ids, key, unfinished).items():

@@ -13,7 +13,6 @@ from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.queries.write_groups import QueryShape, WriteGroup, WriteGrouper
-from rewinddb.backup.recovery.reading.history import HistorySpan, with_known_tables
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
@@ -25,6 +24,7 @@ from rewinddb.backup.recovery.reading.query_scan import (
     table_name,
     total_rows,
 )
+from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint
 from rewinddb.model.catalog import Catalog, Table
@@ -136,7 +136,7 @@ class FindWrites(SimpleHistoryRequest[WritesReport], tag="find_writes", frozen=T
 def find_writes(request: FindWrites, pipe: SimplePipe) -> WritesReport:
     writes_filter, history = request.filter, request.source.open()
     spans = history.spans(StopPoint(time_ms=writes_filter.from_ms))
-    if first := spans[0].plan.image.log_index:
+    if first := spans[0].base.log_index:
         spans = history.spans_with_origins(first)
     found = WriteSearch(writes_filter, history.corrections)
     found.read(spans, pipe.step)
@@ -144,7 +144,7 @@ def find_writes(request: FindWrites, pipe: SimplePipe) -> WritesReport:
         writes_filter = replace(writes_filter, table_uuids=writes_filter.table_uuids | renamed)
         found = WriteSearch(writes_filter, history.corrections)
         found.read(spans, pipe.step)
-    if not spans[0].plan.image.knows_tables and (unknown := found.unknown_table()):
+    if not spans[0].base.knows_tables and (unknown := found.unknown_table()):
         raise NoBaseImage(f"Writes to {unknown} cannot be identified: the table may be older than this server's log.")
     return found.report()
 
@@ -176,17 +176,16 @@ class WriteSearch:
     def read(self, spans: Iterable[HistorySpan], progress: Progress) -> None:
         """Reads the log of the spans, which are in order."""
         spans = list(spans)
-        first, last = spans[0].plan.image.log_index, spans[-1].plan.last_index
+        first, last = spans[0].base.log_index, spans[-1].last_index
         for span in reversed(spans):  # if the local log is truncated, only later base backups have the names
-            self._record_names(image_catalog(span.plan.image))
+            self._record_names(image_catalog(span.base))
         is_over, ended = False, Catalog()
         for span in spans:
             if not span.is_contiguous and not is_over:
-                self._complete_since_ms = span.plan.image.time_ms
-            if not span.plan.image.knows_tables:
-                span = with_known_tables(span, ended)
-            entries = self._skip_old_rows(span.read(span.plan))
-            scan = QueryScan(span.plan.image, entries, self._origins, self._corrections, describe_changes=True)
+                self._complete_since_ms = span.base.time_ms
+            span = span.with_known_tables(ended)
+            entries = self._skip_old_rows(span.entries())
+            scan = QueryScan(span.base, entries, self._origins, self._corrections, describe_changes=True)
             self._record_names(scan.catalog)
             scanned = iter(scan)
             with rejecting_malformed_effects():

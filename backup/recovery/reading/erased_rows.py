@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -16,6 +17,7 @@ from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import SCRATCH_SETTINGS, CheckpointRows, ImageRows, RowReducer
 from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.vaults.format.log import Log, TransformedLog
 from rewinddb.backup.vaults.format.manifest import TableImage
 from rewinddb.model.catalog import Table
 from rewinddb.model.effect import (
@@ -38,8 +40,12 @@ from rewinddb.storage.wiping import wipe_deleted
 PROGRESS_ROWS: Final = 100_000
 
 
+def hide_in_log(erased: ErasureList, log: Log) -> Log:
+    """Returns a log without the erased rows. It raises UnfitArchive for an entry that cannot be decoded."""
+    return TransformedLog(log, partial(hide_in_entries, erased)) if erased.last_index else log
+
+
 def hide_in_entries(erased: ErasureList, entries: Iterable[LogEntry]) -> Iterator[LogEntry]:
-    """Yields the entries without the erased rows. Raises UnfitArchive for one that cannot be decoded."""
     for entry in entries:
         log_index, _, _, payload = entry
         if not payload or log_index >= erased.last_index:

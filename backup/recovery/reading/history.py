@@ -1,190 +1,167 @@
-"""Joins the available log into spans, and looks up documents at a recovery target."""
+"""The past that a vault, a server, or both can show: base states and one log.
+
+Invariant: no erased row leaves a `History`.
+"""
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
-from typing import Final
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, replace
+from functools import cached_property
 
-from rewinddb.backup.recovery.reading.combined_log import check_same_history, prefer_local_log
-from rewinddb.backup.recovery.reading.image_rows import RowReducer
-from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.reading.sources import AvailableHistory, RestoreSource
-from rewinddb.backup.recovery.reading.target_scan import NotFoundAtTarget, TargetScan, narrow_plan
-from rewinddb.backup.vaults.format.base_state import BareState, BaseState
-from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.plan import ReplayPlan, StopPoint
-from rewinddb.backup.vaults.format.row_filter import RowFilter, rows_of
-from rewinddb.backup.vaults.planning.recovery_target import plan_contiguous_replay
+from rewinddb.backup.recovery.reading.erased_rows import hide_in_log, hide_in_rows
+from rewinddb.backup.recovery.reading.image_rows import EmptyRows, ImageRows, VaultRows
+from rewinddb.backup.recovery.reading.joined_log import JoinedLog
+from rewinddb.backup.recovery.reading.local_log import CheckpointState, LocalLog, LocalLogInfo
+from rewinddb.backup.recovery.reading.log_entries import VaultLog
+from rewinddb.backup.recovery.reading.sources import HistorySpan, RestoreSource
+from rewinddb.backup.vaults.format.base_state import BaseState
+from rewinddb.backup.vaults.format.erasure_list import read_erasures
+from rewinddb.backup.vaults.format.log import Log
+from rewinddb.backup.vaults.format.manifest import ImageManifest
+from rewinddb.backup.vaults.format.plan import IdleMark, ReplayPlan, StopPoint
+from rewinddb.backup.vaults.format.vault import Vault
+from rewinddb.backup.vaults.format.vault_contents import HistoryListing, VaultContents, list_contents
+from rewinddb.backup.vaults.planning.restorable import plan_target
 from rewinddb.backup.vaults.planning.vault_time import corrected_times
-from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.clock_steps import ClockStep
-from rewinddb.model.effect import payload_row_changes
-from rewinddb.model.effect_types import CreateDatabase, CreateTable
-from rewinddb.storage.catalog_documents import creation_effects
-
-OLDER_TABLES_UNKNOWN: Final = "Tables older than this server's log are unknown."
+from rewinddb.model.clock_steps import SkewedRange, skewed_ranges
+from rewinddb.model.erasure import Erasure, ErasureList
+from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.origin import WINDOW_ENTRIES
 
 
-def documents_at(
-    source: RestoreSource, scan: TargetScan, table: Table, keys: Collection[bytes], keep: RowReducer = bytes
-) -> dict[bytes, bytes | None]:
-    """Returns a table's rows for `keys` at the surveyed target, reduced by `keep`; None for a missing row."""
-    rows: dict[bytes, bytes | None] = dict.fromkeys(keys)
-    for image in source.plan.image.tables:
-        if image.table_id == table.table_id and image.uuid == table.uuid:
-            rows.update(source.rows.find(image, keys, keep))
-    plan = replace(narrow_plan(source, scan, [table.table_id]), only=rows_of([table.table_id], keys))
-    with rejecting_malformed_effects():
-        for _, _, _, payload in source.read(plan):
-            for _, key, row in payload_row_changes(payload, (table.table_id,)):
-                if key in rows:
-                    rows[key] = None if row is None else keep(row)
-    return rows
+@dataclass(frozen=True)
+class History:
+    """Created by `vault_history` or `local_history`.
 
+    Attributes:
+        cluster_ids: the clusters that wrote the archived log.
+        vaults: where the base backups are, by cluster ID.
+        local: the part that needs no vault, if this history has both.
+    """
 
-class OutsideHistory(NotFoundAtTarget):
-    """The request is outside this source's history. Another source may reach further back."""
+    contents: HistoryListing
+    _log: Log
+    _erasures: tuple[Erasure, ...]
+    cluster_ids: Collection[str] = ()
+    vaults: Mapping[str, Vault] = field(default_factory=dict)
+    local: History | None = None
 
-    is_of_source = True
-
-
-@dataclass(frozen=True, slots=True)
-class HistorySpan:
-    """A base backup and the contiguous log after it. `is_contiguous` means that no gap follows the previous span."""
-
-    source: RestoreSource
-    is_contiguous: bool = False
+    @cached_property
+    def erased(self) -> ErasureList:
+        return ErasureList(self._erasures)
 
     @property
-    def plan(self) -> ReplayPlan:
-        return self.source.plan
+    def log(self) -> Log:
+        return hide_in_log(self.erased, self._log)
 
-    def read(self, plan: ReplayPlan) -> Iterable[LogEntry]:
-        """Yields the entries of a plan's replays."""
-        return self.source.read(plan)
+    @property
+    def backups(self) -> list[ImageManifest]:
+        """The base backups, including the partial ones, which `spans` omits."""
+        return [state for state in self.contents.images if isinstance(state, ImageManifest)]
 
-    def entries(self, only: RowFilter | None) -> Iterable[LogEntry]:
-        """Yields the span's entries, with at least the row writes that `only` selects."""
-        return self.source.read(replace(self.plan, only=only))
+    @property
+    def corrections(self) -> list[SkewedRange]:
+        return skewed_ranges(self.contents.clock_steps)
 
+    def open_rows(self, base: BaseState) -> ImageRows:
+        rows: ImageRows = EmptyRows(base)
+        if isinstance(base, ImageManifest):
+            rows = VaultRows(self.vaults[base.cluster_id], base)
+        return hide_in_rows(self.erased, base, base.locked_rows if isinstance(base, CheckpointState) else rows)
 
-def history_spans(history: AvailableHistory, since: StopPoint | None = None) -> list[HistorySpan]:
-    """Returns the known history as spans, oldest first. A base backup starts a span if no log leads to it.
+    def plan(self, stop: StopPoint, names: Collection[str] = ()) -> ReplayPlan:
+        """Returns the shortest plan that reaches `stop`. Raises the errors of `plan_restore`."""
+        return plan_target(self.contents, stop, names)
 
-    Spans that clearly end before `since` are omitted.
-    """
-    contents = history.contents
-    spans: list[HistorySpan] = []
-    reached = 0
-    images = sorted((image for image in contents.images if image.is_whole_server), key=lambda image: image.log_index)
-    for image in _images_since(images, since, contents.clock_steps):
-        if spans and image.log_index <= reached and spans[-1].plan.image.knows_tables:
-            continue
-        is_contiguous = bool(spans) and image.log_index <= reached
-        if is_contiguous:
-            spans[-1] = _truncate(spans[-1], image.log_index)
-        plan = plan_contiguous_replay(image, contents.segments)
-        spans.append(HistorySpan(history.source(plan), is_contiguous))
-        reached = plan.last_index
-    return spans
+    def source(self, plan: ReplayPlan, is_own: bool = False) -> RestoreSource:
+        """Opens a plan for reading. Raises UnfitArchive."""
+        self._check_continues(plan.image, plan.last_index)
+        return RestoreSource(plan, self.log, self.open_rows(plan.image), is_own or not self.vaults, not self.vaults)
 
+    def spans(self, since: StopPoint | None = None) -> list[HistorySpan]:
+        """Returns the history as spans, oldest first, from the last complete base state at or before `since`.
 
-def _images_since(
-    images: Sequence[BaseState], since: StopPoint | None, steps: Iterable[ClockStep]
-) -> Sequence[BaseState]:
-    fit = [] if since is None else _images_at_or_before(images, since, steps)
-    return images[fit[-1] :] if fit else images
+        A base state starts a span if no log leads to it, or if the span before it lacks tables. Raises UnfitArchive.
+        """
+        if since is not None and self.local is not None and self.local.base_at(since):
+            return self.local.spans(since)
+        spans: list[HistorySpan] = []
+        states, first = self._whole_states(), since and self.base_at(since)
+        for base in states[states.index(first) if first else 0 :]:
+            if is_contiguous := bool(spans) and base.log_index <= spans[-1].last_index:
+                if spans[-1].base.knows_tables:
+                    continue
+                spans[-1] = replace(spans[-1], last_index=base.log_index)
+            self._check_continues(base, last := self._log.ranges.reach(base.log_index))
+            spans.append(HistorySpan(base, last, self.log, self.open_rows(base), is_contiguous))
+        return spans
 
+    def spans_with_origins(self, log_index: int) -> list[HistorySpan]:
+        """Returns spans that start early enough to define the origins of all queries from `log_index` on."""
+        return self.spans(StopPoint(index=max(log_index - WINDOW_ENTRIES, 0)))
 
-def _images_at_or_before(images: Sequence[BaseState], since: StopPoint, steps: Iterable[ClockStep]) -> list[int]:
-    """Returns the positions of the base backups at or before `since`, with times corrected by the clock `steps`."""
-    return [
-        at
-        for at, (image, time_ms) in enumerate(zip(images, corrected_times(images, steps), strict=True))
-        if (since.index is not None and image.log_index <= since.index)
-        or (since.time_ms is not None and time_ms <= since.time_ms)
-        or since.newest
-    ]
+    def base_at(self, since: StopPoint) -> BaseState | None:
+        """Returns the last base state with all tables at or before a point, by the corrected times."""
+        states = [state for state in self._whole_states() if state.knows_tables]
+        dated = zip(states, corrected_times(states, self.contents.clock_steps), strict=True)
+        return [None, *(state for state, time_ms in dated if since.includes(state.log_index, time_ms))][-1]
 
+    def with_local_log(self, info: LocalLogInfo, may_differ: bool = False) -> History:
+        """Adds the entries that a vault lacks from its server's log. For `may_differ`, see `JoinedLog`.
 
-def combined_spans(
-    vault: AvailableHistory | None, local: AvailableHistory | None, since: StopPoint | None = None
-) -> list[HistorySpan]:
-    """Returns the spans of a vault combined with those of a server's local log and checkpoints.
+        The vault of another cluster gets only those of the server's erasures that concern it.
+        """
+        if info.cluster_id not in self.cluster_ids:
+            inherited = (erasure for erasure in info.erasures if erasure.cluster_id in self.cluster_ids)
+            return replace(self, _erasures=(*self._erasures, *inherited))
+        local, contents = LocalLog(info), self.contents
+        first = max(local.first_index, min(state.log_index for state in contents.images) + 1)
+        contents = replace(
+            contents,
+            segments=(
+                *contents.segments,
+                *(local.segment(*gap) for gap in self._log.ranges.gaps(first, local.last_index)),
+            ),
+            marks=(*contents.marks, IdleMark(local.last_index, info.now_ms)),
+            clock_steps=info.clock_steps,
+            has_all_clock_steps=True,
+        )
+        log = JoinedLog(self._log, local, may_differ)
+        return replace(self, contents=contents, _log=log, _erasures=(*self._erasures, *info.erasures))
 
-    Entries that both have are read locally. Raises DivergedHistory if another server wrote to the vault.
-    """
-    local_spans = [] if local is None else history_spans(local, since)
-    if vault is None or (local is not None and since is not None and reaches_back(local, since)):
-        return local_spans
-    if local is not None:
-        check_same_history(vault, local)
-        vault = prefer_local_log(vault, local)
-    return merge_local_spans(history_spans(vault, since), local_spans)
+    def with_local_history(self, local: History) -> History:
+        """Adds a server's checkpoints and log to its vault's history. Entries that both have are read locally."""
+        log, states = JoinedLog(local._log, self._log), (*local.contents.images, *self.contents.images)
+        contents = replace(self.contents, images=states, clock_steps=local.contents.clock_steps)
+        return replace(self, contents=contents, _log=log, _erasures=self._erasures + local._erasures, local=local)
 
+    def _whole_states(self) -> list[BaseState]:
+        states = (state for state in self.contents.images if state.is_whole_server)
+        return sorted(states, key=lambda state: (state.log_index, not state.knows_tables))
 
-def reaches_back(local: AvailableHistory, since: StopPoint) -> bool:
-    """Whether the local history has all tables from `since` on, so that no vault is needed."""
-    images = [image for image in local.contents.images if image.knows_tables]
-    return bool(_images_at_or_before(images, since, local.contents.clock_steps))
-
-
-def merge_local_spans(spans: Sequence[HistorySpan], local: Sequence[HistorySpan]) -> list[HistorySpan]:
-    """Adds to a vault's spans the entries that only the server has: before, between and after them."""
-    found: list[HistorySpan] = []
-    reached = -1
-    for span in (*spans, None):
-        end = sys.maxsize if span is None else span.plan.image.log_index
-        for part in (_truncate(part, end) for part in local if part.plan.image.log_index < end):
-            if part.plan.last_index <= reached:
-                continue
-            is_contiguous = part.plan.image.log_index <= reached
-            if is_contiguous and found[-1].plan.image.knows_tables:
-                found[-1] = _extend(found[-1], part)
-            else:
-                found.append(replace(part, is_contiguous=is_contiguous))
-            reached = part.plan.last_index
-        if span is not None:
-            found.append(replace(span, is_contiguous=span.is_contiguous or reached == end))
-            reached = span.plan.last_index
-    return found
-
-
-def _truncate(span: HistorySpan, last: int) -> HistorySpan:
-    plan = span.plan
-    steps = [replace(step, last_index=min(step.last_index, last)) for step in plan.replays if step.first_index <= last]
-    return replace(span, source=replace(span.source, plan=replace(plan, replays=tuple(steps))))
+    def _check_continues(self, base: BaseState, last: int) -> None:
+        """Raises UnfitArchive unless the log up to `last` is the history of a base state."""
+        if isinstance(base, ImageManifest) and last > base.log_index and base.cluster_id not in self.cluster_ids:
+            raise UnfitArchive(f"The base backup {base.image} belongs to another cluster ({base.cluster_id}).")
+        if isinstance(self._log, JoinedLog):
+            self._log.check(last)
 
 
-def _extend(span: HistorySpan, local: HistorySpan) -> HistorySpan:
-    """Extends a span with the later entries of the local log."""
-    end = span.plan.last_index
-    tail = [
-        replace(step, first_index=max(step.first_index, end + 1))
-        for step in local.plan.replays
-        if step.last_index > end
-    ]
-    local_segments = {step.segment for step in tail}
-
-    def read(plan: ReplayPlan) -> Iterator[LogEntry]:
-        for reader, is_local in ((span.read, False), (local.read, True)):
-            steps = tuple(step for step in plan.replays if (step.segment in local_segments) == is_local)
-            yield from reader(replace(plan, replays=steps))
-
-    plan = replace(span.plan, replays=(*span.plan.replays, *tail))
-    return replace(span, source=replace(span.source, plan=plan, read=read))
+def vault_history(vault: Vault, contents: VaultContents | None = None) -> History:
+    """Returns a vault's history. Pass `contents` to reuse a listing."""
+    contents = contents or list_contents(vault)
+    vaults = dict.fromkeys((image.cluster_id for image in reversed(contents.images)), vault)
+    label = vault.label() if len(vaults) > 1 else None  # someone has copied a base backup into it
+    owner = label["cluster_id"] if label else next(iter(vaults), "")
+    log = VaultLog(vault, owner, contents.segments if vaults else (), contents.images)
+    return History(contents, log, tuple(read_erasures(vault)), {owner} & vaults.keys(), vaults)
 
 
-def with_known_tables(span: HistorySpan, known: Catalog) -> HistorySpan:
-    """Adds previously known tables to a span that lacks older ones, if their databases still exist.
-
-    They may have been renamed or dropped meanwhile; a version after a gap is flagged as such.
-    """
-    image = span.plan.image
-    databases = {made.uuid for made in CreateDatabase.among(image.catalog)}
-    tables = [made for made in CreateTable.among(creation_effects(known)) if made.database in databases]
-    assert isinstance(image, BareState)
-    described = replace(image, catalog=(*image.catalog, *tables))
-    return replace(span, source=replace(span.source, plan=replace(span.plan, image=described)))
+def local_history(info: LocalLogInfo, without: Collection[str] = ()) -> History:
+    """Returns a server's local history, except the damaged checkpoints in `without`."""
+    log, marks = LocalLog(info), (IdleMark(info.last_index, info.now_ms),)
+    contents = HistoryListing(
+        log.base_states(without), tuple(log.segments), marks, clock_steps=info.clock_steps, has_all_clock_steps=True
+    )
+    return History(contents, log, info.erasures)

@@ -4,53 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Never
 
 from msgspec import Struct
 
-from rewinddb.backup.recovery.reading.combined_log import check_same_history, with_local_fallback
-from rewinddb.backup.recovery.reading.history import HistorySpan, combined_spans, reaches_back
-from rewinddb.backup.recovery.reading.local_log import LocalLogInfo, local_history
+from rewinddb.backup.recovery.reading.history import History, local_history, vault_history
+from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_history, plan_from_vault
-from rewinddb.backup.recovery.reading.sources import AvailableHistory, server_vault_history, vault_history
 from rewinddb.backup.vaults.format.access import UnusableAccess, VaultRef
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint
 from rewinddb.backup.vaults.format.vault_contents import is_stored_as, list_contents, without_wrong_rows
 from rewinddb.backup.vaults.planning.history_choice import common_prefix
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, parse_recovery_target
 from rewinddb.backup.vaults.planning.url_resolution import resolve_url
-from rewinddb.model.clock_steps import ClockStep, SkewedRange, skewed_ranges
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_time
-from rewinddb.model.origin import WINDOW_ENTRIES
 from rewinddb.model.selection import parse_name
 from rewinddb.server.jobs.messages import CommandT, EventT, ResultT, WorkerRequest
-
-
-@dataclass(frozen=True, slots=True)
-class CombinedHistory:
-    """A vault's history and the local one. Either may be missing."""
-
-    vault: AvailableHistory | None
-    local: AvailableHistory | None
-
-    @property
-    def clock_steps(self) -> Sequence[ClockStep]:
-        return () if self.local is None else self.local.contents.clock_steps
-
-    @property
-    def corrections(self) -> list[SkewedRange]:
-        return skewed_ranges(self.clock_steps)
-
-    def spans(self, since: StopPoint | None = None) -> list[HistorySpan]:
-        """See `combined_spans`."""
-        return combined_spans(self.vault, self.local, since)
-
-    def spans_with_origins(self, log_index: int) -> list[HistorySpan]:
-        """Returns spans that start early enough to define the origins of all queries from `log_index` on."""
-        return self.spans(StopPoint(index=max(log_index - WINDOW_ENTRIES, 0)))
 
 
 class HistorySource(Struct, frozen=True, kw_only=True):
@@ -77,27 +49,29 @@ class HistorySource(Struct, frozen=True, kw_only=True):
             self.scratch.mkdir(parents=True, exist_ok=True)
         return self.scratch
 
-    def vault_history(self) -> AvailableHistory | None:
-        """Lists the vault, if there is one. Raises NoBaseImage if all its base backups are damaged.
+    def open(self, since: StopPoint | None = None) -> History:
+        """Returns the whole history, for its spans. Leaves out the vault if the local one reaches back to `since`."""
+        if self.log is None:
+            return self._vault_history()
+        local = local_history(self.log)
+        if self.vault is None or (since is not None and local.base_at(since)):
+            return local
+        return self._vault_history().with_local_history(local)
 
-        Of a forked log only the common part is used; the rest is in the local log.
-        """
-        if self.vault is None:
-            return None
+    def open_for_plans(self) -> History:
+        """Returns the history whose base states are those of the vault, if there is one."""
+        if self.log is None:
+            return self._vault_history()
+        return self._vault_history().with_local_log(self.log) if self.vault else local_history(self.log, self.without)
+
+    def _vault_history(self) -> History:
+        """Of a forked log only the common part is used; the rest is in the local log. Raises NoBaseImage."""
+        assert self.vault is not None
         vault = self.vault.open()
         contents = without_wrong_rows(common_prefix(list_contents(vault))).without(self.without)
         if self.without and not contents.images:
             raise NoBaseImage("All base backups in the vault are damaged.")
-        if self.log is None:
-            return vault_history(vault, contents)
-        return server_vault_history(vault, contents, self.log.erasures, self.log.cluster_id)
-
-    def open(self, since: StopPoint | None = None) -> CombinedHistory:
-        """Leaves out the vault if the local history reaches back to `since`."""
-        local = None if self.log is None else local_history(self.log)
-        if local is not None and since is not None and reaches_back(local, since):
-            return CombinedHistory(None, local)
-        return CombinedHistory(with_local_fallback(self.vault_history(), self.log), local)
+        return vault_history(vault, contents)
 
     def plan(
         self, to: str, names: Sequence[str] = (), image: str | None = None, history: str | None = None
@@ -112,12 +86,10 @@ class HistorySource(Struct, frozen=True, kw_only=True):
             ref, notes = _resolve(ref, target, image, self.now_ms)
         vault = ref.open()
         try:
-            planned = plan_from_vault(vault, target, image, names, history, self.without, self.log)
+            planned = plan_from_vault(vault, target, image, names, history, self.without, self.log, self.is_chosen)
         except RewindError as error:
             error.hint = " ".join([error.hint, *notes]).strip()
             raise
-        if self.log is not None and not self.is_chosen:
-            check_same_history(planned.known, local_history(self.log), planned.plan.last_index)
         own, base = self.own_images, planned.plan.image
         is_own = all(one.image in own and is_stored_as(vault, one, own[one.image]) for one in (*base.ancestors, base))
         return replace(planned, is_own=is_own, notes=notes)

@@ -1,7 +1,6 @@
-"""Presents a server's local WAL and checkpoints as a source for point-in-time recovery.
+"""A server's WAL as a `Log`, and its checkpoints as base states.
 
-They are read alongside the running server, and only up to the entry that it reports as committed. They have a vault's
-interface: checkpoints are the base backups, and the log between them the segments.
+They are read alongside the running server, and only up to the entry that it reports as committed.
 
 A log that starts at index 1 needs no base backup. For one that starts later, and before the oldest checkpoint, a
 state with today's databases and no tables is assumed, so only tables created since are known. `LogWalk`
@@ -18,21 +17,20 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR, RETAINED_LOG_DIR, Checkpoint
-from rewinddb.backup.recovery.reading.erased_rows import hide_in_entries, hide_in_rows, logged_erasures
-from rewinddb.backup.recovery.reading.image_rows import CheckpointRows, EmptyRows, ImageRows
+from rewinddb.backup.recovery.reading.erased_rows import logged_erasures
+from rewinddb.backup.recovery.reading.image_rows import CheckpointRows
 from rewinddb.backup.recovery.reading.local_filters import LocalFilters
-from rewinddb.backup.recovery.reading.sources import AvailableHistory
 from rewinddb.backup.vaults.format.base_state import LOG_START, BareState, BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.vaults.format.log import Entries, Log
 from rewinddb.backup.vaults.format.manifest import SliceName, TableImage
-from rewinddb.backup.vaults.format.plan import IdleMark, ReplayPlan, ReplayStep
-from rewinddb.backup.vaults.format.row_filter import EntryRun, skip_runs
-from rewinddb.backup.vaults.format.vault_contents import HistoryListing
+from rewinddb.backup.vaults.format.row_filter import EntryRun, RowFilter, skip_runs
+from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.effect import Effect, time_of
 from rewinddb.model.effect_types import CreateDatabase
-from rewinddb.model.erasure import Erasure, ErasureList
+from rewinddb.model.erasure import Erasure
 from rewinddb.model.errors import RewindError
 from rewinddb.storage.catalog_documents import creation_effects
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -88,7 +86,7 @@ class LocalLogInfo:
         state = scan(folder).log_state
         terms = tuple(state.terms.runs(state.first_index - 1, state.last_index))
         info = cls(folder, state.first_index, state.last_index, terms, now_ms, erasures=())
-        return replace(info, erasures=tuple(logged_erasures(LocalLog(info).entries())))
+        return replace(info, erasures=tuple(logged_erasures(LocalLog(info).read(info.first_index, info.last_index))))
 
     @property
     def known(self) -> Known:
@@ -99,46 +97,35 @@ class LocalLogInfo:
         return LogTail(self.folder, read_bytes=read_bytes, older=older)
 
 
-class LocalLog:
-    """Reads entries from a server's WAL."""
+class LocalLog(Log):
+    """A server's WAL, with the checkpoints as segment boundaries. Reading raises LogSegmentReleased."""
 
     def __init__(self, info: LocalLogInfo) -> None:
         self.first_index = info.first_index
         self.last_index = info.last_index
-        self.erased = ErasureList(info.erasures)
         self._known = info.known
         self._info = info
+        term = self.term(info.first_index - 1)
+        super().__init__(_segments(info), {} if term is None else {info.first_index - 1: term})
 
-    def read(self, plan: ReplayPlan) -> Iterator[LogEntry]:
-        """Yields the entries of a plan's replays, without erased rows. Raises LogSegmentReleased."""
-        return hide_in_entries(self.erased, self._read(plan))
-
-    def _read(self, plan: ReplayPlan) -> Iterator[LogEntry]:
+    def scan(self, requested: IndexRanges, only: RowFilter | None, until_ms: int | None) -> Entries:
         with closing(self._info.open_tail()) as tail:
-            for run in self._runs(tail, plan):
-                try:
-                    for entry in run if isinstance(run, list) else self._read_run(tail, run):
-                        if plan.until_ms is not None and entry.time_ms > plan.until_ms:
-                            return
-                        yield entry
-                except (EntriesGone, FileNotFoundError) as error:
-                    raise LogSegmentReleased(
-                        "The server deleted the log segment that was being read.", "Try again."
-                    ) from error
-
-    def _runs(self, tail: LogTail, plan: ReplayPlan) -> Iterable[EntryRun[Position | None] | list[LogEntry]]:
-        """Returns the ranges to read, and the outlines of those that the plan's row filter rules out."""
-        ranges: list[tuple[int, int]] = []
-        for step in plan.replays:  # joined, because filters do not end at checkpoints
-            is_next = bool(ranges) and ranges[-1][1] + 1 == step.first_index
-            if step.first_index <= step.last_index:
-                ranges.append((ranges.pop()[0] if is_next else step.first_index, step.last_index))
-        if self._info.checkpoints_folder is None:
-            return [EntryRun(first, last, None, None) for first, last in ranges]
-        filters = LocalFilters(self._info.checkpoints_folder / FILTERS_DIR, tail)
-        if plan.only is None:
-            return (EntryRun(first, last, None, filters.position(first)) for first, last in ranges)
-        return skip_runs((run for one in ranges for run in filters.runs(*one)), plan.only, plan.until_ms)
+            folder = self._info.checkpoints_folder
+            filters = None if folder is None else LocalFilters(folder / FILTERS_DIR, tail)
+            runs: Iterable[EntryRun[Position | None] | list[LogEntry]]
+            if filters is None or only is None:
+                runs = (
+                    EntryRun(low, high, None, filters.position(low) if filters else None) for low, high in requested
+                )
+            else:
+                runs = skip_runs((run for one in requested for run in filters.runs(*one)), only, until_ms)
+            try:
+                for run in runs:
+                    yield from run if isinstance(run, list) else self._read_run(tail, run)
+            except (EntriesGone, FileNotFoundError) as error:
+                raise LogSegmentReleased(
+                    "The server deleted the log segment that was being read.", "Try again."
+                ) from error
 
     def _read_run(self, tail: LogTail, run: EntryRun[Position | None]) -> Iterator[LogEntry]:
         low, known = run.first_index, self._known._replace(last_index=min(run.last_index, self.last_index))
@@ -157,62 +144,29 @@ class LocalLog:
         """Returns the raft_term of an entry, including the one just before the log; None if unknown."""
         return self._known.term(index) if self.first_index - 1 <= index <= self.last_index else None
 
-    def entry(self, index: int) -> LogEntry | None:
-        """Returns one entry, or None if it is not in the log."""
-        if not self.first_index <= index <= self.last_index:
-            return None
-        segment = LocalSegment(index, index, 0, 0)
-        return next(
-            iter(self.read(ReplayPlan(BareState("", "", index, 0, 0), (ReplayStep(segment, index, index),), None)))
-        )
-
-    def entries(self) -> Iterator[LogEntry]:
-        """Yields the whole log."""
-        segment = LocalSegment(self.first_index, self.last_index, 0, 0)
-        plan = ReplayPlan(BareState("", "", 0, 0, 0), (ReplayStep(segment, self.first_index, self.last_index),), None)
-        return self.read(plan)
-
-    def first_time_ms(self) -> int:
-        """Returns the first timestamp in the log, or 0 if there is none."""
-        return next((entry.time_ms for entry in self.entries() if entry.time_ms), 0)
-
     def segment(self, first: int, last: int) -> LocalSegment:
         """Describes a range of entries as a segment, with its first and last timestamps."""
-        indexes = range(first, last + 1)
-        first_ms, last_ms = (
-            next((entry.time_ms for index in order if (entry := self.entry(index)) and entry.time_ms), 0)
-            for order in (indexes, reversed(indexes))
-        )
-        return LocalSegment(first, last, first_ms, last_ms)
+        backwards = (entry for index in range(last, first - 1, -1) for entry in self.read(index, index))
+        return LocalSegment(first, last, _first_time_ms(self.read(first, last)), _first_time_ms(backwards))
 
-
-def local_history(info: LocalLogInfo, without: Collection[str] = ()) -> AvailableHistory:
-    """Returns a server's local history, except the damaged checkpoints in `without`."""
-    log = LocalLog(info)
-    states: list[BaseState] = [CheckpointState(info, one) for one in info.checkpoints if one.name not in without]
-    before = log.first_index - 1
-    if all(before < state.log_index for state in states):
+    def base_states(self, without: Collection[str]) -> tuple[BaseState, ...]:
+        """Returns the checkpoints that are not in `without`, after the start of the log if that is earlier."""
+        info, before = self._info, self.first_index - 1
+        states = tuple(CheckpointState(info, one) for one in info.checkpoints if one.name not in without)
+        if states and states[0].log_index <= before:
+            return states
         catalog = tuple(CreateDatabase(uuid, name) for uuid, name in info.databases if before)
-        time_ms = log.first_time_ms() if before else 0
-        states.insert(0, BareState(LOG_START, info.cluster_id, before, log.term(before) or 0, time_ms, catalog))
-    contents = HistoryListing(
-        tuple(states),
-        tuple(_segments(info, log.first_index)),
-        (IdleMark(log.last_index, info.now_ms),),
-        clock_steps=info.clock_steps,
-        has_all_clock_steps=True,
-    )
-
-    def open_rows(state: BaseState) -> ImageRows:
-        rows = state.locked_rows if isinstance(state, CheckpointState) else EmptyRows(state)
-        return hide_in_rows(log.erased, state, rows)
-
-    return AvailableHistory(contents, log.read, open_rows, is_own=True)
+        time_ms = _first_time_ms(self.read(self.first_index, self.last_index)) if before else 0
+        return BareState(LOG_START, info.cluster_id, before, self.term(before) or 0, time_ms, catalog), *states
 
 
-def _segments(info: LocalLogInfo, first: int) -> Iterator[LocalSegment]:
+def _first_time_ms(entries: Iterable[LogEntry]) -> int:
+    return next((entry.time_ms for entry in entries if entry.time_ms), 0)
+
+
+def _segments(info: LocalLogInfo) -> Iterator[LocalSegment]:
     """Splits the log at the checkpoints, whose times are known."""
-    first_ms = 0
+    first, first_ms = info.first_index, 0
     for checkpoint in info.checkpoints:
         if checkpoint.log_index >= first:
             yield LocalSegment(first, checkpoint.log_index, first_ms, checkpoint.time_ms)

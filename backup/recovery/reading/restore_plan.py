@@ -11,14 +11,9 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol, TypeVar
 
 from rewinddb.backup.images.integrity import damaged_ancestor
-from rewinddb.backup.recovery.reading.combined_log import extend_with_local_log
+from rewinddb.backup.recovery.reading.history import History, vault_history
 from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
-from rewinddb.backup.recovery.reading.sources import (
-    AvailableHistory,
-    RestoreSource,
-    server_vault_history,
-    vault_history,
-)
+from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.vaults.format.plan import NoBaseImage, ReplayPlan
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import (
@@ -77,7 +72,7 @@ class RestorePlan:
     """
 
     target: RecoveryTarget
-    known: AvailableHistory
+    known: History
     plan: ReplayPlan
     is_own: bool = False
     notes: tuple[str, ...] = ()
@@ -148,6 +143,7 @@ def plan_from_vault(
     history: str | None = None,
     without: Collection[str] = (),
     own_log: LocalLogInfo | None = None,
+    may_differ: bool = False,
 ) -> RestorePlan:
     """Plans a restore from a vault. Raises AmbiguousHistory or the errors of `plan_restore`.
 
@@ -156,7 +152,7 @@ def plan_from_vault(
         names: "db" and "db.table" names; empty for everything.
         history: the history to use if the log has forked.
         without: base backups that are known to be damaged.
-        own_log: the local log of the server that writes to the vault.
+        own_log, may_differ: see `History.with_local_log`.
     """
     contents = history_at(list_contents(vault), target, base, history)
     if base is not None:
@@ -164,24 +160,22 @@ def plan_from_vault(
         contents = replace(contents, images=tuple(image for image in contents.images if image is chosen))
     else:
         contents = (contents if target.image else without_wrong_rows(contents)).without(without)
-    if own_log is None:
-        return plan_from_history(vault_history(vault, contents), target, names)
-    known = server_vault_history(vault, contents, own_log.erasures, own_log.cluster_id)
-    return plan_from_history(extend_with_local_log(known, own_log, target), target, names)
+    known = vault_history(vault, contents)
+    return plan_from_history(known if own_log is None else known.with_local_log(own_log, may_differ), target, names)
 
 
-def plan_from_history(history: AvailableHistory, target: RecoveryTarget, names: Collection[str] = ()) -> RestorePlan:
+def plan_from_history(history: History, target: RecoveryTarget, names: Collection[str] = ()) -> RestorePlan:
     """Plans a restore from a known history. Raises the errors of `plan_restore`."""
     with reporting_damaged_manifests(history):
-        return RestorePlan(target, history, plan_recovery(history.contents, target, history.read, names))
+        return RestorePlan(target, history, plan_recovery(history.contents, target, history.log, names))
 
 
 @contextmanager
 def reporting_damaged_manifests(
-    history: AvailableHistory | None, kinds: tuple[type[RewindError], ...] = (NoBaseImage,)
+    history: History, kinds: tuple[type[RewindError], ...] = (NoBaseImage,)
 ) -> Iterator[None]:
     """Adds any damaged manifests to errors of the given `kinds`, since they are the likely cause."""
-    damaged = () if history is None else history.contents.damaged
+    damaged = history.contents.damaged
     try:
         yield
     except kinds as error:

@@ -1,90 +1,60 @@
-"""The common interface for reading past states from a vault, a server's local log and checkpoints, or both."""
+"""The two views of a `History` that readers get: the way to a recovery target, and a span without gaps."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from rewinddb.backup.recovery.reading.erased_rows import hide_in_entries, hide_in_rows
-from rewinddb.backup.recovery.reading.image_rows import ImageRows, VaultRows
-from rewinddb.backup.recovery.reading.log_entries import read_entries
-from rewinddb.backup.vaults.format.base_state import BaseState
-from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.erasure_list import read_erasures
-from rewinddb.backup.vaults.format.plan import ReadEntries, ReplayPlan, StopPoint
-from rewinddb.backup.vaults.format.vault import Vault
-from rewinddb.backup.vaults.format.vault_contents import HistoryListing, VaultContents, list_contents
-from rewinddb.backup.vaults.planning.restorable import (
-    plan_target,
-)
-from rewinddb.model.erasure import Erasure, ErasureList
+from rewinddb.backup.recovery.reading.image_rows import ImageRows
+from rewinddb.backup.vaults.format.base_state import BareState, BaseState
+from rewinddb.backup.vaults.format.log import Entries, Log
+from rewinddb.backup.vaults.format.plan import ReplayPlan
+from rewinddb.backup.vaults.format.row_filter import RowFilter
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect_types import CreateDatabase, CreateTable
+from rewinddb.storage.catalog_documents import creation_effects
 
 
 @dataclass(frozen=True, slots=True)
 class RestoreSource:
-    """A restore plan and its readers, which leave out erased rows.
+    """A plan, the log, and the rows of the plan's base state.
 
     Attributes:
-        read: reads log entries.
-        rows: the rows of the plan's base backup.
-        is_own: this cluster is known to have made the base backup.
+        is_own: this cluster is known to have made the base state.
         is_trusted: this server wrote both the base state and the log.
     """
 
     plan: ReplayPlan
-    read: ReadEntries
+    log: Log
     rows: ImageRows
     is_own: bool = False
     is_trusted: bool = False
 
+    def entries(self, only: RowFilter | None = None) -> Entries:
+        plan = self.plan
+        return self.log.read(plan.image.log_index + 1, plan.last_index, only=only, until_ms=plan.until_ms)
+
 
 @dataclass(frozen=True, slots=True)
-class AvailableHistory:
-    """The available history: base backups, their rows and the log.
+class HistorySpan:
+    """A base state and the log after it. `is_contiguous` means that no gap follows the previous span."""
 
-    Attributes:
-        is_own: it is a server's local history.
-        archived: the vault's history alone, if this one also reads the local log.
-    """
+    base: BaseState
+    last_index: int
+    log: Log
+    rows: ImageRows
+    is_contiguous: bool
 
-    contents: HistoryListing
-    read: ReadEntries
-    open_rows: Callable[[BaseState], ImageRows]
-    is_own: bool = False
-    archived: AvailableHistory | None = None
+    def entries(self, only: RowFilter | None = None) -> Entries:
+        return self.log.read(self.base.log_index + 1, self.last_index, only=only)
 
-    def plan(self, stop: StopPoint, names: Collection[str] = ()) -> ReplayPlan:
-        """Returns the shortest plan that reaches `stop`. Raises the errors of `plan_restore`."""
-        return plan_target(self.contents, stop, names)
+    def with_known_tables(self, known: Catalog) -> HistorySpan:
+        """Adds previously known tables to a span that lacks older ones, if their databases still exist.
 
-    def source(self, plan: ReplayPlan, is_own: bool = False) -> RestoreSource:
-        """Attaches this history's readers to a plan."""
-        return RestoreSource(plan, self.read, self.open_rows(plan.image), is_own or self.is_own, self.is_own)
-
-
-def vault_history(vault: Vault, contents: VaultContents | None = None) -> AvailableHistory:
-    """Returns a vault's history without the rows in its erasure list, for a tool that has no server.
-
-    Pass `contents` to reuse a listing.
-    """
-    return _without_erased(vault, contents or list_contents(vault), ())
-
-
-def server_vault_history(
-    vault: Vault, contents: VaultContents, erasures: Collection[Erasure], cluster_id: str
-) -> AvailableHistory:
-    """Like `vault_history`, but also applies the erasures of the cluster `cluster_id`, which the vault may still lack.
-
-    They mean nothing in the log of an unrelated cluster.
-    """
-    owners = {image.cluster_id for image in contents.images}
-    return _without_erased(vault, contents, [one for one in erasures if owners & {cluster_id, one.cluster_id}])
-
-
-def _without_erased(vault: Vault, contents: VaultContents, more: Collection[Erasure]) -> AvailableHistory:
-    erased = ErasureList([*read_erasures(vault), *more])
-
-    def read(plan: ReplayPlan) -> Iterator[LogEntry]:
-        return hide_in_entries(erased, read_entries(vault, plan))
-
-    return AvailableHistory(contents, read, lambda image: hide_in_rows(erased, image, VaultRows(vault, image)))
+        They may have been renamed or dropped meanwhile; a version after a gap is flagged as such.
+        """
+        base = self.base
+        if base.knows_tables or not isinstance(base, BareState):
+            return self
+        databases = {made.uuid for made in CreateDatabase.among(base.catalog)}
+        tables = [made for made in CreateTable.among(creation_effects(known)) if made.database in databases]
+        return replace(self, base=replace(base, catalog=(*base.catalog, *tables)))

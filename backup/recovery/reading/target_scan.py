@@ -6,21 +6,22 @@ Names are resolved at the target. In the base backup, tables may have had other 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Final
 
 from msgspec import Struct, ValidationError
 
+from rewinddb.backup.recovery.reading.image_rows import RowReducer
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import table_name
 from rewinddb.backup.recovery.reading.restore_plan import TargetState, final_state
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.vaults.format.key_filters import KeyFilter
-from rewinddb.backup.vaults.format.plan import ReplayPlan
 from rewinddb.backup.vaults.format.row_filter import RowFilter, rows_of
+from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import written_tables
+from rewinddb.model.effect import payload_row_changes, written_tables
 from rewinddb.model.effect_types import DropTable
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.scratch_databases import is_scratch
@@ -30,10 +31,17 @@ from rewinddb.model.table_definition import TableDefinition
 
 BUCKET_ENTRIES: Final = 256  # number of entries per bucket
 MAX_SUGGESTED: Final = 10
+OLDER_TABLES_UNKNOWN: Final = "Tables older than this server's log are unknown."
 
 
 class NotFoundAtTarget(RewindError):
     """The table or database did not exist at the recovery target."""
+
+
+class OutsideHistory(NotFoundAtTarget):
+    """The request is outside this source's history. Another source may reach further back."""
+
+    is_of_source = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +109,7 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
         return False
 
     skipped_writes: dict[int, int] = {}
-    walk = LogWalk(source.plan.image, source.read(replace(source.plan, only=RowFilter(needs))), expand_rows=False)
+    walk = LogWalk(source.plan.image, source.entries(RowFilter(needs)), expand_rows=False)
     with rejecting_malformed_effects():
         for step in walk:
             if step.catalog_effects:
@@ -152,26 +160,28 @@ def _suggest(what: str, names: Sequence[str], given: str) -> str:
     return f"Existing {what}: {', '.join(names[:MAX_SUGGESTED])}{more}."
 
 
-def narrow_plan(
+def touching(
     source: RestoreSource, scan: TargetScan, table_ids: Collection[int], with_catalog: bool = False
-) -> ReplayPlan:
-    """Restricts the plan to the segments up to the target that change these tables' rows.
+) -> IndexRanges:
+    """Returns the entries up to the target in those segments that change these tables' rows, or the catalog too."""
+    buckets = set(scan.catalog_buckets if with_catalog else ()).union(*(scan.touched.get(one, ()) for one in table_ids))
+    entries = IndexRanges((bucket * BUCKET_ENTRIES, (bucket + 1) * BUCKET_ENTRIES - 1) for bucket in buckets)
+    ranges = ((step.first_index, min(step.last_index, scan.state.log_index)) for step in source.plan.replays)
+    return IndexRanges((first, last) for first, last in ranges if (entries.after(first - 1) or last + 1) <= last)
 
-    `with_catalog` also keeps the segments that change the catalog.
-    """
-    buckets: set[int] = set().union(*(scan.touched.get(table_id, set()) for table_id in table_ids))
-    if with_catalog:
-        buckets |= scan.catalog_buckets
-    last_index = scan.state.log_index
-    kept = []
-    for step in source.plan.replays:
-        last = min(step.last_index, last_index)
-        span = range(step.first_index // BUCKET_ENTRIES, last // BUCKET_ENTRIES + 1)
-        is_touched = (
-            any(bucket in buckets for bucket in span)
-            if len(span) < len(buckets)
-            else any(bucket in span for bucket in buckets)
-        )
-        if is_touched and step.first_index <= last:
-            kept.append(replace(step, last_index=last))
-    return replace(source.plan, replays=tuple(kept), until_ms=None, only=rows_of(table_ids))
+
+def documents_at(
+    source: RestoreSource, scan: TargetScan, table: Table, keys: Collection[bytes], keep: RowReducer = bytes
+) -> dict[bytes, bytes | None]:
+    """Returns a table's rows for `keys` at the surveyed target, reduced by `keep`; None for a missing row."""
+    rows: dict[bytes, bytes | None] = dict.fromkeys(keys)
+    for image in source.plan.image.tables:
+        if image.table_id == table.table_id and image.uuid == table.uuid:
+            rows.update(source.rows.find(image, keys, keep))
+    only = rows_of([table.table_id], keys, touching(source, scan, [table.table_id]))
+    with rejecting_malformed_effects():
+        for _, _, _, payload in source.entries(only):
+            for _, key, row in payload_row_changes(payload, (table.table_id,)):
+                if key in rows:
+                    rows[key] = None if row is None else keep(row)
+    return rows

@@ -6,18 +6,14 @@ The log after the target is read too, because a dead connection or a server's do
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import closing
-from dataclasses import replace
-from typing import Any, Final, cast
+from typing import Final
 
-from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, TargetState
+from rewinddb.backup.recovery.reading.restore_plan import TargetState
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult
-from rewinddb.backup.vaults.format.base_state import BaseState
-from rewinddb.backup.vaults.format.manifest import SliceName
-from rewinddb.backup.vaults.format.plan import ReadEntries, ReplayPlan
-from rewinddb.backup.vaults.planning.recovery_target import plan_contiguous_replay
+from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES, GapReport, ReplicationGap, ReplicationGaps
 from rewinddb.model.effect import decode_stored
 from rewinddb.model.errors import RewindError
@@ -30,23 +26,13 @@ LOOKAHEAD_MS: Final = 60_000  # an outage is recorded within this time of the ne
 _STATES_KEY: Final = COPY_STATES.encode()
 
 
-def scan_ahead_for_gaps(
-    gaps: ReplicationGaps,
-    image: BaseState,
-    segments: Sequence[SliceName],
-    log_index: int,
-    time_ms: int,
-    read: ReadEntries,
-) -> None:
-    """Adds to `gaps` what the log records shortly after the entry `log_index`. `image` is an earlier base backup."""
+def scan_ahead_for_gaps(gaps: ReplicationGaps, later: Log, log_index: int, time_ms: int) -> None:
+    """Adds to `gaps` what the log records shortly after the entry `log_index`."""
     if not gaps.tables:
         return
-    steps = plan_contiguous_replay(image, segments).replays
-    later = [replace(step, first_index=max(step.first_index, log_index + 1)) for step in steps]
-    plan = ReplayPlan(image, tuple(step for step in later if step.first_index <= step.last_index), None)
     until_ms = 0
     try:
-        with closing(cast(Any, iter(read(plan)))) as entries:
+        with closing(later.read(log_index + 1, later.ranges.reach(log_index))) as entries:
             for _, _, entry_ms, payload in entries:
                 until_ms = until_ms or (max(entry_ms, time_ms) + LOOKAHEAD_MS if entry_ms else 0)
                 if entry_ms > until_ms:
@@ -57,20 +43,17 @@ def scan_ahead_for_gaps(
         log.warning("replication gaps are known only up to log entry %s: %s", log_index, error)
 
 
-def resolve_target_time(planned: RestorePlan, reached: TargetState, read: ReadEntries) -> int:
+def resolve_target_time(source: RestoreSource, reached: TargetState) -> int:
     """Completes the gaps of a reached target from the later log, and returns the target's time."""
-    plan = planned.plan
-    scan_ahead_for_gaps(
-        reached.replication_gaps, plan.image, planned.contents.segments, reached.log_index, reached.time_ms, read
-    )
-    return reached.time_ms if plan.until_ms is None else plan.until_ms
+    scan_ahead_for_gaps(reached.replication_gaps, source.log, reached.log_index, reached.time_ms)
+    return reached.time_ms if source.plan.until_ms is None else source.plan.until_ms
 
 
-def gaps_at_restore(rebuilt: RebuildResult, source: RestoreSource, segments: Sequence[SliceName]) -> list[GapReport]:
+def gaps_at_restore(rebuilt: RebuildResult, source: RestoreSource) -> list[GapReport]:
     """Returns the replication gaps at the target of a full restore."""
     catalog, plan = rebuilt.catalog, source.plan
     gaps = ReplicationGaps(catalog)
-    scan_ahead_for_gaps(gaps, plan.image, segments, rebuilt.log_index, rebuilt.time_ms, source.read)
+    scan_ahead_for_gaps(gaps, source.log, rebuilt.log_index, rebuilt.time_ms)
     databases = catalog.databases_by_uuid
     names = {key: f"{databases[table.database].name}.{table.name}" for key, table in catalog.tables.items()}
     return format_gaps(gaps, names, rebuilt.time_ms if plan.until_ms is None else plan.until_ms)

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.reading.history import vault_history
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_vault, suggesting_workarounds
-from rewinddb.backup.recovery.reading.sources import vault_history
 from rewinddb.backup.recovery.reading.target_scan import TargetScan, scan_to_target, select_tables
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult, TableSubset, rebuild
 from rewinddb.backup.vaults.format.plan import NoBaseImage
@@ -102,7 +102,7 @@ def plan_partial_restore(
     found: dict[str, RestorePlan] = {}
     for selection in dict.fromkeys(image.selection for image in contents.images):
         with suppress(NoBaseImage):  # taken after the target
-            plan = plan_recovery(contents, target, known.read, selection)
+            plan = plan_recovery(contents, target, known.log, selection)
             found.setdefault(plan.image.image, RestorePlan(target, known, plan))
     newest_first = sorted(found.values(), key=lambda planned: -planned.plan.image.log_index)
     return PartialRestorePlan(tuple(newest_first)) if newest_first else None

@@ -6,13 +6,12 @@ A manifest's hashes cover the erased rows, and so must a backup that replaces ol
 from __future__ import annotations
 
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import VaultRows
-from rewinddb.backup.recovery.reading.log_entries import read_entries
+from rewinddb.backup.recovery.reading.log_entries import VaultLog
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult, rebuild
 from rewinddb.backup.vaults.format.plan import ReplayPlan
@@ -40,4 +39,5 @@ class RawSource:
         return rebuild_with_indexes(self._source(), scratch, progress)
 
     def _source(self) -> RestoreSource:
-        return RestoreSource(self.plan, partial(read_entries, self.vault), VaultRows(self.vault, self.plan.image))
+        base, segments = self.plan.image, (step.segment for step in self.plan.replays)
+        return RestoreSource(self.plan, VaultLog(self.vault, base.cluster_id, segments), VaultRows(self.vault, base))

@@ -13,15 +13,16 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Final, cast
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import SCRATCH_SETTINGS
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.sources import RestoreSource
-from rewinddb.backup.recovery.reading.target_scan import TargetScan, narrow_plan
+from rewinddb.backup.recovery.reading.target_scan import TargetScan, touching
 from rewinddb.backup.recovery.restore.changed_keys import ChangedKeys
 from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.effect import Effect, decode_stored
@@ -112,19 +113,20 @@ def _replay(
     index_functions: IndexFunctions | None,
     changed: ChangedKeys | None,
 ) -> RebuildResult:
-    plan = source.plan
-    table_ids: Collection[int] | None = None
+    plan, last_index = source.plan, source.plan.last_index
+    table_ids = only = None
     if chosen is not None:
         table_ids = {table.table_id for table in chosen.tables}
-        plan = narrow_plan(source, chosen.survey, table_ids, with_catalog=True)
+        needed = touching(source, chosen.survey, table_ids, with_catalog=True)
+        only, last_index = rows_of(table_ids, within=needed), max(needed.last, plan.image.log_index)
     engine = RocksEngine(
         folder, LINKED_SETTINGS if source.is_trusted else FULL_SETTINGS if chosen is None else SCRATCH_SETTINGS
     )
     try:
         machine = Machine(engine, index_functions)
         machine.replaced.disable()
-        replay = LogReplay(machine, table_ids, plan.last_index, progress, changed=changed)
-        with closing(cast(Any, iter(source.read(plan)))) as entries:  # stops its threads even if applying fails
+        replay = LogReplay(machine, table_ids, last_index, progress, changed=changed)
+        with closing(source.entries(only)) as entries:  # stops its threads even if applying fails
             replay.apply(entries)
         machine.flush()
         requested = machine.catalog.tables if table_ids is None else table_ids
@@ -154,13 +156,17 @@ def replay_more_tables(
     applied as new entries.
     """
     table_ids = {table.table_id for table in chosen.tables}
-    plan = narrow_plan(source, chosen.survey, table_ids)
+    needed = touching(source, chosen.survey, table_ids)
+    entries, count = (
+        source.entries(rows_of(table_ids, within=needed)),
+        max(needed.last - source.plan.image.log_index, 0),
+    )
     with closing(RocksEngine(folder, LINKED_SETTINGS)) as engine, rejecting_malformed_effects():
         machine = Machine(engine, index_functions)
         machine.replaced.disable()
         first = machine.applied_index + 1
-        replay = LogReplay(machine, table_ids, first + plan.last_index - plan.image.log_index, progress, only_rows=True)
-        replay.apply(LogEntry(log_index, *entry[1:]) for log_index, entry in enumerate(source.read(plan), first))
+        replay = LogReplay(machine, table_ids, first + count, progress, only_rows=True)
+        replay.apply(LogEntry(log_index, *entry[1:]) for log_index, entry in enumerate(entries, first))
         machine.flush()
 
 

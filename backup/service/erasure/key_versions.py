@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from hashlib import blake2b
 from itertools import chain
 
-from rewinddb.backup.recovery.reading.history import HistorySpan
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import ImageRows
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY
+from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.model.effect import payload_row_changes
@@ -35,15 +35,12 @@ def count_versions(request: CountVersions, pipe: SimplePipe) -> list[tuple[int, 
     counts: Counter[tuple[int, bytes]] = Counter()
     last: dict[tuple[int, bytes], bytes | None] = {}
     for span in history.spans():
-        for table_id, key, row in chain(
-            _in_base(request, span.plan.image, span.source.rows), _in_log(request, span, pipe)
-        ):
+        for table_id, key, row in chain(_in_base(request, span.base, span.rows), _in_log(request, span, pipe)):
             counts[table_id, key] += row not in (None, last.get((table_id, key)))
             last[table_id, key] = row
-    if (vault := history.vault) is not None:
-        for image in (image for image in vault.contents.images if not image.is_whole_server):  # spans omit these
-            for table_id, key, _ in _in_base(request, image, vault.open_rows(image)):
-                counts[table_id, key] = counts[table_id, key] or 1
+    for image in (image for image in history.backups if not image.is_whole_server):
+        for table_id, key, _ in _in_base(request, image, history.open_rows(image)):
+            counts[table_id, key] = counts[table_id, key] or 1
     return [(table_id, key, count) for (table_id, key), count in counts.items() if count]
 
 
@@ -54,11 +51,11 @@ def _in_base(request: CountVersions, image: BaseState, rows: ImageRows) -> Itera
 
 
 def _in_log(request: CountVersions, span: HistorySpan, pipe: SimplePipe) -> Iterator[Version]:
-    table_ids, keys, first = request.table_ids, request.keys, span.plan.image.log_index
+    table_ids, keys, first = request.table_ids, request.keys, span.base.log_index
     with rejecting_malformed_effects():
         for log_index, _, _, payload in span.entries(rows_of(table_ids, keys)):
             if log_index % PROGRESS_EVERY == 0:
-                pipe.step("log", log_index - first, span.plan.last_index - first)
+                pipe.step("log", log_index - first, span.last_index - first)
             for table_id, key, row in payload_row_changes(payload, table_ids):
                 if key in keys:
                     yield table_id, key, None if row is None else _hash(row)

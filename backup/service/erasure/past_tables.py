@@ -9,20 +9,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import replace as replace_fields
 from typing import Final, NamedTuple
 
 from msgspec import Struct
 
-from rewinddb.backup.recovery.reading.history import HistorySpan
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY, table_name
+from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.service.restore.request import RESTORES, RestoreJob, find_table, rename_tables
 from rewinddb.backup.service.undo.request import UNDOS, UndoJob
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.row_filter import rows_of
+from rewinddb.backup.vaults.format.row_filter import NO_ROWS
 from rewinddb.backup.vaults.planning.recovery_target import DecodedEntry, LogWalk
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Collection, Document, replace
@@ -81,11 +80,11 @@ class FindTables(SimpleHistoryRequest[list[SeenTable]], tag="find_tables", froze
 
 def find_tables(request: FindTables, pipe: SimplePipe) -> list[SeenTable]:
     history, scan = request.source.open(), TableScan(request.derived_index)
-    for image in () if history.vault is None else history.vault.contents.images:  # spans omit partial backups
+    for image in history.backups:
         scan.add_catalog(image_catalog(image), image.log_index)
     for span in history.spans():
-        walk = LogWalk(span.plan.image, _catalog_entries(span, pipe.step), expand_rows=False)
-        scan.begin_span(walk.catalog, span.plan.image.log_index)
+        walk = LogWalk(span.base, _catalog_entries(span, pipe.step), expand_rows=False)
+        scan.begin_span(walk.catalog, span.base.log_index)
         for entry in walk:
             scan.add_entry(entry, walk.catalog)
         scan.add_catalog(walk.catalog, walk.log_index)
@@ -93,10 +92,9 @@ def find_tables(request: FindTables, pipe: SimplePipe) -> list[SeenTable]:
 
 
 def _catalog_entries(span: HistorySpan, progress: Callable[[str, int, int], None]) -> Iterator[LogEntry]:
-    plan = span.plan
-    for entry in span.read(replace_fields(plan, only=rows_of(()))):
+    for entry in span.entries(NO_ROWS):
         if entry.log_index % PROGRESS_EVERY == 0:
-            progress("log", entry.log_index - plan.image.log_index, plan.last_index - plan.image.log_index)
+            progress("log", entry.log_index - span.base.log_index, span.last_index - span.base.log_index)
         if entry.payload and not has_row_effects(entry.payload):
             yield entry
 

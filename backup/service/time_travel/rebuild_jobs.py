@@ -23,9 +23,9 @@ from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.reading.target_scan import (
     NotFoundAtTarget,
     TargetScan,
-    narrow_plan,
     scan_to_target,
     select_tables,
+    touching,
 )
 from rewinddb.backup.recovery.restore.gap_report import format_gap, resolve_target_time
 from rewinddb.backup.recovery.restore.rebuild import TableSubset, rebuild, replay_more_tables
@@ -107,7 +107,7 @@ def read_catalog(request: ReadCatalog, pipe: SimplePipe) -> PastCatalog:
     source = planned.source
     with suggesting_workarounds(planned):
         scan = scan_to_target(source)
-        time_ms = resolve_target_time(planned, scan.state, source.read)
+        time_ms = resolve_target_time(source, scan.state)
     effects, gaps = _visible_effects(scan), scan.state.replication_gaps
     tables = [made.table_id for made in CreateTable.among(effects)]
     effects += [_gap_effect(table_id, gap) for table_id in tables for gap in gaps.between(table_id, time_ms, time_ms)]
@@ -224,7 +224,8 @@ def rebuild_all(request: RebuildAll, pipe: SimplePipe) -> Checkpoint:
 def estimate_table_bytes(source: RestoreSource, scan: TargetScan, table: Table) -> int:
     """Estimates a table's size from its rows in the base backup and the log segments that change it."""
     in_image = sum(image.row_bytes for image in source.plan.image.tables if image.uuid == table.uuid)
-    in_log = sum(step.segment.stored_bytes for step in narrow_plan(source, scan, [table.table_id]).replays)
+    needed = touching(source, scan, [table.table_id])
+    in_log = sum(step.segment.stored_bytes for step in source.plan.replays if step.first_index in needed)
     return in_image + COMPRESSION_RATIO * in_log
 
 

@@ -5,20 +5,19 @@ Planning does no I/O. Every gap in the log is reported here, with its position, 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+import sys
+from bisect import bisect_left
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import takewhile
 from typing import Final
 
 from rewinddb.backup.vaults.format.base_state import LOG_START, BaseState
-from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import SliceName
-from rewinddb.backup.vaults.format.row_filter import RowFilter
+from rewinddb.backup.vaults.format.segment_ranges import IndexRanges, outermost
 from rewinddb.model.errors import RewindError
 
 LATEST: Final = "latest"
-
-ReadEntries = Callable[["ReplayPlan"], Iterable[LogEntry]]
-"""Yields (log_index, raft_term, time_ms or 0, payload) for a plan. See `recovery.reading.log_entries.iter_entries`."""
 
 
 class NoBaseImage(RewindError):
@@ -47,6 +46,12 @@ class StopPoint:
     time_ms: int | None = None
     newest: bool = False
 
+    def includes(self, log_index: int, time_ms: int) -> bool:
+        """Whether an entry is at or before this point."""
+        if self.index is not None:
+            return log_index <= self.index
+        return self.time_ms is None or time_ms <= self.time_ms
+
 
 @dataclass(frozen=True, slots=True)
 class ReplayStep:
@@ -59,15 +64,11 @@ class ReplayStep:
 
 @dataclass(frozen=True, slots=True)
 class ReplayPlan:
-    """Install `image`, then apply `replays`, stopping before the first entry later than `until_ms`.
-
-    With `only`, a reader may omit the row writes that it does not select.
-    """
+    """Install `image`, then apply `replays`, stopping before the first entry later than `until_ms`."""
 
     image: BaseState
     replays: tuple[ReplayStep, ...]
     until_ms: int | None
-    only: RowFilter | None = None
 
     @property
     def last_index(self) -> int:
@@ -130,26 +131,29 @@ def plan_restore(
             "Select only those, or back up the whole server with `rewinddb backup`.",
         )
     base = _choose_base(eligible, stop)
-    chain, end = _chain(segments, base.log_index, stop)
-    if stop.index is not None and end < stop.index:
-        raise _missing_entries_error(segments, end, stop.index)
-    if stop.newest:
-        _check_newest(segments, marks, end)
-    if stop.time_ms is not None and not _reaches(chain, base, stop.time_ms):
-        idle_until_ms = max((mark.time_ms for mark in marks if mark.index == end), default=0)
-        if idle_until_ms < stop.time_ms:
-            _check_time(segments, end)
-    return ReplayPlan(base, tuple(chain), stop.time_ms)
+    held = IndexRanges.of(segments)
+    last = min(held.reach(base.log_index), sys.maxsize if stop.index is None else stop.index)
+    steps = replay_steps(outermost(segments), base.log_index + 1, last)
+    plan = ReplayPlan(base, tuple(takewhile(lambda step: not _begins_after(step, stop), steps)), stop.time_ms)
+    _check_complete(plan, stop, held.after(plan.last_index), list(marks))
+    return plan
+
+
+def replay_steps(segments: Sequence[SliceName], first: int, last: int) -> Iterator[ReplayStep]:
+    """Divides a range of entries among `outermost` segments, which must have all of them."""
+    at = bisect_left(segments, first, key=lambda segment: segment.last_index)
+    while first <= last:
+        yield ReplayStep(segments[at], first, min(segments[at].last_index, last))
+        first, at = segments[at].last_index + 1, at + 1
+
+
+def _begins_after(step: ReplayStep, stop: StopPoint) -> bool:
+    is_whole = step.first_index == step.segment.first_index
+    return is_whole and stop.time_ms is not None and step.segment.first_ms > stop.time_ms
 
 
 def _choose_base(images: Sequence[BaseState], stop: StopPoint) -> BaseState:
-    eligible = [
-        image
-        for image in images
-        if stop.newest
-        or (stop.index is not None and image.log_index <= stop.index)
-        or (stop.time_ms is not None and image.time_ms <= stop.time_ms)
-    ]
+    eligible = [image for image in images if stop.includes(image.log_index, image.time_ms)]
     if eligible:
         return max(eligible, key=lambda image: (image.log_index, -len(image.ancestors)))
     if not images:
@@ -164,76 +168,43 @@ def _choose_base(images: Sequence[BaseState], stop: StopPoint) -> BaseState:
     )
 
 
-def _chain(segments: Iterable[SliceName], position: int, stop: StopPoint) -> tuple[list[ReplayStep], int]:
-    """Returns the replays that follow entry `position` without a gap, and the last entry that they reach."""
-    steps: list[ReplayStep] = []
-    for segment in sorted(segments, key=lambda segment: (segment.first_index, -segment.last_index)):
-        if segment.last_index <= position:
-            continue
-        if segment.first_index > position + 1:
-            break
-        if stop.index is not None and position >= stop.index:
-            break
-        if stop.time_ms is not None and segment.first_ms > stop.time_ms and segment.first_index == position + 1:
-            break
-        last = segment.last_index if stop.index is None else min(segment.last_index, stop.index)
-        steps.append(ReplayStep(segment, position + 1, last))
-        position = last
-    return steps, position
+def _check_complete(plan: ReplayPlan, stop: StopPoint, following: int | None, marks: Sequence[IdleMark]) -> None:
+    """Raises LogGap or LogEndsEarly if a plan may end before `stop`. `following` is the next entry that the log has."""
+    end, hint = plan.last_index, "`rewinddb backups` lists the restorable ranges."
+    last_missing = max((mark.index for mark in marks), default=0) if following is None else following - 1
+    lacking = f"The vault lacks the log entries {end + 1} to {last_missing}"
+    if stop.newest and last_missing > end:
+        hint = f"The state before them can: `--to index:{end}`."
+        raise LogGap(f"{lacking}, so the latest state cannot be restored.", hint)
+    if stop.index is not None and end < stop.index:
+        if following is None:
+            raise LogEndsEarly(f"The log is known up to entry {end}; entry {stop.index} is not there.", hint)
+        raise LogGap(f"{lacking}.")
+    end_ms = plan.replays[-1].segment.last_ms if plan.replays else plan.image.time_ms
+    if stop.time_ms is not None and is_unknown_at(stop.time_ms, end, end_ms, marks):
+        if following is None:
+            raise ends_before_time(end)
+        if last_missing > end:
+            raise LogGap(f"{lacking}, which the target time needs.", hint)
 
 
-def _reaches(chain: Sequence[ReplayStep], base: BaseState, time_ms: int) -> bool:
-    last_ms = chain[-1].segment.last_ms if chain else base.time_ms
-    return last_ms >= time_ms
+def is_unknown_at(time_ms: int, end: int, end_ms: int, marks: Iterable[IdleMark]) -> bool:
+    """Whether the entry `end`, written at `end_ms`, may have had a successor by `time_ms`."""
+    return max([end_ms, *(mark.time_ms for mark in marks if mark.index == end)]) < time_ms
 
 
-def _check_time(segments: Iterable[SliceName], end: int) -> None:
-    """Checks a chain that ends before the target time. It is complete only if the next entry is archived too."""
-    later = [segment for segment in segments if segment.first_index > end]
-    if not later:
-        raise LogEndsEarly(
-            f"The log is known up to entry {end}; changes between it and the target time may be missing.",
-            "Restore to `latest`, or wait until the log is archived.",
-        )
-    following = min(later, key=lambda segment: segment.first_index)
-    if following.first_index != end + 1:
-        raise LogGap(
-            f"The vault lacks the log entries {end + 1} to {following.first_index - 1}, which the target time needs.",
-            "`rewinddb backups` lists the restorable ranges.",
-        )
-
-
-def _check_newest(segments: Iterable[SliceName], marks: Iterable[IdleMark], end: int) -> None:
-    """Raises LogGap if the vault has evidence of entries beyond the reachable ones."""
-    later = [segment.first_index for segment in segments if segment.first_index > end + 1]
-    known = max((mark.index for mark in marks), default=0)
-    if later or known > end:
-        last = min(later) - 1 if later else known
-        raise LogGap(
-            f"The vault lacks the log entries {end + 1} to {last}, so the latest state cannot be restored.",
-            f"The state before them can: `--to index:{end}`.",
-        )
-
-
-def _missing_entries_error(segments: Iterable[SliceName], end: int, target_index: int) -> RewindError:
-    later = [segment.first_index for segment in segments if segment.first_index > end]
-    if later:
-        return LogGap(f"The vault lacks the log entries {end + 1} to {min(later) - 1}.")
+def ends_before_time(end: int) -> LogEndsEarly:
     return LogEndsEarly(
-        f"The log is known up to entry {end}; entry {target_index} is not there.",
-        "`rewinddb backups` lists the restorable ranges.",
+        f"The log is known up to entry {end}; changes between it and the target time may be missing.",
+        "Restore to `latest`, or wait until the log is archived.",
     )
 
 
 def oldest_restorable_times(images: Iterable[BaseState], segments: Iterable[SliceName]) -> dict[tuple[str, ...], int]:
     """Maps each selection to the time of its oldest base backup from which the log is complete to its end."""
-    known, all_segments = sorted(images, key=lambda image: -image.log_index), list(segments)
-    last = max([*(image.log_index for image in known), *(segment.last_index for segment in all_segments)], default=0)
-    found: dict[tuple[str, ...], int] = {}
-    for image in known:
-        if _chain(all_segments, image.log_index, StopPoint(newest=True))[1] == last:
-            found[image.selection] = image.time_ms
-    return found
+    known, held = sorted(images, key=lambda image: -image.log_index), IndexRanges.of(segments)
+    last = max([held.last, *(image.log_index for image in known)])
+    return {image.selection: image.time_ms for image in known if held.reach(image.log_index) == last}
 
 
 @dataclass(frozen=True, slots=True)
@@ -248,12 +219,12 @@ class RestorableRange:
 
 def restorable_ranges(images: Iterable[BaseState], segments: Iterable[SliceName]) -> list[RestorableRange]:
     """Returns all targets that `plan_restore` can reach, as disjoint ranges."""
-    all_segments = list(segments)
+    held = IndexRanges.of(segments := outermost(segments))
     found: list[RestorableRange] = []
     for image in sorted((image for image in images if image.is_whole_server), key=lambda image: image.log_index):
         if found and found[-1].last_index >= image.log_index:
             continue  # already covered by the previous range
-        chain, end = _chain(all_segments, image.log_index, StopPoint(newest=True))
-        last_ms = max((replay.segment.last_ms for replay in chain), default=image.time_ms)
-        found.append(RestorableRange(image.log_index, end, image.time_ms, max(last_ms, image.time_ms)))
+        end = held.reach(image.log_index)
+        times = (step.segment.last_ms for step in replay_steps(segments, image.log_index + 1, end))
+        found.append(RestorableRange(image.log_index, end, image.time_ms, max([image.time_ms, *times])))
     return found

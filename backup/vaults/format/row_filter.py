@@ -14,6 +14,7 @@ from typing import Final, Generic, TypeVar
 
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.key_filters import KeyFilter, key_hash
+from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.model.origin import ENTRY_BYTES, WINDOW_BYTES
 
 MAX_HASHES: Final = 20_000  # with more keys, few runs could be skipped that the tables alone do not rule out
@@ -29,22 +30,26 @@ class RowFilter:
         needs: whether a run has to be read. It is called in log order, and only for runs that can be skipped. After
             true, it may be called again for parts of the run.
         with_origins: the reader also needs the origins of those writes.
+        within: the reader needs nothing at all outside these entries.
     """
 
     needs: Callable[[KeyFilter], bool]
     with_origins: bool = False
+    within: IndexRanges | None = None
 
 
 NO_ROWS: Final = RowFilter(lambda run: False)
 
 
-def rows_of(table_ids: Collection[int], keys: Collection[bytes] | None = None) -> RowFilter:
+def rows_of(
+    table_ids: Collection[int], keys: Collection[bytes] | None = None, within: IndexRanges | None = None
+) -> RowFilter:
     """Selects the writes to some tables, or to some keys in them."""
     tables = frozenset(table_ids)
     if keys is None or len(keys) * len(tables) > MAX_HASHES:
-        return RowFilter(lambda run: not tables.isdisjoint(run.tables))
+        return RowFilter(lambda run: not tables.isdisjoint(run.tables), within=within)
     hashes = {key_hash(table_id, key) for table_id in tables for key in keys}
-    return RowFilter(lambda run: not tables.isdisjoint(run.tables) and run.has_any(hashes))
+    return RowFilter(lambda run: not tables.isdisjoint(run.tables) and run.has_any(hashes), within=within)
 
 
 @dataclass(slots=True)

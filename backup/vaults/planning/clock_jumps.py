@@ -15,9 +15,14 @@ from dataclasses import dataclass, replace
 from itertools import accumulate, pairwise
 from typing import Final
 
-from rewinddb.backup.vaults.format.base_state import BaseState
+from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.manifest import SliceName
-from rewinddb.backup.vaults.format.plan import LogEndsEarly, ReadEntries, ReplayPlan, ReplayStep, StopPoint
+from rewinddb.backup.vaults.format.plan import (
+    StopPoint,
+    ends_before_time,
+    is_unknown_at,
+)
+from rewinddb.backup.vaults.format.segment_ranges import IndexRanges, outermost
 from rewinddb.backup.vaults.format.vault import NotInVault
 from rewinddb.backup.vaults.format.vault_contents import HistoryListing
 from rewinddb.backup.vaults.planning.vault_time import known_steps
@@ -42,12 +47,12 @@ class _DatedSegment:
     last_ms: int
 
 
-def resolve_time(contents: HistoryListing, target_ms: int, read: ReadEntries) -> StopPoint:
+def resolve_time(contents: HistoryListing, target_ms: int, log: Log) -> StopPoint:
     """Returns the stop for a target time: a log index, or the time itself if the timestamps are in order."""
     newest = max(
         (image for image in contents.images if image.is_whole_server), key=lambda one: one.log_index, default=None
     )
-    chain = _chain(contents.segments)
+    chain = outermost(contents.segments)
     if newest is None or not chain:
         return StopPoint(time_ms=target_ms)
     steps = set(known_steps(contents.images, contents.clock_steps))
@@ -56,19 +61,20 @@ def resolve_time(contents: HistoryListing, target_ms: int, read: ReadEntries) ->
         dated_segments = [_dated(segment, corrections) for segment in chain]
     else:
         since = next((at for at, dated in enumerate(chain) if dated.last_index >= newest.log_index), len(chain) - 1)
-        found, end_ms = _steps_logged_since(newest, chain[since:], read)
+        found, end_ms = _steps_logged_since(chain[since:], log)
         corrections = skewed_ranges(sorted(steps | found))
         dated_segments = [_dated(segment, corrections) for segment in chain]
         dated_segments[-1] = replace(dated_segments[-1], first_ms=min(dated_segments[-1].first_ms, end_ms))
-    needed = _segments_to_read(dated_segments, target_ms)
-    entries = [(index, time_ms) for index, _, time_ms, _ in read(_plan(newest, needed)) if time_ms] if needed else []
+    needed = IndexRanges.of(_segments_to_read(dated_segments, target_ms))
+    entries = [(index, time_ms) for part in needed for index, _, time_ms, _ in log.read(*part) if time_ms]
     times = [corrected_ms(corrections, index, time_ms) for index, time_ms in entries]
     if times == [time_ms for _, time_ms in entries] == sorted(times):
         return StopPoint(time_ms=target_ms)
     at = last_entry_at(times, target_ms, lambda at: entries[at][0])
     if at is None:
         return StopPoint(time_ms=target_ms)
-    _check_end(contents, entries[at][0], times[at], target_ms)
+    if entries[at][0] == (end := chain[-1].last_index) and is_unknown_at(target_ms, end, times[at], contents.marks):
+        raise ends_before_time(end)
     following = entries[at + 1][0] if at + 1 < len(entries) else entries[at][0] + 1
     return StopPoint(index=following - 1)  # entries without a timestamp change nothing, and a base backup may be at one
 
@@ -76,16 +82,7 @@ def resolve_time(contents: HistoryListing, target_ms: int, read: ReadEntries) ->
 # -- selecting the segments to read
 
 
-def _chain(segments: Iterable[SliceName]) -> list[SliceName]:
-    """Returns the segments in order, without those contained in others."""
-    chain: list[SliceName] = []
-    for dated in sorted(segments, key=lambda dated: (dated.first_index, -dated.last_index)):
-        if not chain or dated.last_index > chain[-1].last_index:
-            chain.append(dated)
-    return chain
-
-
-def _steps_logged_since(image: BaseState, chain: Sequence[SliceName], read: ReadEntries) -> tuple[set[ClockStep], int]:
+def _steps_logged_since(chain: Sequence[SliceName], log: Log) -> tuple[set[ClockStep], int]:
     """Returns the clock steps logged since time first went backwards, and the earliest time in the last segment.
 
     The jump may be inside a segment, and the step that reverses it looks like idle time, so all later segments are
@@ -98,7 +95,7 @@ def _steps_logged_since(image: BaseState, chain: Sequence[SliceName], read: Read
     )
     for segment in chain[next(back, -1) :]:
         with suppress(UnfitArchive, NotInVault):
-            for _, _, time_ms, payload in read(_plan(image, [segment])):
+            for _, _, time_ms, payload in log.read(segment.first_index, segment.last_index):
                 if payload:
                     steps.update(merge_steps(decode_stored(payload).effects))
                     end_ms = min(end_ms, time_ms) if segment is chain[-1] else end_ms
@@ -128,22 +125,6 @@ def _segments_to_read(dated_segments: Sequence[_DatedSegment], target_ms: int) -
     if end - begin == 1 and end < len(dated_segments) and not is_moved:
         return []
     return [dated.segment for dated in dated_segments[max(begin - 1, 0) : end + 1]]
-
-
-def _plan(image: BaseState, dated_segments: Iterable[SliceName]) -> ReplayPlan:
-    replays = tuple(ReplayStep(dated, dated.first_index, dated.last_index) for dated in dated_segments)
-    return ReplayPlan(image, replays, None)
-
-
-def _check_end(contents: HistoryListing, log_index: int, time_ms: int, target_ms: int) -> None:
-    """Raises LogEndsEarly if entries before the target time may be missing from the end of the archived log."""
-    end = max(dated.last_index for dated in contents.segments)
-    idle_until_ms = max((mark.time_ms for mark in contents.marks if mark.index == end), default=0)
-    if log_index == end and max(time_ms, idle_until_ms) < target_ms:
-        raise LogEndsEarly(
-            f"The log is known up to entry {end}; changes between it and the target time may be missing.",
-            "Restore to `latest`, or wait until the log is archived.",
-        )
 
 
 # -- out-of-order timestamps

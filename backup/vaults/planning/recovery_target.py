@@ -7,6 +7,7 @@ table that was never dropped.
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
@@ -14,8 +15,9 @@ from typing import Final
 
 from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
-from rewinddb.backup.vaults.format.plan import LATEST, LogGap, ReadEntries, ReplayPlan, StopPoint, plan_restore
+from rewinddb.backup.vaults.format.log import Log
+from rewinddb.backup.vaults.format.manifest import ImageManifest
+from rewinddb.backup.vaults.format.plan import LATEST, LogGap, ReplayPlan, StopPoint
 from rewinddb.backup.vaults.format.vault_contents import HistoryListing
 from rewinddb.backup.vaults.planning.clock_jumps import resolve_time
 from rewinddb.backup.vaults.planning.replication_gaps import ReplicationGaps
@@ -336,28 +338,28 @@ def find_drops(walk: LogWalk) -> Iterator[DropEntry]:
 
 
 def plan_recovery(
-    contents: HistoryListing, target: RecoveryTarget, read: ReadEntries, requested: Collection[str] = ()
+    contents: HistoryListing, target: RecoveryTarget, log: Log, requested: Collection[str] = ()
 ) -> ReplayPlan:
     """Plans a restore to a recovery target. Raises NeverDropped, UnfitArchive or the errors of `plan_restore`.
 
     `requested` limits it to some "db" and "db.table" names. For `image:`, it defaults to that backup's selection.
     """
-    stop = resolve_stop(contents, target, read)
+    stop = resolve_stop(contents, target, log)
     if target.image is not None:
         image = find_image(contents, target.image)
         contents, requested = replace(contents, images=(image,)), requested or image.selection
     return plan_target(contents, stop, requested)
 
 
-def resolve_stop(contents: HistoryListing, target: RecoveryTarget, read: ReadEntries) -> StopPoint:
+def resolve_stop(contents: HistoryListing, target: RecoveryTarget, log: Log) -> StopPoint:
     """Resolves a recovery target to a `StopPoint`, reading the log if necessary."""
     if target.before_drop is not None:
-        return StopPoint(index=last_drop(contents, target.before_drop, read, target.drop_index).log_index - 1)
+        return StopPoint(index=last_drop(contents, target.before_drop, log, target.drop_index).log_index - 1)
     if target.image is not None:
         return StopPoint(index=find_image(contents, target.image).log_index)
     if target.newest:
         return StopPoint(newest=True)
-    return StopPoint(index=target.index) if target.time_ms is None else resolve_time(contents, target.time_ms, read)
+    return StopPoint(index=target.index) if target.time_ms is None else resolve_time(contents, target.time_ms, log)
 
 
 def find_image(contents: HistoryListing, name: str) -> BaseState:
@@ -375,7 +377,7 @@ def find_image(contents: HistoryListing, name: str) -> BaseState:
     raise UnfitArchive(f"There is no base backup {name!r}.", "`rewinddb backups` lists them.")
 
 
-def last_drop(contents: HistoryListing, name: TableName, read: ReadEntries, at: int | None = None) -> DroppedTable:
+def last_drop(contents: HistoryListing, name: TableName, log: Log, at: int | None = None) -> DroppedTable:
     """Finds the most recent drop of a table or database, or its drop in the entry `at`.
 
     For a database that was emptied table by table, returns the first drop of the series. The search runs backwards from
@@ -390,11 +392,10 @@ def last_drop(contents: HistoryListing, name: TableName, read: ReadEntries, at: 
     found: DroppedTable | None = None
     images = [image for image in contents.images if image.is_whole_server and (at is None or image.log_index < at)]
     for image in sorted(images, key=lambda image: -image.log_index):
-        plan = plan_contiguous_replay(image, contents.segments, until)
-        walk = LogWalk(image, read(plan), expand_rows=False)
+        end = min(log.ranges.reach(image.log_index), sys.maxsize if until is None else until)
+        walk = LogWalk(image, log.read(image.log_index + 1, end), expand_rows=False)
         present = {table.uuid for table in walk.catalog.tables.values()}
         drops = list(find_drops(walk))
-        end = plan.last_index
         has_gap = end < (newest if until is None else min(until, newest))
         if has_gap and found is not None:
             break
@@ -464,14 +465,3 @@ def _uuids_of(catalog: Catalog, name: TableName) -> set[str]:
     database = catalog.databases.get(name.database)
     tables = () if database is None else database.tables.values()
     return {table.uuid for table in tables if name.table in (None, table.name)}
-
-
-def plan_contiguous_replay(image: BaseState, segments: Iterable[SliceName], until: int | None = None) -> ReplayPlan:
-    """Plans a replay from a base backup up to the first gap in the log, or to entry `until` if that is earlier."""
-    all_segments = list(segments)
-    end = image.log_index
-    for segment in sorted(all_segments, key=lambda segment: (segment.first_index, -segment.last_index)):
-        if segment.first_index > end + 1:
-            break
-        end = max(end, segment.last_index)
-    return plan_restore([image], all_segments, StopPoint(index=end if until is None else min(end, until)))

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from rewinddb.backup.images.purge import purge_before
-from rewinddb.backup.recovery.reading.sources import vault_history
+from rewinddb.backup.recovery.reading.history import vault_history
 from rewinddb.backup.vaults.format.plan import StopPoint
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import list_contents
@@ -47,7 +47,7 @@ def test_only_later_history_is_left(backups: Backups) -> None:
     left = vault_history(vault)
     assert [image.image for image in left.contents.images] == [kept, newer]
     assert left.contents.segments[0].first_index == 25
-    entries = left.read(left.plan(StopPoint(index=34)))
+    entries = left.source(left.plan(StopPoint(index=34))).entries()
     assert [entry[3] for entry in entries] == [entry[3] for entry in history.log[24:34]]
     assert purge_before(vault, kept, no_progress) == []
 

@@ -19,7 +19,7 @@ from rewinddb.backup.recovery.queries.diff import (
     compare,
 )
 from rewinddb.backup.recovery.reading import key_sorter, spill
-from rewinddb.backup.recovery.reading.sources import vault_history
+from rewinddb.backup.recovery.reading.history import vault_history
 from rewinddb.backup.recovery.reading.target_scan import NotFoundAtTarget
 from rewinddb.backup.vaults.format.plan import StopPoint
 from rewinddb.backup.vaults.format.vault import Vault

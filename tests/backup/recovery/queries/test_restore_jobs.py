@@ -11,8 +11,7 @@ import pytest
 from msgspec import to_builtins
 
 from rewinddb.backup.recovery.queries import restore_jobs
-from rewinddb.backup.recovery.reading.combined_log import DivergedHistory
-from rewinddb.backup.recovery.reading.history import OLDER_TABLES_UNKNOWN
+from rewinddb.backup.recovery.reading.joined_log import DivergedHistory
 from rewinddb.backup.recovery.reading.restore_plan import (
     DamagedImage,
     RestorePlan,
@@ -20,7 +19,7 @@ from rewinddb.backup.recovery.reading.restore_plan import (
     retry_with_older_image,
     suggesting_workarounds,
 )
-from rewinddb.backup.recovery.reading.target_scan import NotFoundAtTarget
+from rewinddb.backup.recovery.reading.target_scan import OLDER_TABLES_UNKNOWN, NotFoundAtTarget
 from rewinddb.backup.recovery.restore.rebuild import rebuild
 from rewinddb.backup.vaults.format.access import access_for_url
 from rewinddb.backup.vaults.format.plan import LogEndsEarly, NoBaseImage

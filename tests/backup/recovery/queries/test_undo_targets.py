@@ -9,8 +9,7 @@ import pytest
 
 from rewinddb.backup.recovery.queries import undo_targets
 from rewinddb.backup.recovery.queries.undo_targets import NotInLog, TouchedKeys, UndoFilter, UndoTargets, write_position
-from rewinddb.backup.recovery.reading.history import history_spans
-from rewinddb.backup.recovery.reading.sources import vault_history
+from rewinddb.backup.recovery.reading.history import vault_history
 from rewinddb.model.clock_steps import SkewedRange
 from rewinddb.model.effect import Kind
 from rewinddb.model.origin import QueryId, WritingQuery, catalog_mark
@@ -48,7 +47,7 @@ def targets_of(
     past: ScriptedHistory, *names: str, wrong: Any = (), progress: Any = ignore_progress, **who: Any
 ) -> UndoTargets:
     found = UndoTargets(UndoFilter(tuple(map(QueryId.parse, names)), **who), wrong)
-    found.read(history_spans(vault_history(past.vault)), past.last_index, progress)
+    found.read(vault_history(past.vault).spans(), past.last_index, progress)
     return found
 
 

@@ -9,8 +9,7 @@ import pytest
 from rewinddb.backup.recovery.queries import write_groups, write_search
 from rewinddb.backup.recovery.queries.undo_targets import UndoFilter, UndoTargets, write_position
 from rewinddb.backup.recovery.queries.write_search import WriteSearch, WritesFilter
-from rewinddb.backup.recovery.reading.history import history_spans
-from rewinddb.backup.recovery.reading.sources import vault_history
+from rewinddb.backup.recovery.reading.history import vault_history
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId, WritingQuery
 from rewinddb.model.selection import TableName
@@ -52,7 +51,7 @@ def test_id_covers_exactly_the_writes_of_its_group(tmp_path, monkeypatch, seed):
     past.image(1)
     writes = write_history(past, rng)
     past.ship()
-    spans, times = history_spans(vault_history(past.vault)), sorted(write[0] for write in writes.values())
+    spans, times = vault_history(past.vault).spans(), sorted(write[0] for write in writes.values())
     for table, key in ((None, None), (1, None), (1, 2)):
         low, high = rng.choice([0, *rng.sample(times[:30], 1)]), rng.choice([times[-1], *rng.sample(times[30:], 1)])
         selected = WritesFilter(

@@ -11,13 +11,13 @@ from typing import Any
 import pytest
 
 from rewinddb.backup.recovery.queries.diff import compare
-from rewinddb.backup.recovery.reading.sources import server_vault_history, vault_history
+from rewinddb.backup.recovery.reading.history import vault_history
+from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
 from rewinddb.backup.recovery.restore.rebuild import rebuild
 from rewinddb.backup.vaults.format.erasure_list import ERASURES, add_erasures, read_erasures
 from rewinddb.backup.vaults.format.plan import StopPoint
 from rewinddb.backup.vaults.format.sealing import Keyring, UnknownKey, new_key
 from rewinddb.backup.vaults.format.vault import Vault
-from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.backup.vaults.lifecycle.copying import copy_vault
 from rewinddb.model.effect import DELETE_ROW, Kind
 from rewinddb.model.erasure import Erasure, KeyDigests
@@ -49,7 +49,10 @@ def erase(history: History, *table_ids: int) -> Erasure:
 
 
 def restored(vault: Vault, index: int, folder: Path, *known: object) -> dict[tuple[str, str], dict[bytes, bytes]]:
-    history = server_vault_history(vault, list_contents(vault), *known) if known else vault_history(vault)
+    history = vault_history(vault)
+    if known:
+        erasures, cluster_id = known
+        history = history.with_local_log(LocalLogInfo(folder, 1, 0, (), 0, tuple(erasures), cluster_id=cluster_id))
     result = rebuild(history.source(history.plan(StopPoint(index=index))), folder, no_progress)
     with closing(Machine(RocksEngine(folder, SETTINGS))) as machine:
         rows = dict(rows_in(machine))

@@ -13,20 +13,22 @@ from hypothesis import strategies as st
 
 from rewinddb.backup.recovery.queries.diff import compare
 from rewinddb.backup.recovery.queries.versions import CHANGED, CREATED, DELETED, DROPPED, EXISTED, document_versions
-from rewinddb.backup.recovery.reading.combined_log import DivergedHistory
 from rewinddb.backup.recovery.reading.history import (
-    OLDER_TABLES_UNKNOWN,
-    HistorySpan,
-    OutsideHistory,
-    combined_spans,
-    documents_at,
-    history_spans,
-    merge_local_spans,
+    local_history,
+    vault_history,
 )
 from rewinddb.backup.recovery.reading.image_rows import VaultRows
-from rewinddb.backup.recovery.reading.local_log import LocalLogInfo, local_history
-from rewinddb.backup.recovery.reading.sources import vault_history
-from rewinddb.backup.recovery.reading.target_scan import NotFoundAtTarget, scan_to_target, select_tables
+from rewinddb.backup.recovery.reading.joined_log import DivergedHistory
+from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
+from rewinddb.backup.recovery.reading.sources import HistorySpan
+from rewinddb.backup.recovery.reading.target_scan import (
+    OLDER_TABLES_UNKNOWN,
+    NotFoundAtTarget,
+    OutsideHistory,
+    documents_at,
+    scan_to_target,
+    select_tables,
+)
 from rewinddb.backup.vaults.format.manifest import ImageBlock, TableImage
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.vault import Vault
@@ -58,7 +60,7 @@ from tests.backup.vault_kit import OfflineVault
 
 
 def spans(vault: Vault) -> list[HistorySpan]:
-    return history_spans(vault_history(vault))
+    return vault_history(vault).spans()
 
 
 @pytest.mark.slow
@@ -68,7 +70,7 @@ def test_versions_match_model(tmp_path: Path, seed: int) -> None:
     history = random_history(tmp_path, vault, seed, entries=400)
     known = spans(vault)
     assert len(known) == 1
-    oldest = known[0].plan.image.log_index
+    oldest = known[0].base.log_index
     names = {name for state in history.states.values() for name in state.by_name()}
     reported = 0
     for name in sorted(names)[:6]:
@@ -250,7 +252,7 @@ def test_span_after_gap_is_found_after_several_images(tmp_path: Path) -> None:
     history.write((PUT_ROW, 1, primary_key_bytes(7), b'{"id":7,"v":4}'))
     history.image(vault)
     history.close()
-    assert [(span.plan.image.log_index, span.plan.last_index) for span in spans(vault)] == [(3, 5), (6, 6)]
+    assert [(span.base.log_index, span.last_index) for span in spans(vault)] == [(3, 5), (6, 6)]
 
 
 def test_since_omits_earlier_spans(tmp_path: Path) -> None:
@@ -258,10 +260,10 @@ def test_since_omits_earlier_spans(tmp_path: Path) -> None:
     history = random_history(tmp_path, vault, 40, entries=200)
     contents = list_contents(vault)
     newest = max(image.log_index for image in contents.images)
-    [span] = history_spans(vault_history(vault), StopPoint(index=newest + 1))
-    assert span.plan.image.log_index == newest
-    [span] = history_spans(vault_history(vault), StopPoint(index=1))
-    assert span.plan.image.log_index == min(image.log_index for image in contents.images)
+    [span] = vault_history(vault).spans(StopPoint(index=newest + 1))
+    assert span.base.log_index == newest
+    [span] = vault_history(vault).spans(StopPoint(index=1))
+    assert span.base.log_index == min(image.log_index for image in contents.images)
     history.close()
 
 
@@ -276,21 +278,21 @@ def test_local_log_continues_vault(tmp_path: Path) -> None:
     store.bootstrap(ConfState(voters=(1,)))
     store.append([Entry(index, term, data=payload) for index, term, _, payload in history.log], None, None)
     store.close()
-    own = history_spans(local_history(place(tmp_path / "log", history.last_index - 1, [("d", "shop")], 10_000)))
+    own = local_history(place(tmp_path / "log", history.last_index - 1, [("d", "shop")], 10_000))
     name = TableName("shop", "orders")
-    joined = document_versions(merge_local_spans(spans(vault), own), name, primary_key_bytes(7))
+    joined = document_versions(vault_history(vault).with_local_history(own).spans(), name, primary_key_bytes(7))
     assert [(v.log_index, v.change) for v in joined] == [(3, CREATED), (4, CHANGED), (5, CHANGED)]
     history.image(vault)
-    late = history_spans(vault_history(vault), StopPoint(newest=True))
-    assert [span.plan.image.log_index for span in late] == [6]
-    both = document_versions(merge_local_spans(late, own), name, primary_key_bytes(7))
+    late = vault_history(vault).spans(StopPoint(newest=True))
+    assert [span.base.log_index for span in late] == [6]
+    both = document_versions(vault_history(vault).with_local_history(own).spans(), name, primary_key_bytes(7))
     assert [(v.log_index, v.change, v.gap) for v in both] == [
         (3, CREATED, False),
         (4, CHANGED, False),
         (5, CHANGED, False),
         (6, EXISTED, True),
     ]
-    alone = document_versions(own, name, primary_key_bytes(7))
+    alone = document_versions(own.spans(), name, primary_key_bytes(7))
     assert [(v.log_index, v.change) for v in alone] == [(3, CREATED), (4, CHANGED), (5, CHANGED)]
     history.close()
 
@@ -458,9 +460,9 @@ def small(tmp_path: Path) -> ScriptedHistory:
 def extent(found: list[HistorySpan]) -> list[tuple[int, int, bool]]:
     """Returns the range and contiguity of each span, and checks that it yields each of its entries once."""
     for span in found:
-        indexes = range(span.plan.image.log_index + 1, span.plan.last_index + 1)
-        assert [entry[0] for entry in span.read(span.plan)] == list(indexes)
-    return [(span.plan.image.log_index, span.plan.last_index, span.is_contiguous) for span in found]
+        indexes = range(span.base.log_index + 1, span.last_index + 1)
+        assert [entry[0] for entry in span.entries()] == list(indexes)
+    return [(span.base.log_index, span.last_index, span.is_contiguous) for span in found]
 
 
 def test_local_log_fills_gaps_around_vault_spans(small: ScriptedHistory) -> None:
@@ -469,23 +471,23 @@ def test_local_log_fills_gaps_around_vault_spans(small: ScriptedHistory) -> None
         small.image(index)
     small.image(8, "shop.notes")
     vault = vault_history(small.vault)
-    assert extent(combined_spans(vault, None)) == [(3, 6, False), (10, 13, False)]
+    assert extent(vault.spans()) == [(3, 6, False), (10, 13, False)]
     for first, last, kept, expected in (
-        (1, 16, [], [(0, 3, False), (3, 10, True), (10, 16, True)]),
+        (1, 16, [], [(0, 16, False)]),
         (3, 9, [], [(2, 3, False), (3, 9, True), (10, 13, False)]),
         (4, 6, [], [(3, 6, False), (10, 13, False)]),
-        (7, 13, [], [(3, 10, False), (10, 13, True)]),
+        (7, 13, [], [(3, 13, False)]),
         (8, 16, [], [(3, 6, False), (7, 10, False), (10, 16, True)]),
-        (8, 16, [9], [(3, 6, False), (7, 9, False), (9, 10, True), (10, 16, True)]),
+        (8, 16, [9], [(3, 6, False), (7, 9, False), (9, 16, True)]),
         (14, 16, [], [(3, 6, False), (10, 16, False)]),
         (15, 16, [], [(3, 6, False), (10, 13, False), (14, 16, False)]),
     ):
-        assert extent(combined_spans(vault, local_history(small.place(first, last, kept)))) == expected, (
+        assert extent(vault.with_local_history(local_history(small.place(first, last, kept))).spans()) == expected, (
             first,
             last,
             kept,
         )
-    assert extent(combined_spans(None, local_history(small.place(8, 16, [9])))) == [(7, 9, False), (9, 16, True)]
+    assert extent(local_history(small.place(8, 16, [9])).spans()) == [(7, 9, False), (9, 16, True)]
 
 
 def test_spans_start_at_last_image_before_since(small: ScriptedHistory) -> None:
@@ -495,7 +497,9 @@ def test_spans_start_at_last_image_before_since(small: ScriptedHistory) -> None:
     vault, late = vault_history(small.vault), local_history(small.place(8))
     for index, begin in ((1, 2), (3, 2), (4, 4), (5, 4), (6, 6), (9, 6)):
         for since in (StopPoint(index=index), StopPoint(time_ms=index * 1000)):
-            assert extent(combined_spans(vault, late, since)) == [(begin, 9, False)], "a truncated log lacks the tables"
+            assert extent(vault.with_local_history(late).spans(since)) == [(begin, 9, False)], (
+                "a truncated log lacks the tables"
+            )
 
 
 def test_diverged_vault_is_not_combined_with_local_log(small: ScriptedHistory) -> None:
@@ -504,7 +508,7 @@ def test_diverged_vault_is_not_combined_with_local_log(small: ScriptedHistory) -
     server = ScriptedHistory(small.folder).fill(2)
     server.write(put_row(2, 1))
     with pytest.raises(DivergedHistory):
-        combined_spans(vault_history(small.vault), local_history(server.place()))
+        vault_history(small.vault).with_local_history(local_history(server.place())).spans()
 
 
 def story(found: list[HistorySpan], number: int, table: str = "orders") -> list[tuple[int, str, bool]]:
@@ -542,7 +546,10 @@ def test_truncated_log_after_gap_keeps_known_tables_and_rows(small: ScriptedHist
     small.by(WritingQuery("anna", "", "replace"), *effects, new=1)
     small.write(drop_table(2), make_table(7, "new"))
     small.write(put_row(1, 6), put_row(7, 1))
-    found, stood = combined_spans(vault_history(small.vault), local_history(small.place(4))), (2, EXISTED, False)
+    found, stood = (
+        vault_history(small.vault).with_local_history(local_history(small.place(4))).spans(),
+        (2, EXISTED, False),
+    )
     assert [story(found, number) for number in range(1, 7)] == [
         [stood],
         [stood, (4, CHANGED, True)],
@@ -562,7 +569,7 @@ def test_checkpoint_after_truncated_log_adds_only_missing_versions(small: Script
     small.write(put_row(2, 1))
     small.write(put_row(1, 1, 2), put_row(1, 2, 2))
     found, stood = (
-        combined_spans(vault_history(small.vault), local_history(small.place(4, checkpoints=[4]))),
+        vault_history(small.vault).with_local_history(local_history(small.place(4, checkpoints=[4]))).spans(),
         (2, EXISTED, False),
     )
     assert [story(found, number) for number in (1, 2, 3)] == [
@@ -576,11 +583,11 @@ def test_unknown_table_may_predate_history(small: ScriptedHistory) -> None:
     small.fill(4).image(2)
     vault, whole, late = vault_history(small.vault), local_history(small.place()), local_history(small.place(3))
     for found, kind, is_late in (
-        (combined_spans(None, whole), NotFoundAtTarget, False),
-        (combined_spans(vault, whole), NotFoundAtTarget, False),
-        (combined_spans(vault, None), OutsideHistory, False),
-        (combined_spans(None, late), OutsideHistory, True),
-        (combined_spans(vault, local_history(small.place(2))), OutsideHistory, True),
+        (whole.spans(), NotFoundAtTarget, False),
+        (vault.with_local_history(whole).spans(), NotFoundAtTarget, False),
+        (vault.spans(), OutsideHistory, False),
+        (late.spans(), OutsideHistory, True),
+        (vault.with_local_history(local_history(small.place(2))).spans(), OutsideHistory, True),
     ):
         with pytest.raises(NotFoundAtTarget, match=r"no table shop\.never") as caught:
             story(found, 1, "never")
@@ -623,5 +630,5 @@ def test_table_of_database_dropped_in_gap_is_forgotten(small: ScriptedHistory) -
     small.image(small.write(put_row(1, 1)))
     small.write(drop_table(1), drop_table(2), (int(Kind.DROP_DATABASE), "d"), (int(Kind.CREATE_DATABASE), "e", "shop"))
     small.write(make_table(7, "orders", "e"), put_row(7, 1))
-    found = combined_spans(vault_history(small.vault), local_history(small.place(4)))
+    found = vault_history(small.vault).with_local_history(local_history(small.place(4))).spans()
     assert story(found, 1) == [(2, EXISTED, False), (4, CREATED, True)]

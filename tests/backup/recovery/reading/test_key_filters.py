@@ -6,7 +6,6 @@ import json
 import random
 import shutil
 from collections.abc import Iterator
-from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -15,8 +14,7 @@ import pytest
 
 from rewinddb.backup.recovery.reading import local_filters
 from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR
-from rewinddb.backup.recovery.reading.local_log import local_history
-from rewinddb.backup.recovery.reading.sources import vault_history
+from rewinddb.backup.recovery.reading.history import local_history, vault_history
 from rewinddb.backup.service.checkpoints.key_filters import UpdateFilters, update_filters
 from rewinddb.backup.vaults.format import row_filter
 from rewinddb.backup.vaults.format.key_filters import build_filter, describe_entries, filter_name
@@ -286,7 +284,7 @@ def test_only_runs_with_the_key_are_read(tmp_path: Path) -> None:
     for history in (vault_history(past.vault), local_history(log_info(log))):
         plan = history.plan(StopPoint(newest=True))
         for only, expected in ((NO_ROWS, False), (rows_of([2], [primary_key_bytes(7)]), True)):
-            entries = list(history.read(replace(plan, only=only)))
+            entries = list(history.source(plan).entries(only))
             assert len(entries) < 12 and entries[-1][:3] == (400, 1, 400_000)
             assert ((202, 1, 202_000, past.log[201][3]) in entries) == expected
 

@@ -18,9 +18,7 @@ from rewinddb.backup.recovery.reading.checkpoints import (
     lock_checkpoint,
     rename_for_deletion,
 )
-from rewinddb.backup.recovery.reading.history import combined_spans
-from rewinddb.backup.recovery.reading.local_log import local_history
-from rewinddb.backup.recovery.reading.sources import vault_history
+from rewinddb.backup.recovery.reading.history import local_history, vault_history
 from rewinddb.backup.recovery.reading.target_scan import scan_to_target, select_tables
 from rewinddb.backup.recovery.restore.rebuild import TableSubset, rebuild
 from rewinddb.backup.recovery.restore.row_chunks import table_chunks
@@ -230,8 +228,8 @@ def test_descriptor_is_closed_if_checkpoint_is_deleted_before_lock(
 @pytest.mark.slow
 def test_versions_start_at_oldest_checkpoint(tmp_path: Path) -> None:
     history = CheckpointedHistory(tmp_path, 80)
-    [span] = combined_spans(None, local_history(log_info(history.job("latest")["log"])))[-1:]
-    assert span.plan.image.log_index == history.kept[0].log_index
+    [span] = local_history(log_info(history.job("latest")["log"])).spans()[-1:]
+    assert span.base.log_index == history.kept[0].log_index
     names = {name for at in range(history.kept[0].log_index, 301) for name in history.states[at].by_name()}
     changes = {
         one.change for name in names for one in document_versions([span], TableName(*name), primary_key_bytes(7))
@@ -259,12 +257,12 @@ def test_vault_is_read_only_before_oldest_checkpoint(tmp_path: Path) -> None:
     history = Backed(tmp_path, 82)
     own, oldest = local_history(log_info(history.job("latest")["log"])), history.kept[0].log_index
     for since in (StopPoint(index=oldest - 1), StopPoint(time_ms=history.time_ms(oldest) - 1)):
-        spans = combined_spans(vault_history(history.vault), own, since)
-        assert spans[0].plan.image.log_index == 40
-        assert spans[-1].plan.last_index == history.last_index
+        spans = vault_history(history.vault).with_local_history(own).spans(since)
+        assert spans[0].base.log_index == 40
+        assert spans[-1].last_index == history.last_index
     for since in (StopPoint(index=oldest), StopPoint(time_ms=history.time_ms(oldest))):
-        [span] = combined_spans(vault_history(history.vault), own, since)
-        assert span.plan.image.log_index == oldest
+        [span] = vault_history(history.vault).with_local_history(own).spans(since)
+        assert span.base.log_index == oldest
     history.close()
 
 
@@ -287,8 +285,8 @@ class Abandoned(CheckpointedHistory):
 def test_local_log_adjacent_to_vault_leaves_no_gap(tmp_path: Path) -> None:
     history = Abandoned(tmp_path, 83)
     own = local_history(log_info(history.job("latest")["log"]))
-    [span] = combined_spans(vault_history(history.vault), own)
-    assert (span.plan.image.log_index, span.plan.last_index) == (40, history.last_index)
+    [span] = vault_history(history.vault).with_local_history(own).spans()
+    assert (span.base.log_index, span.last_index) == (40, history.last_index)
     history.close()
 
 

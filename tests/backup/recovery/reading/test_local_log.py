@@ -13,9 +13,10 @@ from rewinddb.backup.recovery.reading.checkpoints import (
     parse_checkpoint_name,
     rename_for_deletion,
 )
-from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalLogInfo, LocalSegment, local_history
+from rewinddb.backup.recovery.reading.history import local_history
+from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalLogInfo, LocalSegment
 from rewinddb.backup.vaults.format.base_state import LOG_START
-from rewinddb.backup.vaults.format.plan import IdleMark, StopPoint
+from rewinddb.backup.vaults.format.plan import IdleMark, LogGap, StopPoint
 from rewinddb.model.effect import Kind
 from tests.backup.history_requests import log_info
 from tests.backup.random_history import CLUSTER
@@ -59,14 +60,15 @@ def test_checkpoints_are_listed_by_directory_name(tmp_path: Path) -> None:
 def test_entry_and_term_lookup(past: ScriptedHistory) -> None:
     log = LocalLog(past.place(4, 7))
     assert [log.term(index) for index in range(2, 9)] == [None, 1, 2, 2, 2, 2, None]
-    assert [log.entry(index) for index in range(3, 9)] == [
-        None,
+    assert list(log.read(4, 7)) == [
         (4, 2, 0, b""),
         (5, 2, 0, b""),
         (6, 2, 6000, past.log[5][3]),
         (7, 2, 7000, past.log[6][3]),
-        None,
     ]
+    for index in (3, 8):
+        with pytest.raises(LogGap):
+            next(log.read(index, index))
     assert open_in(past.folder) == []
 
 
@@ -74,14 +76,13 @@ def test_segment_times_skip_entries_without_timestamp(past: ScriptedHistory) -> 
     log = LocalLog(past.place())
     for part in ((2, 3, 2000, 3000), (4, 8, 6000, 7000), (3, 5, 3000, 3000), (6, 6, 6000, 6000), (4, 5, 0, 0)):
         assert log.segment(*part[:2]) == LocalSegment(*part)
-    assert [LocalLog(past.place(first)).first_time_ms() for first in (1, 4, 8)] == [1000, 6000, 0]
+    assert [LocalLog(past.place(first)).base_states(())[0].time_ms for first in (2, 4, 8)] == [2000, 6000, 0]
 
 
 def test_reading_stops_at_first_entry_after_target(past: ScriptedHistory) -> None:
     known = local_history(past.place())
-    whole = known.plan(StopPoint(newest=True))
     for until_ms, last in ((None, 8), (2999, 2), (3000, 5), (6000, 6)):
-        assert [entry[0] for entry in known.read(replace(whole, until_ms=until_ms))] == list(range(1, last + 1))
+        assert [entry[0] for entry in known.log.read(1, 8, until_ms=until_ms)] == list(range(1, last + 1))
 
 
 def test_checkpoints_are_images_and_split_the_log(past: ScriptedHistory) -> None:

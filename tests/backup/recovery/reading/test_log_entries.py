@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from rewinddb.backup.recovery.reading.log_entries import READ_AHEAD, read_entries, rejecting_malformed_effects
+from rewinddb.backup.recovery.reading.log_entries import READ_AHEAD, rejecting_malformed_effects
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.model.errors import UnfitArchive
+from tests.backup.plain_source import read_entries
 from tests.backup.scripted_history import ScriptedHistory
 from tests.backup.vault_kit import OfflineVault
 

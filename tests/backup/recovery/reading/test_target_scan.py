@@ -10,10 +10,11 @@ import pytest
 from rewinddb.backup.recovery.reading.target_scan import (
     MAX_SUGGESTED,
     NotFoundAtTarget,
-    narrow_plan,
     scan_to_target,
     select_tables,
+    touching,
 )
+from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.model.effect import Kind
 from rewinddb.model.selection import parse_name
 from tests.backup.scripted_history import (
@@ -63,9 +64,9 @@ def test_narrowed_plan_keeps_only_touched_segments(past: ScriptedHistory, last: 
             buckets |= found.catalog_buckets if with_catalog else set()
             segments = [range(step.first_index, min(step.last_index, last) + 1) for step in source.plan.replays]
             needed = [index for part in segments if any(at // 2 in buckets for at in part) for index in part]
-            plan = narrow_plan(source, found, table_ids, with_catalog)
-            assert [entry[0] for entry in source.read(plan)] == needed
-    assert narrow_plan(source, found, []).replays == ()
+            only = rows_of(table_ids, within=touching(source, found, table_ids, with_catalog))
+            assert [entry[0] for entry in source.entries(only)] == needed
+    assert list(touching(source, found, [])) == []
 
 
 def test_names_select_each_table_once(tmp_path: Path) -> None:

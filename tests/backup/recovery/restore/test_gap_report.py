@@ -9,10 +9,11 @@ import pytest
 
 from rewinddb.backup.recovery.restore.gap_report import LOOKAHEAD_MS, gaps_at_restore, scan_ahead_for_gaps
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult
-from rewinddb.backup.vaults.format.vault_contents import list_contents
+from rewinddb.backup.vaults.format.manifest import SliceName
 from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES, ReplicationGaps
 from rewinddb.model.effect import Effect, Kind
 from tests.backup.history_requests import diff_targets, read_catalog, read_tables
+from tests.backup.plain_source import ComputedLog
 from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, drop_table, put_row, second
 
 
@@ -39,7 +40,7 @@ def reported_gaps(past: ScriptedHistory, to: str) -> list[dict[str, Any]]:
     found = read_tables(job, RecordingPipe())
     reported, index = found.get("not_in_step", []), found["log_index"]
     rebuilt = RebuildResult(index, 1, found["time_ms"], 0, past.state(index)[0], {})
-    assert gaps_at_restore(rebuilt, past.source(to), list_contents(past.vault).segments) == reported
+    assert gaps_at_restore(rebuilt, past.source(to)) == reported
     effects = read_catalog(job, RecordingPipe())["effects"]
     marked = [{"table": ("shop.orders", "shop.notes")[one[1] - 1], **one[2]["not_in_step"]} for one in effects[3:]]
     assert marked[::-1] == reported
@@ -106,13 +107,5 @@ def test_damage_after_target_does_not_fail_restore(past: ScriptedHistory, caplog
 
 def test_no_lookahead_without_replicated_tables(tmp_path: Path) -> None:
     past = ScriptedHistory(tmp_path).fill(3)
-    image = past.image(1)
-    past.ship()
-    scan_ahead_for_gaps(
-        ReplicationGaps(past.state(2)[0]),
-        image,
-        list_contents(past.vault).segments,
-        2,
-        2000,
-        lambda plan: pytest.fail("it is read"),
-    )
+    log = ComputedLog([SliceName(1, 3, 1000, 3000)], lambda index: pytest.fail("it is read"))
+    scan_ahead_for_gaps(ReplicationGaps(past.state(2)[0]), log, 2, 2000)

@@ -9,7 +9,7 @@ from rewinddb.backup.images import entry_merging, index_entries
 from rewinddb.backup.images.consolidation import consolidate, make_full
 from rewinddb.backup.recovery.backups.synthesis import synthesise
 from rewinddb.backup.recovery.checks.verify import FILES, MANIFEST, ROWS, verify
-from rewinddb.backup.recovery.reading.sources import vault_history
+from rewinddb.backup.recovery.reading.history import vault_history
 from rewinddb.backup.recovery.restore import changed_keys, index_reuse
 from rewinddb.backup.recovery.restore.index_build import build_indexes, rebuild_with_indexes
 from rewinddb.backup.recovery.restore.rebuild import rebuild

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from rewinddb.backup.recovery.reading.local_log import local_history
+from rewinddb.backup.recovery.reading.history import local_history
 from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault
 from rewinddb.backup.recovery.reading.target_scan import (
     BUCKET_ENTRIES,
     NotFoundAtTarget,
-    narrow_plan,
     scan_to_target,
     select_tables,
+    touching,
 )
 from rewinddb.backup.recovery.restore.rebuild import LogReplay, RebuildResult, TableSubset, rebuild
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint, plan_restore
@@ -114,8 +114,8 @@ def test_only_segments_that_touch_table_are_read(tmp_path: Path) -> None:
     source = vault_source(vault, plan_from_vault(vault, parse_recovery_target("latest", 0)).plan)
     scan = scan_to_target(source)
     assert len(source.plan.replays) > 50
-    assert len(narrow_plan(source, scan, [2]).replays) < 30
-    assert narrow_plan(source, scan, []).replays == ()
+    assert sum(step.first_index in touching(source, scan, [2]) for step in source.plan.replays) < 30
+    assert list(touching(source, scan, [])) == []
     rebuild(
         source,
         tmp_path / "notes",

@@ -6,7 +6,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.backup.recovery.queries import write_search
-from rewinddb.backup.recovery.reading.history import OLDER_TABLES_UNKNOWN
+from rewinddb.backup.recovery.reading.target_scan import OLDER_TABLES_UNKNOWN
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.format.vault_contents import list_segments
 from rewinddb.consensus.messages import EntryKind

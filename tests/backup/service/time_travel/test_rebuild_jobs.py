@@ -206,12 +206,8 @@ def test_size_estimate_covers_only_the_table(tmp_path):
     block = lambda size: SimpleNamespace(uuid=f"u{size}", row_bytes=size)  # noqa: E731
     plan = SimpleNamespace(image=SimpleNamespace(tables=[block(5), block(7_000_000), block(90_000_000)]), replays=())
     source = SimpleNamespace(plan=plan)
-    scan = SimpleNamespace(touched={}, reached=SimpleNamespace(log_index=9))
-    with pytest.MonkeyPatch.context() as patched:
-        patched.setattr(rebuild_jobs, "narrow_plan", lambda *_: plan)
-        assert (
-            rebuild_jobs.estimate_table_bytes(source, scan, SimpleNamespace(uuid="u7000000", table_id=1)) == 7_000_000
-        )
+    scan, table = SimpleNamespace(touched={}), SimpleNamespace(uuid="u7000000", table_id=1)
+    assert rebuild_jobs.estimate_table_bytes(source, scan, table) == 7_000_000
     free = shutil.disk_usage(tmp_path).free
     rebuild_jobs.check_free_space(tmp_path, "shop.orders", free // 4)
     with pytest.raises(NoSpace, match=r"shop\.orders"):

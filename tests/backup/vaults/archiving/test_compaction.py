@@ -9,7 +9,6 @@ from itertools import count, pairwise
 import pytest
 
 from benchmarks.archiving.simulation import BEGAN_S, Simulation
-from rewinddb.backup.recovery.reading.log_entries import read_entries
 from rewinddb.backup.service.vault_inventory import LIST_INTERVAL_S, listing_interval_s
 from rewinddb.backup.vault_requests import (
     ArchiveError,
@@ -30,6 +29,7 @@ from rewinddb.backup.vaults.format.vault_contents import list_segments
 from rewinddb.backup.vaults.planning.inventory import ListedLog, VaultListing
 from rewinddb.model.effect import encode
 from tests.backup.faults import Killed
+from tests.backup.plain_source import read_entries
 from tests.backup.vault_kit import image_at
 
 

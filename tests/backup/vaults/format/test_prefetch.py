@@ -8,7 +8,6 @@ import pytest
 
 from rewinddb.backup.images import image_loading
 from rewinddb.backup.recovery.reading.image_rows import VaultRows
-from rewinddb.backup.recovery.reading.log_entries import read_entries
 from rewinddb.backup.stores.store import StoreTraits
 from rewinddb.backup.vaults.format import prefetch
 from rewinddb.backup.vaults.format.manifest import TableImage
@@ -19,6 +18,7 @@ from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.storage.bulk_load import BulkLoad
 from tests.backup.faults import make_faulty
+from tests.backup.plain_source import read_entries
 from tests.backup.vault_kit import InlineExecutor, image_at, new_vault, put_block, put_image, put_segment
 
 COUNT = 12

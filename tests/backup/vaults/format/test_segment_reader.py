@@ -3,7 +3,6 @@
 import pytest
 
 from rewinddb.backup.recovery.checks.verify import FILES, verify
-from rewinddb.backup.recovery.reading.log_entries import read_entries
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.format.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.format.segment_reader import SegmentReader
@@ -13,6 +12,7 @@ from rewinddb.backup.vaults.lifecycle.copying import copy_vault
 from rewinddb.model.effect import encode
 from rewinddb.model.errors import UnfitArchive
 from tests.backup.faults import make_faulty
+from tests.backup.plain_source import read_entries
 from tests.backup.vault_kit import (
     OfflineVault,
     corrupt_object,

@@ -23,6 +23,7 @@ from rewinddb.backup.vaults.planning.clock_jumps import (
 from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep
 from rewinddb.model.effect import Effect, Kind, encode
 from rewinddb.model.errors import UnfitArchive
+from tests.backup.plain_source import ComputedLog
 
 SECOND = 1000
 HOUR = 3600 * SECOND
@@ -45,20 +46,22 @@ class Log:
         image = ImageManifest("first", "c", 0, 1, 1, 1, 1, "", (), catalog, ())
         self.contents = VaultContents((image,), tuple(segments), (), ())
 
-    def read(self, plan):
-        for replay in plan.replays:
-            for index in range(replay.first_index, replay.last_index + 1):
-                self.reads += 1
-                yield index, 1, self.times[index - 1], self.payloads[index - 1]
+    @property
+    def entries(self):
+        return ComputedLog(self.contents.segments, self.entry_at)
+
+    def entry_at(self, index):
+        self.reads += 1
+        return index, 1, self.times[index - 1], self.payloads[index - 1]
 
     def last_at(self, time):
         """The last entry that a restore to a time applies."""
-        stop = resolve_time(self.contents, BEGAN + time, self.read)
+        stop = resolve_time(self.contents, BEGAN + time, self.entries)
         if stop.index is not None:
             return stop.index
         plan = plan_restore(self.contents.images, self.contents.segments, stop, self.contents.marks)
         last = 0
-        for index, _, time_ms, _ in self.read(plan):
+        for index, _, time_ms, _ in self.entries.read(1, plan.last_index):
             if time_ms > BEGAN + time:
                 break
             last = index
@@ -76,7 +79,7 @@ def each_second(count, leaps=()):
 
 def test_ordered_log_is_resolved_from_segment_names():
     log = Log(each_second(40))
-    assert resolve_time(log.contents, BEGAN + 17 * SECOND, log.read) == StopPoint(time_ms=BEGAN + 17 * SECOND)
+    assert resolve_time(log.contents, BEGAN + 17 * SECOND, log.entries) == StopPoint(time_ms=BEGAN + 17 * SECOND)
     assert log.reads <= 8, "the newest slice alone"
     assert [log.last_at(at * SECOND + 1) for at in (1, 17, 39)] == [1, 17, 39]
 
@@ -198,11 +201,11 @@ def test_ordered_log_needs_few_reads(changes):
     log.contents = replace(log.contents, segments=(*inside, *log.contents.segments), **changes)
     for second in range(18):
         log.reads = 0
-        assert resolve_time(log.contents, BEGAN + second * SECOND, log.read) == StopPoint(
+        assert resolve_time(log.contents, BEGAN + second * SECOND, log.entries) == StopPoint(
             time_ms=BEGAN + second * SECOND
         )
         assert log.reads == (0 if changes else 4)
-    assert resolve_time(log.contents, BEGAN + DAY, log.read) == StopPoint(time_ms=BEGAN + DAY)
+    assert resolve_time(log.contents, BEGAN + DAY, log.entries) == StopPoint(time_ms=BEGAN + DAY)
     assert log.reads == (8 if changes else 16)
 
 
@@ -210,15 +213,18 @@ def test_time_is_left_to_the_plan_without_a_log_or_full_backup():
     log = Log(each_second(12, [(3, 5, DAY)]))
     part = replace(log.contents.images[0], selection=("shop",))
     for changes in ({"images": ()}, {"images": (part,)}, {"segments": ()}):
-        assert resolve_time(replace(log.contents, **changes), 5, log.read) == StopPoint(time_ms=5)
+        assert resolve_time(replace(log.contents, **changes), 5, log.entries) == StopPoint(time_ms=5)
 
 
 @pytest.mark.parametrize("error", [UnfitArchive, NotInVault])
 def test_unreadable_segment_does_not_affect_earlier_times(error):
-    def read(plan):
+    def read(index):
         raise error("It cannot be read.")
 
-    assert resolve_time(Log(each_second(40)).contents, BEGAN + SECOND, read) == StopPoint(time_ms=BEGAN + SECOND)
+    contents = Log(each_second(40)).contents
+    assert resolve_time(contents, BEGAN + SECOND, ComputedLog(contents.segments, read)) == StopPoint(
+        time_ms=BEGAN + SECOND
+    )
 
 
 def test_entries_without_a_timestamp_belong_to_the_preceding_time():

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from rewinddb.backup.vaults.format.base_state import LOG_START
 from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
-from rewinddb.backup.vaults.format.plan import IdleMark, LogGap, NoBaseImage, ReplayPlan, StopPoint
+from rewinddb.backup.vaults.format.plan import IdleMark, LogGap, NoBaseImage, StopPoint
 from rewinddb.backup.vaults.format.vault_contents import VaultContents
 from rewinddb.backup.vaults.planning.recovery_target import (
     MAX_TIME_MS,
@@ -25,7 +25,6 @@ from rewinddb.backup.vaults.planning.recovery_target import (
     last_drop,
     parse_recovery_target,
     parse_time_ms,
-    plan_contiguous_replay,
     plan_recovery,
     resolve_stop,
 )
@@ -36,6 +35,7 @@ from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import WritingQuery, catalog_mark
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.model.selection import TableName
+from tests.backup.plain_source import ComputedLog
 
 NOON_MS = 1_772_366_400_000  # 2026-03-01T12:00:00Z
 
@@ -142,12 +142,8 @@ def shelf_of(images: list[ImageManifest], log: dict[int, list[Effect]]) -> tuple
 
 
 def reader(log: dict[int, list[Effect]]):
-    def read(plan: ReplayPlan):
-        for replay in plan.replays:
-            for index in range(replay.first_index, replay.last_index + 1):
-                yield index, 1, index * 1000, encode(log[index], index * 1000)
-
-    return read
+    segments = [SliceName(index, index, index * 1000, index * 1000) for index in log]
+    return ComputedLog(segments, lambda index: (index, 1, index * 1000, encode(log[index], index * 1000)))
 
 
 def test_newest_drop_of_a_table_is_found() -> None:
@@ -399,15 +395,6 @@ def test_name_that_was_never_dropped_gets_a_suggestion() -> None:
         with pytest.raises(NeverDropped) as refused:
             last_drop(contents, TableName(*name.split(".")), reader(log))
         assert hint in refused.value.hint
-
-
-def test_contiguous_replay_ends_at_the_first_gap() -> None:
-    segments = [SliceName(first, last, 0, 0) for first, last in ((11, 12), (4, 5), (3, 8), (9, 9), (1, 2))]
-    ends = [
-        plan_contiguous_replay(image("a", at), segments, until).last_index
-        for at, until in ((1, None), (1, 4), (1, 11), (10, None), (20, None))
-    ]
-    assert ends == [9, 4, 9, 12, 20]
 
 
 def test_named_image_is_used_with_its_own_selection() -> None:

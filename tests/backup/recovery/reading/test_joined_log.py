@@ -1,31 +1,37 @@
-"""Combining a vault's log with the local log, without mixing diverged histories."""
+"""Joining a vault's log with the local log, without mixing diverged histories."""
 
 from __future__ import annotations
 
 import random
+from collections.abc import Iterable
+from contextlib import nullcontext
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
 
-from rewinddb.backup.recovery.reading.combined_log import (
+from rewinddb.backup.recovery.reading.history import local_history, vault_history
+from rewinddb.backup.recovery.reading.joined_log import (
+    COMPARED_ENTRIES,
     DivergedHistory,
-    check_same_history,
-    extend_with_local_log,
-    with_local_fallback,
+    JoinedLog,
 )
-from rewinddb.backup.recovery.reading.local_log import LocalLogInfo, LocalSegment, local_history
+from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalLogInfo, LocalSegment, LogSegmentReleased
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_vault
-from rewinddb.backup.recovery.reading.sources import vault_history
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment
-from rewinddb.backup.vaults.format.plan import LogEndsEarly, LogGap, StopPoint
-from rewinddb.backup.vaults.format.vault import Vault, VaultUnavailable
+from rewinddb.backup.vaults.format.plan import LogEndsEarly, LogGap
+from rewinddb.backup.vaults.format.row_filter import rows_of
+from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
+from rewinddb.backup.vaults.format.vault import NotInVault, Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.errors import RewindError, UnfitArchive
 from tests.backup.faults import at_operation, make_faulty
 from tests.backup.history_requests import log_info
+from tests.backup.plain_source import ComputedLog
 from tests.backup.random_history import CLUSTER
 from tests.backup.recovery.queries.test_row_histories import Server
 from tests.backup.scripted_history import ScriptedHistory, put_row, second
@@ -57,12 +63,12 @@ def own(server: Server, folder: Path, first: int = 1) -> LocalLogInfo:
 
 
 def plan(vault: Vault, words: str, place: LocalLogInfo | None) -> RestorePlan:
-    return plan_from_vault(vault, parse_recovery_target(words, 0), own_log=place)
+    return plan_from_vault(vault, parse_recovery_target(words, 0), own_log=place, may_differ=True)
 
 
 def entries_of(planned: RestorePlan) -> list[tuple[int, int, bytes]]:
     source = planned.source
-    return [(index, raft_term, payload) for index, raft_term, _, payload in source.read(source.plan)]
+    return [(index, raft_term, payload) for index, raft_term, _, payload in source.entries()]
 
 
 def expected(server: Server, until: int) -> list[tuple[int, int, bytes]]:
@@ -165,58 +171,54 @@ def holes(tmp_path: Path) -> ScriptedHistory:
     return past
 
 
-def from_the_server(past: ScriptedHistory, place: LocalLogInfo, *targets: str) -> list[tuple[int, int]]:
-    known = extend_with_local_log(
-        vault_history(past.vault), place, *(parse_recovery_target(words, 0) for words in targets)
-    )
-    parts = [part for part in known.contents.segments if isinstance(part, LocalSegment)]
+def from_the_server(past: ScriptedHistory, place: LocalLogInfo, target: str) -> list[tuple[int, int]]:
+    steps = plan(past.vault, target, place).plan.replays
+    parts = [step.segment for step in steps if isinstance(step.segment, LocalSegment)]
     assert all((one.first_ms, one.last_ms) == (one.first_index * 1000, one.last_index * 1000) for one in parts)
-    return [(part.first_index, part.last_index) for part in parts]
+    return [(step.first_index, step.last_index) for step in steps if step.segment in parts]
 
 
 def test_only_missing_ranges_are_read_locally(holes: ScriptedHistory) -> None:
     holes.image(2)
     place, everything = holes.place(), [(6, 7), (10, 11), (14, 16)]
-    for targets, parts in (
-        (["image:image-2"], []),
-        (["index:5"], []),
-        (["index:6"], [(6, 6)]),
-        (["index:9"], [(6, 7)]),
-        (["index:10"], [(6, 7), (10, 10)]),
-        (["index:13"], [(6, 7), (10, 11)]),
-        (["index:14"], [(6, 7), (10, 11), (14, 14)]),
-        (["index:99"], everything),
-        (["latest"], everything),
-        ([second(4.999)], []),
-        ([second(5)], [(6, 7)]),
-        ([second(7.999)], [(6, 7)]),
-        ([second(8)], [(6, 7), (10, 11)]),
-        ([second(12)], everything),
-        (["index:3", "latest"], everything),
-        (["index:10", "index:3"], [(6, 7), (10, 10)]),
+    for target, parts in (
+        ("image:image-2", []),
+        ("index:5", []),
+        ("index:6", [(6, 6)]),
+        ("index:9", [(6, 7)]),
+        ("index:10", [(6, 7), (10, 10)]),
+        ("index:13", [(6, 7), (10, 11)]),
+        ("index:14", [(6, 7), (10, 11), (14, 14)]),
+        ("latest", everything),
+        (second(4.999), []),
+        (second(5), []),
+        (second(7.999), [(6, 7)]),
+        (second(10), [(6, 7), (10, 11)]),
+        (second(14), everything),
     ):
-        assert from_the_server(holes, place, *targets) == parts, targets
+        assert from_the_server(holes, place, target) == parts, target
 
 
 def test_backup_after_the_target_does_not_replace_the_unarchived_log(holes: ScriptedHistory) -> None:
     holes.image(13)
     holes.image(15)
     assert from_the_server(holes, holes.place(), second(14)) == [(14, 16)]
-    assert from_the_server(holes, holes.place(), "index:14", "latest") == [(14, 16)]
+    assert from_the_server(holes, holes.place(), "index:14") == [(14, 14)]
     assert from_the_server(holes, holes.place(), "latest") == [(16, 16)]
 
 
 def test_local_ranges_are_limited_to_local_log(holes: ScriptedHistory) -> None:
     holes.image(2)
-    for first, last, parts in ((7, 16, [(7, 7), (10, 11), (14, 16)]), (8, 10, [(10, 10)]), (1, 5, [])):
-        assert from_the_server(holes, holes.place(first, last), "latest") == parts
+    assert from_the_server(holes, holes.place(6, 10), "index:10") == [(6, 7), (10, 10)]
+    for first, last, missing in ((7, 16, "6 to 6"), (6, 10, "11 to 11"), (1, 5, "6 to 7")):
+        with pytest.raises(LogGap, match=missing):
+            from_the_server(holes, holes.place(first, last), "latest")
 
 
 def test_gaps_before_newest_full_image_are_ignored(holes: ScriptedHistory) -> None:
     place = holes.place()
     holes.image(2, "shop.orders")
     holes.image(13, "shop.notes")
-    assert from_the_server(holes, place, "latest") == [(6, 7), (10, 11), (14, 16)]
     holes.image(6)
     holes.image(10)
     for target, parts in (("index:9", [(7, 7)]), ("index:10", []), ("latest", [(11, 11), (14, 16)])):
@@ -230,12 +232,8 @@ def test_local_log_supplies_current_time_and_clock_steps(holes: ScriptedHistory)
     with pytest.raises(LogEndsEarly):
         plan(holes.vault, second(16.501), place)
     known, place = vault_history(holes.vault), replace(place, clock_steps=(ClockStep(1, 1, 3, 60_000),))
-    for both in (
-        *(extend_with_local_log(known, place, parse_recovery_target(to, 0)) for to in ("index:13", "latest")),
-        with_local_fallback(known, place),
-    ):
+    for both in (known.with_local_log(place), known.with_local_history(local_history(place))):
         assert both.contents.clock_steps == place.clock_steps
-    assert with_local_fallback(known, None) is known and with_local_fallback(None, place) is None
 
 
 def test_image_is_continued_only_with_matching_term(tmp_path: Path) -> None:
@@ -266,14 +264,11 @@ def test_each_entry_is_yielded_once_despite_damaged_segment(tmp_path: Path) -> N
         past.image(1)
         names = past.ship((2, 3), (4, 4), (5, 8))
         known, first = vault_history(past.vault), (2, 4, 5)[number]
-        whole = known.plan(StopPoint(newest=True))
         for spoil in (past.damage, past.vault.delete):
             spoil(names[number])
-            assert [entry[0] for entry in with_local_fallback(known, past.place(first)).read(whole)] == list(
-                range(2, 9)
-            )
+            assert [entry[0] for entry in known.with_local_log(past.place(first)).log.read(2, 8)] == list(range(2, 9))
             with pytest.raises(RewindError, match=names[number]):
-                list(with_local_fallback(known, past.place(first + 1)).read(whole))
+                list(known.with_local_log(past.place(first + 1)).log.read(2, 8))
 
 
 def test_histories_are_compared_at_last_common_entry(tmp_path: Path) -> None:
@@ -283,9 +278,9 @@ def test_histories_are_compared_at_last_common_entry(tmp_path: Path) -> None:
     for _ in range(5):
         server.write(put_row(2, 1))
 
-    def differs(first: int, last: int, *until: int) -> int | None:
+    def differs(first: int, last: int, until: int = 99) -> int | None:
         try:
-            check_same_history(vault_history(other.vault), local_history(server.place(first, last)), *until)
+            JoinedLog(vault_history(other.vault).log, LocalLog(server.place(first, last))).compare(until)
         except DivergedHistory as error:
             return int(error.message.split()[2])
         return None
@@ -299,18 +294,109 @@ def test_histories_are_compared_at_last_common_entry(tmp_path: Path) -> None:
     assert differs(1, 8) is None
 
 
-@pytest.mark.parametrize("has_fallback", [False, True])
-def test_unreadable_entry_does_not_hide_a_diverged_history(tmp_path: Path, has_fallback: bool) -> None:
+@pytest.mark.parametrize("order", [1, -1])
+def test_unreadable_entry_does_not_hide_a_diverged_history(tmp_path: Path, order: int) -> None:
     other, server = ScriptedHistory(tmp_path).fill(6), ScriptedHistory(tmp_path).fill(3)
     names = other.ship((1, 4), (5, 6))
     other.image(1)
     for _ in range(5):
         server.write(put_row(2, 1))
-    info = server.place(1, 8)
-    vault = with_local_fallback(vault_history(other.vault), info if has_fallback else None)
+    joined = JoinedLog(*[vault_history(other.vault).log, LocalLog(server.place(1, 8))][::order])
     make_faulty(other.vault, at_operation(1, "before", ("read",)))
     with pytest.raises(VaultUnavailable):
-        check_same_history(vault, local_history(info))
+        next(joined.read(2, 8))
     other.damage(names[1])
     with pytest.raises(DivergedHistory, match="entry 4 "):
-        check_same_history(vault, local_history(info))
+        next(joined.read(2, 8))
+
+
+@pytest.mark.parametrize("elections", [1, 3 * COMPARED_ENTRIES])
+def test_logs_that_end_in_the_same_empty_entries_are_not_one_history(tmp_path: Path, elections: int) -> None:
+    other, server = ScriptedHistory(tmp_path), ScriptedHistory(tmp_path)
+    for number, past in enumerate((other, server)):
+        past.write(put_row(1, number))
+        for _ in range(elections):
+            past.write()
+    other.image(1)
+    other.ship()
+    with pytest.raises(DivergedHistory, match="entry 2 "):
+        vault_history(other.vault).with_local_history(local_history(server.place())).spans()
+
+
+class ListLog(ComputedLog):
+    """Some segments of a list of entries. Reading those in `failing` raises `error`."""
+
+    def __init__(self, rng: random.Random, entries: list[LogEntry], error: RewindError | None = None) -> None:
+        ends = sorted({0, len(entries), *rng.sample(range(len(entries)), rng.randrange(12))})
+        segments = [SliceName(before + 1, last, 0, 0) for before, last in pairwise(ends) if rng.random() < 0.8]
+        super().__init__(segments, self.entry)
+        self.entries, self.error = entries, error
+        self.listed = indexes_of(segments)
+        self.failing = indexes_of(one for one in segments if error and rng.random() < 0.2)
+
+    def entry(self, index: int) -> LogEntry:
+        assert index in self.listed
+        if index in self.failing:
+            raise self.error
+        return self.entries[index - 1]
+
+
+def indexes_of(segments: Iterable[SliceName]) -> set[int]:
+    return {index for one in segments for index in range(one.first_index, one.last_index + 1)}
+
+
+def random_entries(rng: random.Random) -> list[LogEntry]:
+    share = rng.choice((0.03, 0.5, 1))
+    return [LogEntry(at, 1, *((at, b"%d" % at) if rng.random() < share else (0, b""))) for at in range(1, 81)]
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_random_forks_are_rejected_before_any_entry(seed: int) -> None:
+    """After the fork, both sides have the same terms, and Raft's own entries are equal."""
+    rng, outcomes = random.Random(seed), set()
+    for _ in range(300):
+        entries, fork = random_entries(rng), rng.randrange(81)
+        forked = [*entries[:fork], *(one._replace(payload=one.payload and b"other") for one in entries[fork:])]
+        one, other = ListLog(rng, entries), ListLog(rng, forked, UnfitArchive("It is damaged."))
+        if not one.listed:
+            continue
+        last = rng.choice(sorted(one.listed))
+        comparable = one.listed & other.listed - other.failing
+        differs = any(entries[at - 1] != forked[at - 1] for at in comparable if at <= last)
+        outcomes.add(differs)
+        with pytest.raises(DivergedHistory) if differs else nullcontext():
+            assert next(JoinedLog(one, other).read(last, last)) == entries[last - 1]
+    assert outcomes == {True, False}
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_joined_log_equals_a_list_despite_gaps_damage_and_released_segments(seed: int) -> None:
+    """It yields a range exactly if each entry is readable in either log, and otherwise a prefix and an error."""
+    rng, outcomes = random.Random(seed), set()
+    for _ in range(300):
+        entries = random_entries(rng)
+        vault = ListLog(rng, entries, rng.choice((UnfitArchive("It is damaged."), NotInVault("It is deleted."))))
+        local = ListLog(rng, entries, LogSegmentReleased("It is released."))
+        released, local.failing = local.failing, set()
+        joined = JoinedLog(*rng.sample([vault, local], 2))
+        joined.compare(len(entries))
+        local.failing = released
+        first, last = sorted(rng.choices(range(1, 81), k=2))
+        within = rng.choice((None, IndexRanges((at, at + rng.randrange(6)) for at in rng.sample(range(80), 8))))
+        until_ms = rng.choice((None, rng.randrange(81)))
+        requested = [one for one in entries[first - 1 : last] if within is None or one.log_index in within]
+        readable, expected, error = (vault.listed - vault.failing) | (local.listed - local.failing), [], None
+        for entry in requested:
+            if entry.log_index not in readable:
+                error = (UnfitArchive, NotInVault, LogSegmentReleased)
+            if error or (until_ms is not None and entry.time_ms > until_ms):
+                break
+            expected.append(entry)
+        if not (vault.listed | local.listed).issuperset(range(first, last + 1)):
+            expected, error = [], LogGap
+        found = []
+        with pytest.raises(error) if error else nullcontext():
+            found.extend(joined.read(first, last, only=rows_of((), within=within), until_ms=until_ms))
+        assert found == expected
+        outcomes.add(error)
+    assert len(outcomes) == 3

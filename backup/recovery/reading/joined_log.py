@@ -1,0 +1,110 @@
+"""Joins two copies of a log, such as a vault's and a server's, each of which may lack entries that the other has.
+
+Invariant: entries of different histories are never mixed. A copy of a data directory has the same cluster ID and can
+reach the same log indexes and Raft terms, so only the entries themselves show whether two logs are one history.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from typing import Final
+
+from rewinddb.backup.recovery.reading.local_log import LogSegmentReleased
+from rewinddb.backup.vaults.format.log import Entries, Log
+from rewinddb.backup.vaults.format.row_filter import RowFilter
+from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
+from rewinddb.backup.vaults.format.vault import NotInVault, VaultUnavailable
+from rewinddb.model.errors import RewindError, UnfitArchive
+
+logger = logging.getLogger("rewinddb.backup")
+
+COMPARED_ENTRIES: Final = 16  # at a time
+
+
+class DivergedHistory(UnfitArchive):
+    """A vault's entries differ from this server's log."""
+
+
+class JoinedLog(Log):
+    """Reads from `fallback` what `preferred` lacks or fails to read. Raises DivergedHistory.
+
+    Args:
+        may_differ: `preferred` is the history that the user chose, so it is valid for as long as it suffices.
+    """
+
+    def __init__(self, preferred: Log, fallback: Log, may_differ: bool = False) -> None:
+        super().__init__([*preferred.segments, *fallback.segments])
+        self._logs = (preferred, fallback)
+        self._may_differ = may_differ
+        self._compared_index = self._shared_index = 0
+
+    def compare(self, last: int) -> int:
+        """Checks that the logs are one history up to `last`. Returns an entry that proves it, or 0 if none can."""
+        if last > self._compared_index:
+            self._shared_index, self._compared_index = self._find_shared_entry(last), last
+        return self._shared_index
+
+    def check(self, last: int) -> None:
+        """Raises the DivergedHistory that reading up to `last` would raise before its first entry."""
+        if not self._may_differ:
+            self.compare(last)
+
+    def scan(self, requested: IndexRanges, only: RowFilter | None, until_ms: int | None) -> Entries:
+        self.check(requested.last)
+        preferred, done = self._logs[0], 0
+        failed: dict[Log, tuple[int, RewindError]] = {}  # the entry at which each one last failed
+        while (first := requested.after(done)) is not None:
+            errors = {log: error for log, (index, error) in failed.items() if index == first}
+            log = next((log for log in self._logs if first in log.ranges and log not in errors), None)
+            if log is None:
+                raise errors.get(preferred) or errors[self._logs[1]]
+            for error in errors.values():
+                logger.warning("reading the log from entry %s from its other copy: %s", first, error)
+            last = log.ranges.reach(first)
+            if log is not preferred:
+                self.compare(requested.last)
+                if preferred not in errors:  # only up to the end of its gap
+                    last = min(last, (preferred.ranges.after(first) or last + 1) - 1)
+            try:
+                for entry in log.scan(requested.between(first, last), only, until_ms):
+                    done = entry.log_index
+                    yield entry
+                done = last
+            except (UnfitArchive, VaultUnavailable, LogSegmentReleased) as error:
+                failed[log] = requested.after(done) or 0, error
+
+    def _find_shared_entry(self, last: int) -> int:
+        """Compares backwards up to an entry with effects: Raft's own look the same in every history.
+
+        Skips damaged segments. Raises VaultUnavailable, because the entries might be readable, and different, later.
+        """
+        one, other = self._logs
+        common = [part for low, high in one.ranges for part in other.ranges.between(low, min(high, last))]
+        shared = 0
+        while common and not shared:
+            low, high = common.pop()
+            begin = first = max(low, *(next(log.steps(high, high)).segment.first_index for log in self._logs))
+            pairs = []
+            with suppress(UnfitArchive, NotInVault):
+                start = max(begin, high + 1 - COMPARED_ENTRIES)
+                pairs, first = list(zip(one.read(start, high), other.read(start, high), strict=True)), start
+            for entry, copy in reversed(pairs):
+                if entry != copy:
+                    raise self._diverged(entry.log_index)
+            shared = max((entry.log_index for entry, _ in pairs if entry.payload), default=0)
+            common += [(low, first - 1)] if low < first else []
+        for log, terms in ((one, other.base_terms), (other, one.base_terms)):
+            for index in (index for index in terms if shared < index <= last):
+                found = None
+                with suppress(UnfitArchive, NotInVault):
+                    found = log.term(index)
+                if found not in (None, terms[index]):
+                    raise self._diverged(index)
+        return shared
+
+    def _diverged(self, index: int) -> DivergedHistory:
+        return DivergedHistory(
+            f"Log entry {index} differs between the vault and this server: another server wrote to the vault.",
+            f"Restore up to that entry with `--to index:{index}`." if self._may_differ else "",
+        )
