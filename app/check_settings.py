@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from rewinddb.app.conversion.location import preview_location
 from rewinddb.app.initial_data import check_initial_password, initial_password
 from rewinddb.app.new_cluster.bootstrap import bootstrap_vault_access
 from rewinddb.conf.settings import Settings
@@ -25,10 +26,13 @@ from rewinddb.server.host.tls import FileCertificate
 def check_settings(settings: Settings) -> None:
     """Raises BadSetting with every problem that would prevent startup."""
     problems = []
+    try:
+        settings = preview_location(settings)
+    except RewindError as error:
+        problems.append(str(error))
     for check in (
         _check_logging,
-        check_data_expected,
-        _check_directory_and_ports,
+        *(() if problems else (check_data_expected, _check_directory_and_ports)),
         _check_certificates,
         _check_password,
         lambda settings: bootstrap_vault_access(settings.bootstrap) if settings.bootstrap.vault else None,

@@ -17,6 +17,7 @@ import threading
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from rewinddb.app.conversion.location import located_data
 from rewinddb.app.inherited import NOTHING_INHERITED, Inherited
 from rewinddb.app.initial_data import check_initial_password
 from rewinddb.app.standby.role import finish_promotion, is_standby
@@ -65,7 +66,9 @@ def run(settings: Settings) -> int:
     """Runs a server and returns its exit code. Raises RewindError if it cannot start."""
     init_process(settings)
     try:
-        return _run(settings)
+        print_line(f"Running rewinddb {VERSION}...")
+        with located_data(settings, print_line) as located:
+            return _run(located)
     except RewindError as error:
         if _has_own_log(settings):
             log.critical("the server could not start: %s", error)
@@ -79,7 +82,6 @@ def _has_own_log(settings: Settings) -> bool:
 
 
 def _run(settings: Settings) -> int:
-    print_line(f"Running rewinddb {VERSION}...")
     check_data_expected(settings)
     check_initial_password(settings)
     path = Path(settings.server.data_dir)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os.path
 import re
+from pathlib import Path
 from typing import Any, Final
 
 import click
@@ -50,6 +51,15 @@ class PathArgument(click.Path):
         expanded = expand_home(name)
         is_literal = expanded != name and "/" in name and os.path.lexists(name) and not os.path.lexists(expanded)
         return os.path.abspath(name) if is_literal else expanded  # noqa: PTH100  (`resolve` would follow links)
+
+
+class ExistingDataDir(PathArgument):
+    """The data directory of a server, as `serve` was given it. The value is the directory with RewindDB's files."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Path:
+        from rewinddb.conf.settings import resolve_data_dir
+
+        return resolve_data_dir(super().convert(value, param, ctx))
 
 
 class SectionedCommand(click.Command):

@@ -30,13 +30,11 @@ from rewinddb.cli.options import (
     pop_connection_params,
     pop_load_options,
     rename_option,
-    same_server,
 )
-from rewinddb.cli.output import EXIT_OK, Output
+from rewinddb.cli.output import EXIT_INCOMPLETE, EXIT_OK, Output
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.selection import Renames, Selection
 
-EXIT_INCOMPLETE = 2
 _EXIT_CODES = "Exit codes: 0 success, 1 failure, 2 usage error, or the rows were copied but something else was not."
 
 
@@ -99,32 +97,40 @@ def dump(
 
 
 @click.command(cls=SectionedCommand, epilog=_EXIT_CODES)
-@click.argument("file", type=PathArgument(allow_dash=True))
+@click.argument("file", type=PathArgument(allow_dash=True), nargs=-1, required=True, metavar="FILE | DIR...")
 @import_option
 @rename_option
 @click.option("--no-users", is_flag=True, help="Do not restore users and permissions.")
 @click.option("--temp-dir", type=PathArgument(exists=True, file_okay=False), help="With FILE -: buffer directory.")
+@click.option("--salvage", is_flag=True, help="With DIR: load what is readable, list each loss, and exit with 1.")
+@click.option("--dry-run", is_flag=True, help="With DIR: only show what would be loaded, and what is lost.")
 @load_options
 @client_options
 def restore(
-    file: str,
+    file: tuple[str, ...],
     selected: tuple[str, ...],
     renames: tuple[str, ...],
     no_users: bool,
     temp_dir: str | None,
+    salvage: bool,
+    dry_run: bool,
     **flags: Any,
 ) -> None:
-    """Load an archive made by `rewinddb dump` or `rethinkdb dump`; FILE may be - for standard input."""
+    """Load an archive made by `rewinddb dump` or `rethinkdb dump`; FILE may be - for standard input.
+
+    DIR is the data directory of a stopped RethinkDB server. For a cluster, give those of all its servers.
+    """
     from rewinddb.dump.restore_archive import RestoreOptions
     from rewinddb.dump.restore_archive import restore as load
 
     output = Output(flags)
-    path = None if file == "-" else Path(file)
+    path = None if file[0] == "-" else Path(file[0])
+    has_directories = len(file) > 1 or (path is not None and path.is_dir())
     with output.errors(name_options=False):
-        if path is not None and path.is_dir():
-            raise BadSetting(f"{file} is a directory.", f"Load it with `{same_server('import', '-d', file)}`.")
-        if path is not None and not path.is_file():
-            raise BadSetting(f"Archive file does not exist: {file}")
+        if not has_directories and path is not None and not path.is_file():
+            raise BadSetting(f"Archive file does not exist: {file[0]}")
+        if not has_directories and (salvage or dry_run):
+            raise BadSetting("--salvage and --dry-run need a data directory of RethinkDB, not an archive.")
         options = RestoreOptions(
             target=pop_connection_params(flags),
             file=path,
@@ -135,8 +141,12 @@ def restore(
             show_progress=not output.quiet,
             **pop_load_options(flags),
         )
+        if has_directories:
+            from rewinddb.cli.restore_directories import restore_from_directories
+
+            restore_from_directories(output, list(map(Path, file)), options, salvage=salvage, dry_run=dry_run)
         summary = load(options, output.notice, output.warn)
-    _finish(output, [f"  {summary.line()}"], file=file, **asdict(summary))
+    _finish(output, [f"  {summary.line()}"], file=file[0], **asdict(summary))
 
 
 @click.command(cls=SectionedCommand, epilog=_EXIT_CODES)

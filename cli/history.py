@@ -12,8 +12,8 @@ import click
 from rewinddb.backup.vaults.format.access import VaultRef
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines
 from rewinddb.cli.admin_client import AdminClient, Row
-from rewinddb.cli.click_classes import SectionedCommand
-from rewinddb.cli.options import DIRECTORY, RECOVERY_TARGETS, client_options, pop_connection_params
+from rewinddb.cli.click_classes import ExistingDataDir, SectionedCommand
+from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connection_params
 from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, Output, parse_key, string_key_hint, truncate
 from rewinddb.cli.vault_arguments import OpenedVault, VaultArguments, now_ms, parse_target_in_vault, vault_options
 from rewinddb.model.documents import to_datum
@@ -35,7 +35,9 @@ FIELD_INDENT: Final = " " * 12
     "--limit", "-n", type=click.IntRange(1, 100_000), metavar="N", help="List only the newest N, newest first."
 )
 @vault_options
-@click.option("--data-dir", type=DIRECTORY, help="Also read the log in this data directory.")
+@click.option(
+    "--data-dir", type=ExistingDataDir(exists=True, file_okay=False), help="Also read the log in this data directory."
+)
 @client_options
 def history(table: str, key: str, limit: int | None, data_dir: Path | None, **flags: Any) -> None:
     """List the versions of a document, with time, log index and changed fields.

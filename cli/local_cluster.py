@@ -17,7 +17,7 @@ import click
 
 from rewinddb import conf
 from rewinddb.app.server_process import READY
-from rewinddb.conf.settings import load
+from rewinddb.conf.settings import load, resolve_data_dir
 from rewinddb.model.errors import RewindError
 
 SERVER_COUNT: Final = 3
@@ -73,7 +73,7 @@ class LocalServer:
 
 def is_member(config: Path) -> bool:
     """Whether a server's data directory already belongs to a cluster."""
-    identity = Path(load(config).server.data_dir) / "identity.json"
+    identity = resolve_data_dir(load(config).server.data_dir) / "identity.json"
     return identity.exists() and bool(json.loads(identity.read_text("utf-8")).get("is_begun"))
 
 

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 import click
 from click.shell_completion import CompletionItem
 
-from rewinddb.cli.click_classes import PathArgument, SectionedGroup
+from rewinddb.cli.click_classes import ExistingDataDir, SectionedGroup
 from rewinddb.fast_imports import gc_paused_for_imports
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.escaping import escape_indented, escape_invisible
@@ -196,7 +196,7 @@ def log() -> None:
 def log_options(command: Callable[..., None]) -> Callable[..., None]:
     """Adds the options of `log show` and `log verify`."""
     command = click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")(command)
-    directory = PathArgument(path_type=Path, exists=True, file_okay=False)
+    directory = ExistingDataDir(exists=True, file_okay=False)
     return click.option("--data-dir", type=directory, required=True, help="The server's data directory.")(command)
 
 

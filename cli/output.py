@@ -26,6 +26,7 @@ from rewinddb.model.escaping import escape_indented, escape_line
 EXIT_OK: Final = 0
 EXIT_FAILED: Final = 1
 EXIT_USAGE: Final = 2
+EXIT_INCOMPLETE: Final = 2  # of a dump or restore: the rows were copied, but something else was not
 EXIT_CODES: Final = "Exit codes: 0 success, 1 failure, 2 usage error."
 _MAX_ALIGNED_WIDTH: Final = 200
 

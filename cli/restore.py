@@ -1,7 +1,7 @@
 """`rewinddb restore` and `rewinddb undrop`: point-in-time recovery.
 
-Without --to, `restore` loads a dump archive instead (see `dump`). A restore is planned and checked before anything is
-written; --dry-run stops there.
+Without --to, `restore` loads a dump archive or RethinkDB's data directories instead (see `dump`). A restore is planned
+and checked before anything is written; --dry-run stops there.
 """
 
 from __future__ import annotations
@@ -313,4 +313,4 @@ def _option_names(command: click.Command) -> set[str]:
     return {name for parameter in command.params for name in parameter.opts}
 
 
-restore = RestoreDispatcher("restore", help="Restore a past state (--to), or load a dump archive (FILE).")
+restore = RestoreDispatcher("restore", help="Restore a past state (--to), or load a dump or RethinkDB's files.")

@@ -348,7 +348,7 @@ def translate_command_line(program: str, args: list[str]) -> list[str]:
     """Converts the arguments of a `rethinkdb` command line, and returns those of `rewinddb` unchanged.
 
     `program` is the name under which this process was started. `rethinkdb --bind all` runs a server in RethinkDB's
-    default data directory; if that holds RethinkDB's files, the server explains how to migrate them.
+    default data directory; if that holds RethinkDB's files, the server converts them.
     """
     if args[:1] == ["rethinkdb"]:
         args = args[1:]

@@ -17,6 +17,8 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.user_paths import expand_home
 
 _IDENTITY = "identity.json"  # each data directory has one
+_SET_ASIDE = "outgoing"  # has the identity while a data directory is being set aside
+CONVERTED_DIR = "rewinddb"  # the subdirectory into which a data directory of RethinkDB is converted
 _HOST = re.compile(r"(\*\.)?[^\s:/*?#@,\[\]]+")
 _PEER = re.compile(r"([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(:\d{1,5})?|[0-9A-Fa-f:.]+")
 _PATH = re.compile(r"(/?[A-Za-z0-9_~-][A-Za-z0-9._~-]*(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*)?/?")
@@ -325,8 +327,17 @@ def _check_addresses(http: Http) -> None:
 
 
 def is_data_dir(directory: str | Path) -> bool:
-    """Whether a directory is a data directory."""
-    return (Path(directory) / _IDENTITY).exists()
+    """Whether a directory is a data directory, or one of RethinkDB that has been converted."""
+    return (Path(directory) / _IDENTITY).exists() or resolve_data_dir(directory) != Path(directory)
+
+
+def resolve_data_dir(directory: str | Path) -> Path:
+    """Returns the directory with RewindDB's files: the given one, unless it has been converted from RethinkDB's."""
+    given = Path(directory)
+    converted = given / CONVERTED_DIR
+    if not (given / _IDENTITY).exists() and any((converted / name).exists() for name in (_IDENTITY, _SET_ASIDE)):
+        return converted
+    return given
 
 
 def check_data_dir_name(name: str) -> None:

@@ -15,7 +15,7 @@ import shutil
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -122,6 +122,32 @@ def restore(options: RestoreOptions, notify: Callable[[str], None], warn: Callab
     return summary
 
 
+def finish_restore(
+    options: RestoreOptions,
+    session: DriverSession,
+    version: tuple[int, ...],
+    plans: Sequence[TableLoadPlan],
+    created: CreatedObjects,
+    manifest: DumpManifest | None,
+    bar: ProgressBar,
+    notify: Callable[[str], None],
+    warn: Callable[[str], None],
+) -> RestoreSummary:
+    """Checks the row counts of the loaded tables, then restores indexes, write hooks and the manifest's users."""
+    check_counts(session, created.loaded)
+    created.all_rows_loaded = True
+    summary = RestoreSummary(rows=sum(table.rows_written for table in created.loaded), tables=len(plans))
+    if options.with_indexes:
+        summary.indexes = restore_indexes(session, plans, version, warn, bar)
+        restore_expiry(session, plans, notify, warn)
+    else:
+        report_skipped_constraints(plans, notify)
+    summary.hooks = len(restore_write_rules(session, plans, version, warn))
+    if manifest is not None and options.with_users and options.selection.is_everything:
+        summary.users = restore_accounts(session, manifest, options.renames, options.force, notify, warn)
+    return summary
+
+
 @contextmanager
 def _standard_input(options: RestoreOptions, is_reread: bool) -> Iterator[IO[bytes] | None]:
     """Yields a copy of a piped archive if it must be read more than once, and otherwise None."""
@@ -199,25 +225,18 @@ class _ArchiveRestore:
     def finish(self) -> RestoreSummary:
         """Verifies the rows, then restores indexes, write hooks and users."""
         self._verify_checksums()
-        plans = list(self._plans.values())
-        check_counts(self._session, list(self._tables.values()))
-        self._created.all_rows_loaded = True
-        summary = RestoreSummary(
-            rows=sum(table.rows_written for table in self._tables.values()),
-            tables=len(plans),
-            is_verified=self._manifest is not None,
+        summary = finish_restore(
+            self._options,
+            self._session,
+            self._version,
+            list(self._plans.values()),
+            self._created,
+            self._manifest,
+            self._bar,
+            self._notify,
+            self._warn,
         )
-        if self._options.with_indexes:
-            summary.indexes = restore_indexes(self._session, plans, self._version, self._warn, self._bar)
-            restore_expiry(self._session, plans, self._notify, self._warn)
-        else:
-            report_skipped_constraints(plans, self._notify)
-        summary.hooks = len(restore_write_rules(self._session, plans, self._version, self._warn))
-        manifest = self._manifest
-        if manifest is not None and self._options.with_users and self._options.selection.is_everything:
-            summary.users = restore_accounts(
-                self._session, manifest, self._options.renames, self._options.force, self._notify, self._warn
-            )
+        summary.is_verified = self._manifest is not None
         return summary
 
     # --- reading the archive ------------------------------------------------------------------------

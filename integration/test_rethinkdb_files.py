@@ -104,11 +104,11 @@ def test_container_command_runs_in_an_empty_volume(start, tmp_path):
     assert (tmp_path / "rethinkdb_data/identity.json").exists()
 
 
-def test_container_command_explains_migration_of_rethinkdb_files(start, tmp_path):
+def test_container_command_refuses_damaged_rethinkdb_files(start, tmp_path):
     (tmp_path / "rethinkdb_data").mkdir()
     for name in ("metadata", "log_file"):
         (tmp_path / "rethinkdb_data" / name).touch()
-    with pytest.raises(pytest.fail.Exception, match=r"RethinkDB data directory.*rewinddb replicate"):
+    with pytest.raises(pytest.fail.Exception, match=r"(?s)RethinkDB data directory.*--salvage"):
         start(command_of_image())
 
 

@@ -113,7 +113,11 @@ def passwordless_admin(random_bytes: Callable[[int], bytes] = os.urandom) -> Cre
 def _derive_keys(password: str | bytes, salt: bytes, iterations: int) -> Keys:
     """See RFC 5802, section 3."""
     secret = password.encode("utf-8", "surrogatepass") if isinstance(password, str) else password
-    salted = hashlib.pbkdf2_hmac("sha256", secret, salt, iterations)
+    return keys_from_salted_password(hashlib.pbkdf2_hmac("sha256", secret, salt, iterations))
+
+
+def keys_from_salted_password(salted: bytes) -> Keys:
+    """RethinkDB stores the salted password, which suffices to log in. These keys do not."""
     stored_key = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
     return stored_key, hmac.digest(salted, b"Server Key", "sha256")
 

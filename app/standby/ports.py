@@ -66,8 +66,9 @@ class StandbyPages(resource.Resource):
 class DriverRefusal(Protocol):
     """Fails the handshake. The driver closes the connection, since a reset could overtake the message."""
 
-    def __init__(self, reactor: Any) -> None:
+    def __init__(self, reactor: Any, message: str = NOT_SERVING) -> None:
         self._reactor = reactor
+        self._message = message
         self._magic = b""
 
     def connectionMade(self) -> None:
@@ -78,7 +79,7 @@ class DriverRefusal(Protocol):
         if missing := MAGIC_BYTES - len(self._magic):
             self._magic += data[:missing]
             if len(self._magic) == MAGIC_BYTES:
-                self._transport.write(refusal_for(self._magic, NOT_SERVING))
+                self._transport.write(refusal_for(self._magic, self._message))
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         if self._timeout.active():

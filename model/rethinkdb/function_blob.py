@@ -24,7 +24,7 @@ Source: RethinkDB's `rdb_protocol/btree.cc` (serialize_sindex_info), `wire_func.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -131,7 +131,7 @@ def decode_index_function(blob: bytes) -> FunctionBlob:
         version = _cluster_version(reader)
         for _ in range(3):
             _reql_version(reader)
-        function = _read_function(reader, version)
+        function = _read_function(reader, version, _read_term_tree)
         multi = reader.byte(0, 1, "multi") == 1
         geo = version > _CLUSTER_1_14 and reader.byte(0, 1, "geo") == 1
         _expect_end(reader)
@@ -151,7 +151,7 @@ def decode_write_hook(blob: bytes) -> FunctionBlob:
             "Cannot create a write hook except from a reql_write_hook_function returned from `get_write_hook`."
         )
     reader = _reader(blob, WRITE_HOOK_PREFIX)
-    function = _read_function(reader, _CLUSTER_2_4)
+    function = _read_function(reader, _CLUSTER_2_4, _read_term_tree)
     _expect_end(reader)
     return FunctionBlob(**function)
 
@@ -164,6 +164,25 @@ def encode_index_function(function: FunctionBlob) -> bytes:
 
 def encode_write_hook(function: FunctionBlob) -> bytes:
     return WRITE_HOOK_PREFIX + _function_bytes(function)
+
+
+def read_stored_index(reader: SerialReader, version: int) -> bytes:
+    """Reads an index from a table's configuration in a metadata file, and returns its blob. Raises UnfitArchive."""
+    function, reql_version = _read_undecoded_function(reader), reader.read_bytes(1)
+    return INDEX_PREFIX + bytes([version]) + 3 * reql_version + function + reader.read_bytes(2)
+
+
+def read_stored_hook(reader: SerialReader) -> bytes:
+    """Like `read_stored_index`, for a write hook."""
+    function, _reql_version = _read_undecoded_function(reader), reader.read_bytes(1)
+    return WRITE_HOOK_PREFIX + function
+
+
+def _read_undecoded_function(reader: SerialReader) -> bytes:
+    """Leaves the term tree alone, so that an unusable one does not hide the fields after it."""
+    start = reader.offset
+    _read_function(reader, _CLUSTER_2_4, lambda reader, _: reader.read_bytes(reader.integer(4)))
+    return bytes(reader.data[start : reader.offset])
 
 
 class ObsoleteFunction(UnfitArchive):
@@ -202,7 +221,7 @@ def _reql_version(reader: SerialReader) -> None:
         )
 
 
-def _read_function(reader: SerialReader, version: int) -> dict[str, Any]:
+def _read_function(reader: SerialReader, version: int, read_body: Callable[[SerialReader, int], Any]) -> dict[str, Any]:
     """The fields of a FunctionBlob that hold the function itself."""
     if reader.byte(0, 1, "The kind of function") == 1:
         source = reader.text()
@@ -215,7 +234,7 @@ def _read_function(reader: SerialReader, version: int) -> dict[str, Any]:
     if implicit_depth == 1 and reader.byte(0, 1, "Whether a row is captured"):
         implicit = reader.datum()
     arg_ids = tuple(reader.integer(8, signed=True) for _ in range(reader.count()))
-    body = _read_term_tree(reader, version)
+    body = read_body(reader, version)
     _skip_backtrace(reader, version)
     return {
         "arg_ids": arg_ids,

@@ -1,7 +1,7 @@
-"""RethinkDB's binary serialization of datums, as far as it occurs in function blobs.
+"""RethinkDB's binary serialization of datums (its `rdb_protocol/serialize_datum.cc`).
 
-A function stores the values of its captured variables in this form (RethinkDB's `rdb_protocol/serialize_datum.cc`). The
-input is untrusted: every length is checked against the remaining bytes before use, and nesting is limited.
+The rows of its data directories and the captured variables of functions have this form. The input is untrusted: no
+length or count causes more work than the remaining bytes, and nesting is limited.
 
     varint        base 128, low group first, high bit = more follows; at most 64 bits
     string        varint length, bytes
@@ -23,12 +23,14 @@ import math
 import struct
 from typing import Any
 
+from rewinddb.model.datum import number
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.pseudo_binary import binary_bytes, make_binary
 
 MAX_DATUM_DEPTH = 100
 _MAX_INTEGER = 2**53
 _MAX_VARINT_SHIFT = 63
+_unpack_double = struct.Struct("<d").unpack_from
 (
     _ARRAY,
     _BOOL,
@@ -76,17 +78,10 @@ class SerialReader:
 
     def varint(self) -> int:
         """An unsigned integer of at most 64 bits in base 128."""
-        value = shift = 0
-        while True:
-            group = self.read_bytes(1)[0]
-            value |= (group & 0x7F) << shift
-            if group < 0x80:
-                break
-            if shift == _MAX_VARINT_SHIFT:
-                raise UnfitArchive(f"A number at offset {self.offset} is longer than 64 bits.")
-            shift += 7
-        if value >> 64:
-            raise UnfitArchive(f"A number at offset {self.offset} is larger than 64 bits.")
+        try:
+            value, self.offset = _varint(self.data, self.offset)
+        except IndexError:
+            raise UnfitArchive(f"A number at offset {self.offset} is truncated.") from None
         return value
 
     def count(self) -> int:
@@ -105,55 +100,106 @@ class SerialReader:
         except UnicodeDecodeError as error:
             raise UnfitArchive(f"A string before offset {self.offset} is not UTF-8.") from error
 
-    def datum(self, depth: int = 0) -> Any:
-        """A value as a driver's JSON would hold it. MINVAL, MAXVAL and uninitialised values do not occur in scopes."""
-        if depth > MAX_DATUM_DEPTH:
-            raise UnfitArchive(f"A value is nested deeper than {MAX_DATUM_DEPTH} levels.")
-        kind = self.byte(_ARRAY, _BUF_OBJECT, "The type of a value")
-        if kind == _NULL:
-            return None
-        if kind == _BOOL:
-            return self.byte(0, 1, "A boolean") == 1
-        if kind in (_DOUBLE, _INT_NEGATIVE, _INT_POSITIVE):
-            return self._number(kind)
-        if kind == _STR:
-            return self.text()
-        if kind == _BINARY:
-            return make_binary(self.string())
-        return self._container(kind, depth)
+    def datum(self) -> Any:
+        value, self.offset = read_datum(bytes(self.data), self.offset)
+        return value
 
-    def _number(self, kind: int) -> int | float:
-        if kind == _DOUBLE:
-            number: float = struct.unpack("<d", self.read_bytes(8))[0]
-            if not math.isfinite(number):
-                raise UnfitArchive("A number is not finite.")
-            return number
-        magnitude = self.varint()
-        if magnitude > _MAX_INTEGER:
-            raise UnfitArchive(f"The integer {magnitude} is beyond 2^53.")
-        if kind == _INT_POSITIVE:
-            return magnitude
-        return -magnitude if magnitude else -0.0
 
-    def _container(self, kind: int, depth: int) -> Any:
-        end = None
-        if kind in (_BUF_ARRAY, _BUF_OBJECT):
-            size = self.varint()
-            if size > self.remaining:
-                raise UnfitArchive(f"A value of {size} bytes announced, {self.remaining} are left.")
-            end = self.offset + size
-            count = self.count()
-            self.read_bytes(max(count - 1, 0) * _offset_size(size))
-        else:
-            count = self.count()
-        result: Any
-        if kind in (_ARRAY, _BUF_ARRAY):
-            result = [self.datum(depth + 1) for _ in range(count)]
-        else:
-            result = {self.text(): self.datum(depth + 1) for _ in range(count)}
-        if end is not None and self.offset != end:
-            raise UnfitArchive("A value's length does not match its header.")
-        return result
+def read_datum(data: bytes, offset: int = 0, max_depth: int = MAX_DATUM_DEPTH) -> tuple[Any, int]:
+    """Returns a value as a driver's JSON would hold it, and the offset after it. Raises UnfitArchive.
+
+    MINVAL, MAXVAL and uninitialized values occur neither in scopes nor in rows. Each level takes one stack frame.
+    """
+    try:
+        value, end = _datum(data, offset, max_depth)
+    except (IndexError, struct.error):
+        raise UnfitArchive("A value is truncated.") from None
+    except UnicodeDecodeError:
+        raise UnfitArchive("A string is not UTF-8.") from None
+    if end > len(data):
+        raise UnfitArchive("A value is truncated.")
+    return value, end
+
+
+def _datum(data: bytes, at: int, levels_left: int) -> tuple[Any, int]:
+    """Decodes every row of a conversion, so the usual cases are inline. The caller checks the returned offset."""
+    kind = data[at]
+    if kind == _NULL:
+        return None, at + 1
+    if kind == _DOUBLE:
+        return _double(_unpack_double(data, at + 1)[0]), at + 9
+    size = data[at + 1]
+    at += 2
+    if size > 0x7F:
+        size, at = _varint(data, at - 1)
+    if kind == _STR:
+        return data[at : at + size].decode(), at + size
+    if kind in (_INT_POSITIVE, _INT_NEGATIVE):
+        if size > _MAX_INTEGER:
+            raise UnfitArchive(f"The integer {size} is beyond 2^53.")
+        return size if kind == _INT_POSITIVE else -size or -0.0, at
+    if kind in (_BUF_OBJECT, _BUF_ARRAY):
+        end = at + size
+        count = data[at]
+        at += 1
+        if count > 0x7F:
+            count, at = _varint(data, at - 1)
+        if count > 1:
+            at += (count - 1) * (1 if size < 1 << 8 else 2 if size < 1 << 16 else _offset_size(size))
+    elif kind == _BOOL and size < 2:
+        return size == 1, at
+    elif kind == _BINARY:
+        return make_binary(data[at : at + size]), at + size
+    elif kind in (_OBJECT, _ARRAY):
+        count, end = size, None
+    else:
+        raise UnfitArchive(f"A boolean is {size}." if kind == _BOOL else f"The type of a value is {kind}.")
+    if count and not levels_left:
+        raise UnfitArchive("A value is nested too deeply.")
+    levels_left -= 1
+    result: Any
+    if kind in (_BUF_ARRAY, _ARRAY):
+        result = []
+        for _ in range(count):
+            item, at = _datum(data, at, levels_left)
+            result.append(item)
+    else:
+        result = {}
+        for _ in range(count):
+            size = data[at]
+            at += 1
+            if size > 0x7F:
+                size, at = _varint(data, at - 1)
+            name = data[at : at + size].decode()
+            at += size
+            kind = data[at]
+            if kind == _STR and (size := data[at + 1]) < 0x80:
+                at += 2 + size
+                result[name] = data[at - size : at].decode()
+            else:
+                result[name], at = _datum(data, at, levels_left)
+    if at != end and end is not None:
+        raise UnfitArchive("A value's length does not match its header.")
+    return result, at
+
+
+def _double(value: float) -> int | float:
+    if not math.isfinite(value):
+        raise UnfitArchive("A number is not finite.")
+    return number(value) if value.is_integer() else value
+
+
+def _varint(data: bytes | memoryview, at: int) -> tuple[int, int]:
+    """Raises IndexError if it is truncated."""
+    value = shift = 0
+    while (group := data[at]) > 0x7F and shift < _MAX_VARINT_SHIFT:
+        value |= (group & 0x7F) << shift
+        shift += 7
+        at += 1
+    value |= group << shift
+    if value >> 64:
+        raise UnfitArchive(f"A number at offset {at} is larger than 64 bits.")
+    return value, at + 1
 
 
 def varint_bytes(value: int) -> bytes:

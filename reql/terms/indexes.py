@@ -80,16 +80,28 @@ def _check_deterministic(function: Func, what: str, allowed: int = ALWAYS) -> No
         raise ReqlQueryLogicError(message, function.path)
 
 
+def index_from_blob(raw: bytes) -> dict[str, Any]:
+    """Returns the catalog's definition of an index in RethinkDB's encoding. Raises UnfitArchive or ReqlError."""
+    blob = function_blob.decode_index_function(raw)
+    term = blob.func_term()
+    # Archives from older versions may contain terms such as geometry; all servers here compute them alike.
+    _check_deterministic(compile_function(term), INDEX_FUNCTIONS, SINGLE_SERVER)
+    return {"function": term, "multi": blob.multi, "geo": blob.geo}
+
+
+def hook_from_blob(raw: bytes) -> dict[str, Any]:
+    """Like `index_from_blob`, for a write hook."""
+    term = function_blob.decode_write_hook(raw).func_term()
+    _check_hook(compile_function(term), SINGLE_SERVER)
+    return {"function": term}
+
+
 def _definition(env: Env, source: Any) -> dict[str, Any]:
     if d.is_ptype(source, "BINARY"):
         try:
-            blob = function_blob.decode_index_function(pseudo_binary.binary_bytes(source))
+            return index_from_blob(pseudo_binary.binary_bytes(source))
         except UnfitArchive as error:
             fail(error.message, 2)
-        term = blob.func_term()
-        # Archives from older versions may contain terms such as geometry; all servers here compute them alike.
-        _check_deterministic(compile_function(term), INDEX_FUNCTIONS, SINGLE_SERVER)
-        return {"function": term, "multi": blob.multi, "geo": blob.geo}
     function = convert_argument(as_func, env, source, 2)
     _check_deterministic(function, INDEX_FUNCTIONS)
     return {"function": close_over_variables(function), "multi": False, "geo": False}
@@ -357,11 +369,9 @@ def _hook_definition(env: Env, source: Any) -> dict[str, Any] | None:
                 "Cannot create a write hook except from a reql_write_hook_function returned from `get_write_hook`.",
             )
         try:
-            term = function_blob.decode_write_hook(raw).func_term()
+            return hook_from_blob(raw)
         except UnfitArchive as error:
             fail(error.message, 1)
-        _check_hook(compile_function(term), SINGLE_SERVER)
-        return {"function": term}
     try:
         function = as_func(env, source)
     except Exception as error:

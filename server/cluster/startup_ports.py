@@ -34,6 +34,7 @@ class StartupPorts:
         self.loop = loop
         self.reactor = reactor
         self.say = say
+        self.numbers: dict[str, int] = {}  # of the ports that were opened, by section of the settings
 
     def run(
         self,
@@ -42,11 +43,12 @@ class StartupPorts:
         *,
         driver_factory: Factory | None = None,
         pages: Callable[[str], Any] | None = None,
+        announce: bool = True,
     ) -> T:
         """Runs `work` while the HTTP port answers health probes and `cluster_factory` serves the cluster port.
 
-        `pages` replaces the probes: it returns the root resource for a URL prefix. Raises StartupInterrupted or
-        RewindError.
+        `pages` replaces the probes: it returns the root resource for a URL prefix. Without `announce`, nothing is
+        printed, and the start does not count as complete. Raises StartupInterrupted or RewindError.
         """
         cluster, http = self.settings.cluster, self.settings.http
         ports = []
@@ -58,7 +60,8 @@ class StartupPorts:
                 driver = self.settings.driver
                 tls = load_certificate(driver.tls.certificate_file, driver.tls.key_file, driver.tls.ca_file)
                 ports.append(self._listen("drivers", "driver", driver, tls, driver_factory))
-                self.say(f"Refusing client driver connections on port {ports[-1].getHost().port}")
+                if announce:
+                    self.say(f"Refusing client driver connections on port {ports[-1].getHost().port}")
             if http.enabled:
                 from rewinddb.proxy.probes import ProbesOnly, probes_site  # Twisted's web server is slow to import
 
@@ -66,10 +69,10 @@ class StartupPorts:
                 path = "".join(f"/{part}" for part in http.path.split("/") if part)
                 site = probes_site((pages or ProbesOnly)(path), self.reactor)
                 ports.append(self._listen("HTTP", "http", http, tls, site))
-                if pages is not None:
+                if announce and pages is not None:
                     self.say(f"Serving health probes and metrics on port {ports[-1].getHost().port}")
-            if cluster_factory is not None or driver_factory is not None:  # it waits for other servers or an operator
-                notify_started()
+            if announce and (cluster_factory is not None or driver_factory is not None):
+                notify_started()  # it waits for other servers or an operator
             return self._until_done(work)
         finally:
             work.close()
@@ -103,9 +106,12 @@ class StartupPorts:
     ) -> Any:
         try:
             if tls is None:
-                return self.reactor.listenTCP(section_settings.port, factory, interface=section_settings.address)
-            return self.reactor.listenSSL(section_settings.port, factory, tls, interface=section_settings.address)
+                port = self.reactor.listenTCP(section_settings.port, factory, interface=section_settings.address)
+            else:
+                port = self.reactor.listenSSL(section_settings.port, factory, tls, interface=section_settings.address)
         except CannotListenError as error:
             raise cannot_listen(
                 description, section, section_settings.address, section_settings.port, error.socketError
             ) from error
+        self.numbers[section] = port.getHost().port
+        return port

@@ -4,7 +4,7 @@
     log_time                                                    the log clock, from the local and members' clocks
     memory  heap                                                measuring and releasing memory
     cpu  work_threads                                           CPU scheduling and threads
-    data_directory  log_output                                  the data directory and log files
+    data_directory  rethinkdb_files  log_output                 data directories and log files
     ports  tls                                                  network endpoints
 
 This package contains no database logic.

@@ -4,6 +4,7 @@ The lock is held for the lifetime of the process, and the kernel releases it eve
 
     lock            locked with flock; contains the process ID
     identity.json   format, server and cluster IDs, creation time, secrets; readable only by the owner
+    converted.json  only after a conversion: the state of RethinkDB's files (migration/directories)
     log/            the write-ahead log (wal)
     rows/           applied rows and indexes (storage), until a snapshot from another server replaces them
     rows.current    after that, the name of the current rows directory
@@ -31,6 +32,7 @@ from uuid import uuid4
 from rewinddb.model.errors import Corrupt, DiskFull, FolderGone, FolderInUse
 from rewinddb.os_calls import sync_path, write_atomically
 from rewinddb.publishing import LOST_AND_FOUND
+from rewinddb.server.host.rethinkdb_files import is_rethinkdb_directory
 
 FORMAT = 1
 FIRST_MEMBER = 1
@@ -387,12 +389,8 @@ def _refuse_foreign_files(path: Path) -> None:
     foreign = sorted(
         entry.name for entry in path.iterdir() if entry.name not in known and not entry.name.startswith(_SUPERSEDED)
     )
-    if {"metadata", "log_file"} <= set(foreign):
-        raise Corrupt(
-            f"{path} is a RethinkDB data directory, which RewindDB cannot read.",
-            "Start RethinkDB there again, and RewindDB with an empty directory (--data-dir). Then `rewinddb replicate "
-            "rethinkdb://HOST` copies the data while both run.",
-        )
+    if foreign and is_rethinkdb_directory(path):
+        raise Corrupt(f"{path} is a RethinkDB data directory.", "`rewinddb serve` converts it; or use an empty one.")
     has_log = any((path / "log").iterdir()) if (path / "log").exists() else False
     if foreign or has_log:
         found = foreign[0] if foreign else "log"

@@ -6,6 +6,7 @@ The reactor must be installed here before anything imports it.
 from __future__ import annotations
 
 import asyncio
+from functools import cache
 from typing import Any, Final
 
 from rewinddb.os_calls import monotonic_seconds
@@ -20,8 +21,9 @@ GIL_SWITCH_INTERVAL_S: Final = 0.001
 """
 
 
+@cache
 def install_reactor() -> asyncio.AbstractEventLoop:
-    """Installs Twisted's asyncio reactor on uvloop, and returns the loop for code that uses it directly."""
+    """Installs Twisted's asyncio reactor on uvloop, once, and returns the loop for code that uses it directly."""
     from twisted.internet import asyncioreactor
 
     from rewinddb.server.host.error_reporting_loop import ErrorReportingLoop

@@ -60,7 +60,7 @@ def test_foreign_files_are_refused(tmp_path):
 def test_rethinkdb_directory_is_recognized(tmp_path):
     for name in ("metadata", "log_file", "0a7f0b7c-9b5d-4c5c-8d0c-2f6f0f5f6a11"):
         (tmp_path / name).touch()
-    with pytest.raises(Corrupt, match=r"RethinkDB.*`rewinddb replicate rethinkdb://"):
+    with pytest.raises(Corrupt, match=r"RethinkDB data directory.*`rewinddb serve`"):
         DataDirectory(tmp_path)
 
 

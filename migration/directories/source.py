@@ -1,0 +1,252 @@
+"""The databases, tables and users in the directories of one RethinkDB server or cluster, without reading any rows.
+
+Where the directories disagree, the newest value counts, as it would once their servers had connected.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
+from itertools import combinations
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from rewinddb.migration.directories.block_file import BlockFile
+from rewinddb.migration.directories.findings import Damaged, Finding, KeySpan, clause
+from rewinddb.migration.directories.hash_shard import HashShard
+from rewinddb.migration.directories.records import BasicConfig, Stamp, StoredUser, TableState
+from rewinddb.migration.directories.replicas import TableCopy, choose_sources, has_missed_own_branch
+from rewinddb.migration.directories.server_directory import ServerDirectory
+from rewinddb.migration.directories.trees import HASH_SHARDS, KeyRange
+from rewinddb.model.documents import replace
+from rewinddb.model.errors import BadSetting, ReqlError, UnfitArchive
+from rewinddb.model.selection import SYSTEM_DATABASE, Selection, TableName
+from rewinddb.model.users import NO_GRANTS, User, with_credential
+from rewinddb.proxy.auth import Credential, keys_from_salted_password
+from rewinddb.reql.terms.indexes import hook_from_blob, index_from_blob
+from rewinddb.server.host.event_loop import RECURSION_LIMIT
+from rewinddb.server.host.rethinkdb_files import excluding_rethinkdb
+
+T = TypeVar("T")
+
+RECOVERED_DATABASE: Final = "recovered"
+EVERYTHING: Final = Selection()
+
+
+@dataclass
+class SourceTable:
+    """A table. `indexes` and `hook` are the blobs of those functions that RewindDB can run.
+
+    Attributes:
+        basic: None if no metadata names the table.
+        state: None if no directory has its Raft state.
+    """
+
+    uuid: str
+    name: TableName
+    basic: BasicConfig | None
+    state: TableState | None
+    primary_key: str = "id"
+    indexes: dict[str, bytes] = field(default_factory=dict)
+    hook: bytes | None = None
+    copies: list[TableCopy] = field(default_factory=list)
+    findings: list[Finding] = field(default_factory=list)
+
+    def report(self, problem: str, lost_rows: int | None = 0, key_ranges: Iterable[KeySpan] = ()) -> None:
+        self.findings.append(Finding(str(self.name), problem, lost_rows, tuple(key_ranges)))
+
+
+@contextmanager
+def open_source(paths: Sequence[Path], selection: Selection = EVERYTHING) -> Iterator[Source]:
+    """Keeps RethinkDB out of the directories until the block ends.
+
+    Raises FolderInUse, UnsupportedFormat, ToolFailed, or BadSetting for directories of different clusters.
+    """
+    sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
+    with ExitStack() as locks:
+        distinct = list({path.resolve(): path for path in paths}.values())
+        for path in distinct:
+            locks.enter_context(excluding_rethinkdb(path))
+        yield Source([ServerDirectory(path) for path in distinct], selection)
+
+
+class Source:
+    """`databases` has the names by ID, and `table_names` those of all tables, of which `tables` are the selected."""
+
+    def __init__(self, directories: Sequence[ServerDirectory], selection: Selection) -> None:
+        _check_one_cluster(directories)
+        self.directories = directories
+        self._findings = [finding for directory in directories for finding in directory.findings]
+        self.databases = self._merge_databases()
+        self.users = {name: _user(name, stored) for name, stored in _newest(one.users for one in directories).items()}
+        ids = {uuid for one in directories for uuid in (*one.tables, *one.remote_tables, *one.table_files)}
+        taken: set[TableName] = set()
+        tables = sorted((self._describe(uuid, taken) for uuid in sorted(ids)), key=lambda table: table.name)
+        self.table_names = {table.uuid: table.name for table in tables}
+        self.tables = [table for table in tables if selection.holds(table.name.database, table.name.table or "")]
+        for table in self.tables:
+            self._open_copies(table)
+        outdated = self._mark_outdated_copies()
+        at_hand = {one.server_id for one in directories if one.path not in outdated}
+        for table in self.tables:
+            _keep_usable_functions(table)
+            _report_ranges(table, at_hand)
+
+    @property
+    def findings(self) -> list[Finding]:
+        return [*self._findings, *(finding for table in self.tables for finding in table.findings)]
+
+    def _merge_databases(self) -> dict[str, str]:
+        known = [one.databases for one in self.directories]
+        dropped = {uuid for databases in known for uuid, name in databases.items() if name is None}
+        names = _newest({uuid: name for uuid, name in databases.items() if name is not None} for databases in known)
+        merged: dict[str, str] = {}
+        taken = {SYSTEM_DATABASE}
+        for uuid in sorted(names.keys() - dropped):
+            name = names[uuid]
+            if name in taken:
+                name = f"{name}_{uuid.replace('-', '_')}"
+                self._findings.append(Finding(None, f"two databases are called {names[uuid]}; one becomes {name}"))
+            merged[uuid] = name
+            taken.add(name)
+        return merged
+
+    def _describe(self, uuid: str, taken: set[TableName]) -> SourceTable:
+        states = [one.tables[uuid] for one in self.directories if uuid in one.tables]
+        state = max(states, key=lambda one: one.position, default=None)
+        configs = [(one.position, one.config.basic) for one in states]
+        configs += [(known.position, known.basic) for one in self.directories if (known := one.remote_tables.get(uuid))]
+        basic = max(configs)[1] if configs else None
+        suffix = "".join(character if character.isascii() and character.isalnum() else "_" for character in uuid)
+        database = None if basic is None else self.databases.get(basic.database_id)
+        name = TableName(database or RECOVERED_DATABASE, basic.name if basic else f"table_{suffix}")
+        table = SourceTable(
+            uuid, name._replace(table=f"{name.table}_{suffix}") if name in taken else name, basic, state
+        )
+        if basic is None:
+            table.report(f"no metadata names the table in the file {uuid}")
+        elif database is None:
+            table.report("its database is unknown or was dropped")
+        if name in taken:
+            table.report(f"another table is also called {name}")
+        taken.add(table.name)
+        if basic is not None:
+            table.primary_key = basic.primary_key
+        if state is not None:
+            table.indexes, table.hook = dict(state.config.indexes), state.config.hook
+        return table
+
+    def _open_copies(self, table: SourceTable) -> None:
+        positions = [
+            one.remote_tables[table.uuid].position for one in self.directories if table.uuid in one.remote_tables
+        ]
+        newest = max([*positions, table.state.position]) if table.state else None
+        for directory in self.directories:
+            path, own = directory.path / table.uuid, directory.tables.get(table.uuid)
+            if table.uuid not in directory.table_files:
+                if own is not None:
+                    table.report(f"its file {path} is missing")
+                continue
+            try:
+                with BlockFile(path) as file:
+                    shards = [HashShard(file, number) for number in range(HASH_SHARDS)]
+                    if table.state is None and not table.copies:
+                        _infer_definition(table, shards)
+            except Damaged as error:
+                table.report(f"its file {path} cannot be read: {error.message}")
+                continue
+            for doubt in file.doubts:
+                table.report(f"its file {path} is damaged: {doubt}")
+            is_behind = newest is not None and (own is None or own.position < newest)
+            versions = [shard.versions for shard in shards]
+            table.copies.append(TableCopy(path, directory.server_id, versions, file.blocks.stored_bytes(), is_behind))
+
+    def _mark_outdated_copies(self) -> set[Path]:
+        """Returns the directories that are old copies. One table can reveal that for all others."""
+        outdated = {
+            one.path
+            for one in self.directories
+            for other in self.directories
+            if one.server_id is not None and one.server_id == other.server_id
+            if one.commit_counter < other.commit_counter
+        }
+        for table in self.tables:
+            if (state := table.state) is not None:
+                outdated.update(copy.path.parent for copy in table.copies if has_missed_own_branch(state, copy))
+        for table in self.tables:
+            for copy in table.copies:
+                copy.is_outdated = copy.path.parent in outdated
+        return outdated
+
+
+def _check_one_cluster(directories: Sequence[ServerDirectory]) -> None:
+    """The servers of a cluster share the IDs of its databases, including the dropped ones."""
+    for one, other in combinations(directories, 2):
+        if one.databases and other.databases and one.databases.keys().isdisjoint(other.databases):
+            raise BadSetting(
+                f"{one.path} and {other.path} belong to different RethinkDB clusters.", "Restore them one at a time."
+            )
+
+
+def _newest(maps: Iterable[Mapping[str, tuple[Stamp, T | None]]]) -> dict[str, T]:
+    """Merges maps in which None is a deletion."""
+    newest: dict[str, tuple[Stamp, T | None]] = {}
+    for values in maps:
+        newest.update({key: one for key, one in values.items() if key not in newest or one[0] > newest[key][0]})
+    return {key: value for key, (_, value) in newest.items() if value is not None}
+
+
+def _user(name: str, stored: StoredUser) -> User:
+    credential = Credential(stored.salt, stored.iterations, *keys_from_salted_password(stored.salted_password))
+    user = with_credential(None, credential.to_document(), stored.has_password)
+    return replace(user, permissions=NO_GRANTS if name == "admin" else stored.grants)
+
+
+def _infer_definition(table: SourceTable, shards: Sequence[HashShard]) -> None:
+    """Takes the indexes, and the primary key if necessary, from the table's own file."""
+    errors = []
+    for shard in shards:
+        try:
+            table.indexes = {name: index.blob for name, index in shard.indexes().items()}
+            break
+        except UnfitArchive as error:
+            errors.append(clause(error))
+    else:
+        table.report(f"its indexes are unknown: {errors[0]}")
+    if table.basic is None:
+        fields = [names for shard in shards for names in shard.primary_key_candidates() if names]
+        common = set.intersection(*fields) or fields[0] if fields else {"id"}
+        table.primary_key = "id" if "id" in common else min(common)
+
+
+def _keep_usable_functions(table: SourceTable) -> None:
+    def is_usable(what: str, decode: Callable[[bytes], Any], blob: bytes) -> bool:
+        try:
+            decode(blob)
+        except (UnfitArchive, ReqlError) as error:
+            table.report(f"{what} cannot be carried over: {clause(error)}")
+            return False
+        return True
+
+    table.indexes = {
+        name: blob for name, blob in table.indexes.items() if is_usable(f"the index `{name}`", index_from_blob, blob)
+    }
+    if table.hook is not None and not is_usable("its write hook", hook_from_blob, table.hook):
+        table.hook = None
+
+
+def _report_ranges(table: SourceTable, at_hand: Collection[str | None]) -> None:
+    """Reports each problem once, although it usually concerns all hash shards."""
+    names = {} if table.state is None else table.state.config.server_names | table.state.server_names
+    found: dict[tuple[str, bool], set[KeyRange]] = {}
+    for shard in range(HASH_SHARDS):
+        for keys, problem, voters, is_missing in choose_sources(table.state, table.copies, shard).problems:
+            if absent := sorted(names.get(voter, voter) for voter in voters if voter not in at_hand):
+                problem += f" (add the current directory of the server {' or '.join(absent)})"
+            elif table.state is None and table.basic is not None:
+                problem += " (add the directories of the other servers)"
+            found.setdefault((problem, is_missing), set()).add(keys)
+    for (problem, is_missing), ranges in found.items():
+        table.report(problem, None if is_missing else 0, (KeySpan.of(*keys) for keys in sorted(ranges)))

@@ -1,0 +1,66 @@
+"""Recognizes a data directory of RethinkDB, and locks it. `migration/directories` reads its files.
+
+It has the file `metadata` and one file per table, named by the table's UUID. Any of them may be missing or damaged.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from rewinddb.model.errors import FolderInUse, ToolFailed
+
+FILE_MAGIC: Final = b"RethinkDB\0"
+METADATA: Final = "metadata"
+_LOG: Final = "log_file"
+_TABLE_FILE: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_NO_LOCKS: Final = (errno.ENOLCK, errno.ENOTSUP, errno.ENOSYS)  # RethinkDB does not start on such a file system
+
+
+def rethinkdb_files(directory: Path) -> list[Path]:
+    """Lists the files that are named like the metadata or a table. Raises ToolFailed."""
+    try:
+        named = (entry for entry in directory.iterdir() if entry.name == METADATA or _TABLE_FILE.fullmatch(entry.name))
+        return sorted(entry for entry in named if entry.is_file())
+    except OSError as error:
+        raise ToolFailed(f"Cannot read {directory}: {error.strerror}.") from error
+
+
+def is_rethinkdb_directory(directory: Path) -> bool:
+    files = rethinkdb_files(directory) if os.access(directory, os.R_OK | os.X_OK) and directory.is_dir() else []
+    if directory / METADATA in files and (len(files) > 1 or (directory / _LOG).exists()):
+        return True
+    for path in files:
+        with suppress(OSError), path.open("rb") as file:
+            if file.read(len(FILE_MAGIC)) == FILE_MAGIC:
+                return True
+    return False
+
+
+@contextmanager
+def excluding_rethinkdb(directory: Path) -> Iterator[None]:
+    """Keeps RethinkDB from starting in a directory. Raises FolderInUse if it runs there, or ToolFailed."""
+    try:
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    except OSError as error:
+        raise ToolFailed(f"Cannot read {directory}: {error.strerror}.") from error
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise FolderInUse(
+                f"RethinkDB is running in {directory}.",
+                "Stop it first, or copy its data while it runs with `rewinddb replicate rethinkdb://HOST`.",
+            ) from None
+        except OSError as error:
+            if error.errno not in _NO_LOCKS:
+                raise ToolFailed(f"Cannot lock {directory}: {error.strerror}.") from error
+        yield
+    finally:
+        os.close(descriptor)
