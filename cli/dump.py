@@ -97,7 +97,7 @@ def dump(
 
 
 @click.command(cls=SectionedCommand, epilog=_EXIT_CODES)
-@click.argument("file", type=PathArgument(allow_dash=True), nargs=-1, required=True, metavar="FILE | DIR...")
+@click.argument("file", type=PathArgument(allow_dash=True), nargs=-1, required=True, metavar="FILE | DIR [DIR ...]")
 @import_option
 @rename_option
 @click.option("--no-users", is_flag=True, help="Do not restore users and permissions.")
