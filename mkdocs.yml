@@ -55,7 +55,7 @@ nav:
       - Time-travel queries: docs/time-travel-queries.md
       - Branches: docs/branches.md
       - Disaster recovery: docs/disaster-recovery.md
-      - Warm standby: docs/standby.md
+      - Standby and failover: docs/standby.md
   - Operate:
       - Deployment: docs/deployment.md
       - Upgrading: docs/upgrading.md

@@ -31,6 +31,7 @@ from rewinddb.backup.service.checkpoints.lifecycle import create_checkpoint_mana
 from rewinddb.backup.service.erasure.local_purge import PurgePorts
 from rewinddb.backup.service.erasure.service import ErasureService
 from rewinddb.backup.service.startup import create_backup_service
+from rewinddb.backup.service.succession.service import SuccessionService
 from rewinddb.backup.service.time_travel.cache import create_time_travel
 from rewinddb.backup.service.vault_progress import ArchiveAtStop
 from rewinddb.branches.diff.service import branch_diffs_table
@@ -52,6 +53,7 @@ from rewinddb.model.effect import Effect, encode
 from rewinddb.model.effect_types import CreateIndex, SystemEffect
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.issue import Issue
+from rewinddb.model.succession import SUCCESSION
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import NO_PEER_PROCESSES, Clients
 from rewinddb.proxy.fibers import FiberPool
@@ -456,6 +458,8 @@ class Assembly:
         self.backups = create_backup_service(context, checkpoints=self.checkpoints, log_limit=self.space.log_limit)
         self.departures = self.cluster_service.create_departures(ArchiveAtStop(self.backups.progress))
 
+        self.succession = SuccessionService(context, self.backups, self._end_feeds)
+
         history = self.backups.history
         self.time_travel = create_time_travel(context, history=history)
         self.branches = create_branch_service(
@@ -499,6 +503,11 @@ class Assembly:
             (lambda offset: None) if self.publisher is None else self.publisher.publish_time,
             self.backups.scheduler.clock_step_effects,
         )
+
+    def _end_feeds(self) -> None:
+        self.feeds.fail_all()
+        if self.publisher is not None:
+            self.publisher.fail_feeds(is_stopping=False)
 
     def _close_snapshots(self) -> None:
         """Closes everything that may serve rows from before an erasure."""
@@ -551,6 +560,7 @@ class Assembly:
             lambda: self.traffic.tick(self.clients.query_count, self.machine.catalog.tables),
             self.cluster_service.tick,
             self.backups.tick,
+            self.succession.tick,
             self.context.documents.queues.tick,
             self.context.shared_status.tick,
             self.replication.tick,
@@ -611,6 +621,8 @@ class Assembly:
             return ServerState.STOPPING
         if not self.is_started:
             return ServerState.STARTING
+        if not self.succession.fence.state.is_current:
+            return ServerState.NOT_CURRENT
         return ServerState.WAITING if self.node.leader_id is None or self.node.is_installing else ServerState.READY
 
     # -- callbacks of the log. The state that queries read is updated before any waiter is woken.
@@ -639,6 +651,7 @@ class Assembly:
             self.readers.restart()
         self.checkpoints.replaced()
         self.erasures.member.list_changed()
+        self.succession.on_document()
         self.views.close_all()
         self.feeds.fail_all()
         self.index_builds.wake()
@@ -666,6 +679,8 @@ class Assembly:
             self.replication.protect()
         elif collection == ERASURE_LIST.name:
             self.erasures.member.list_changed()
+        elif collection == SUCCESSION.name:
+            self.succession.on_document()
         elif collection == SOURCES.name:
             self.reactor.callLater(0, self.replication.sources_changed)
         elif collection == OWNERSHIP.name:

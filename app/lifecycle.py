@@ -18,7 +18,7 @@ from twisted.internet.task import deferLater
 
 from rewinddb.app.assembly import Assembly
 from rewinddb.app.initial_data import check_password, initial_effects, read_password_file, warn_about_open_port
-from rewinddb.app.new_cluster.separation import separation_effects
+from rewinddb.app.new_cluster.separation import recovery_effects, separation_effects
 from rewinddb.app.storage_files import close_storage
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlError
 from rewinddb.proxy.fibers import FiberPool
@@ -54,6 +54,7 @@ class Lifecycle:
         if server.web is not None:  # it serves only health probes until startup is complete
             await self._start_web(server.web)
         await server.cluster_service.wait_for_data_loss_check()
+        server.succession.fence.sync()
         server.node.start()
         server.cluster_service.start()
         await server.cluster_service.wait_until_caught_up()
@@ -61,6 +62,7 @@ class Lifecycle:
         server.cutover.client_hold.sync()
         server.drivers.update_server_name()
         await self._separate()
+        await server.succession.fence.check_at_startup()
         await self._write_initial_data()
         await server.checkpoints.start_branch_history()
         await server.erasures.inherit(server.inherited.erasures)
@@ -78,7 +80,9 @@ class Lifecycle:
             raise cannot_listen("drivers", "driver", driver.address, driver.port, error) from error
         server.system_tables.server_info = replace(server.system_tables.server_info, driver_port=server.listener.port)
         server.cluster_service.announce_ready()
-        if new_password:
+        if new_password and not server.succession.fence.state.is_current:
+            log.warning("the password of admin was not reset, because this cluster is demoted or replaced")
+        elif new_password:
             await reset_password(new_password, server.evaluator, server.fibers, server.reactor)
         warn_about_open_port(server.settings, server.listener.port, server.clients.login.needs_password())
         if server.readers is not None:
@@ -115,12 +119,12 @@ class Lifecycle:
             effects = separation_effects(
                 machine.catalog, identity.cluster_id, machine.applied_index, server.log_time.now_ms(), predecessor
             )
-            await server.propose(effects)
+            await server.propose([*effects, *recovery_effects(machine.catalog, identity.cluster_id, predecessor)])
             server.directory.separated()
 
     def refuse_writes(self, reason: str) -> None:
         """Makes the server read-only for drivers. `reason` is the error message for writes."""
-        self._server.replica.refusal = reason
+        self._server.replica.refuse_writes(reason)
 
     def announcements(self) -> Iterator[str]:
         """Yields the startup lines in RethinkDB's order. Programs wait for the last one."""

@@ -49,6 +49,10 @@ JOBS: Final = {
     "synthesise": "rewinddb.backup.vault_jobs",
     "consolidate": "rewinddb.backup.vault_jobs",
     "sync": "rewinddb.backup.vault_jobs",
+    "read_fencing_claim": "rewinddb.backup.service.succession.vault_jobs",
+    "list_relatives": "rewinddb.backup.service.succession.vault_jobs",
+    "inspect_family": "rewinddb.backup.service.succession.vault_jobs",
+    "write_claims": "rewinddb.backup.service.succession.vault_jobs",
     "read_tables": "rewinddb.backup.recovery.queries.restore_jobs",
     "find_versions": "rewinddb.backup.recovery.queries.restore_jobs",
     "update_filters": "rewinddb.backup.service.checkpoints.key_filters",
@@ -74,6 +78,9 @@ JOBS: Final = {
 NICENESS_OF: Final = {
     "ship": LOW_LATENCY_NICENESS,
     "probe": LOW_LATENCY_NICENESS,
+    "read_fencing_claim": LOW_LATENCY_NICENESS,
+    "inspect_family": LOW_LATENCY_NICENESS,
+    "write_claims": LOW_LATENCY_NICENESS,
     "follow": LOW_LATENCY_NICENESS,
     "write_back": LOW_LATENCY_NICENESS,
     "read_row_histories": LOW_LATENCY_NICENESS,  # bad rows stay visible until they are undone

@@ -76,7 +76,7 @@ def progress_reporter(pipe: SimplePipe) -> Progress:
 def capture(request: CaptureImage, pipe: WorkerPipe[VaultOpened, WriteImage]) -> CapturedImage:
     opened = open_vault(request.vault.access)
     is_known = request.vault.is_known or request.label is not None  # only the leader claims a vault
-    claim_if_new(request.writer.attach(opened), request.cluster_id, is_known, int(time.time() * 1000))
+    claim_if_new(request.writer.attach(opened), request.cluster_id, is_known, int(time.time() * 1000), request.ancestry)
     label = opened.label()
     if request.label is not None:
         _check_label(opened, label, request.label)

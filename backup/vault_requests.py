@@ -11,11 +11,13 @@ from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.vaults.archiving.writers import ServerJob, Writer
 from rewinddb.backup.vaults.format.access import VaultRef
+from rewinddb.backup.vaults.format.claims import NewestClaim
 from rewinddb.backup.vaults.format.manifest import CaptureRequest, ImageSummary
 from rewinddb.backup.vaults.format.vault import Label
 from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
 from rewinddb.backup.vaults.planning.inventory import VaultListing
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport
+from rewinddb.model.succession import Ancestry
 from rewinddb.server.jobs.messages import Command, Event, ResultT, SimpleRequest, WorkerRequest
 from rewinddb.wal.log_tail import Known
 
@@ -110,6 +112,12 @@ class LeaseDenied(Event, tag="lease_denied", frozen=True):
     is_seen: bool
 
 
+class ClaimChanged(Event, tag="claim", frozen=True):
+    """The newest claim of the cluster's family, when it is first read and whenever it changes."""
+
+    newest: NewestClaim | None
+
+
 ArchiveEvent = (
     ArchiveReady
     | SegmentArchived
@@ -121,6 +129,7 @@ ArchiveEvent = (
     | LateSegmentDeleted
     | LeaseRenewed
     | LeaseDenied
+    | ClaimChanged
 )
 
 
@@ -139,6 +148,7 @@ class ArchiveLog(WorkerRequest[None, ArchiveEvent, LogEnd], tag="ship", frozen=T
     log_dir: Path
     start_after: int
     older_labels: dict[str, Label] = {}
+    ancestry: Ancestry | None = None
 
 
 # -- base backups
@@ -192,6 +202,7 @@ class CaptureImage(WorkerRequest[CapturedImage, VaultOpened, WriteImage], tag="c
     cluster_id: str
     writer: ServerJob
     label: Label | None = None
+    ancestry: Ancestry | None = None
 
 
 # -- tasks

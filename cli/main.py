@@ -64,12 +64,16 @@ SECTIONS: dict[str, dict[str, Subcommand]] = {
         "undo": Subcommand("undo", "undo", "Revert the writes of a query, and nothing else."),
         "erase": Subcommand("erase", "erase", "Delete rows together with their past."),
         "restore": Subcommand("restore", "restore", "Restore to a point in time, or load a dump."),
-        "standby": Subcommand("standby", "standby", "Inspect or promote a warm standby."),
         "branch": Subcommand("branch", "branch", "Manage writable copies of the whole database."),
         "at": Subcommand("at", "at", "Serve a past state to drivers, read-only."),
         "history": Subcommand("history", "history", "List the versions of a document."),
         "writes": Subcommand("writes", "writes", "List write queries and who ran them."),
         "diff": Subcommand("history", "diff", "Show what changed between two points in time."),
+    },
+    "Failover": {
+        "standby": Subcommand("standby", "standby", "Inspect or promote a warm standby."),
+        "demote": Subcommand("succession", "demote", "Stop writes, so that a standby can take over."),
+        "promote": Subcommand("succession", "promote", "Make this running cluster the current one again."),
     },
     "Migration from RethinkDB": {
         "replicate": Subcommand("replicate", "replicate", "Keep a live copy of a running RethinkDB cluster."),

@@ -238,7 +238,7 @@ def _report_new_cluster(
     vault_notes: tuple[str, ...],
 ) -> NoReturn:
     from rewinddb.backup.recovery.restore.gap_report import gaps_at_restore
-    from rewinddb.backup.vaults.planning.lineage import cluster_location
+    from rewinddb.backup.vaults.planning.successors import cluster_location
 
     state, built, base = cluster.rebuilt, cluster.indexes, planned.base
     gaps = gaps_field(gaps_at_restore(state, base.source))

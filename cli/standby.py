@@ -52,11 +52,13 @@ def _format_status(found: control.StandbyStatus) -> Iterator[str]:
 @standby.command(epilog="Exit codes: 0 promoted, 1 refused or failed, 2 usage error.")
 @data_dir_option
 @click.option("--to", metavar="TARGET", help="Recovery target, as for `restore`. Required with a delay. [latest]")
+@click.option("--without-vault", is_flag=True, help="Serve what the standby has, even if the vault cannot be read.")
 @output_options
-def promote(data_dir: Path, to: str | None, **flags: Any) -> None:
+def promote(data_dir: Path, to: str | None, without_vault: bool, **flags: Any) -> None:
     """Turn a standby into an ordinary server, and wait until it is ready.
 
-    Stop the old cluster first. The promotion is refused while the vault is still being written.
+    Run `rewinddb demote` on the old cluster first, or stop it. The promotion is refused while the vault is still being
+    written. It makes the old cluster read-only, unless --without-vault is given.
     """
     output = Output(flags)
     with output.errors(name_options=False), control.open_standby(data_dir) as files:
@@ -65,18 +67,20 @@ def promote(data_dir: Path, to: str | None, **flags: Any) -> None:
 
             to = parse_recovery_target(to, int(1000 * wall_seconds())).absolute_text
         try:
-            done = control.promote(files, to, output.notice)
+            done = control.promote(files, to, output.notice, without_vault)
         except KeyboardInterrupt:
             if files.promotion.read() is not None:
                 output.warn("The promotion was already accepted, and continues.")
             raise
     for warning in done.warnings:
         output.warn(warning)
-    time = format_time(done.time_ms)
+    time, predecessor = format_time(done.time_ms), done.predecessor or done.cluster_id
     lines = [
         f"The server is ready, with the data as of log index {done.log_index} ({time})",
-        f"Never start the servers of the cluster {done.cluster_id} with their old data directories again",
+        f"It has every write of the cluster {predecessor}"
+        if done.is_lossless
+        else f"Any later writes of the cluster {predecessor} are not included",
         "promotion successful",
     ]
-    document = {"state": "promoted", "log_index": done.log_index, "time": time, "predecessor": done.cluster_id}
-    output.done(lines, {**document, "warnings": done.warnings})
+    document = {"state": "promoted", "log_index": done.log_index, "time": time, "predecessor": predecessor}
+    output.done(lines, {**document, "lossless": done.is_lossless, "warnings": done.warnings})

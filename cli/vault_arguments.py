@@ -111,7 +111,7 @@ class VaultArguments:
     def open(self, target: str = LATEST, image: str | None = None) -> OpenedVault:
         """Opens the cluster to which a URL leads for a recovery target, or for the base backup `image`.
 
-        Raises BadSetting, VaultUnavailable, AmbiguousLineage, or UnfitArchive if there is no vault.
+        Raises BadSetting, VaultUnavailable, AmbiguousCluster, or UnfitArchive if there is no vault.
         """
         from rewinddb.backup.vaults.planning.url_resolution import resolve_url
 

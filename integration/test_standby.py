@@ -68,6 +68,8 @@ def test_standby_survives_key_rotation_failover_and_crashes_and_replaces_the_clu
                 200,
             ]
             assert "\nrewinddb_standby_lag_seconds " in get(standby, "/metrics").text
+            page = get(standby, "/")
+            assert page.status_code == 503 and "following (healthy)" in page.text and url in page.text
             with pytest.raises(ReqlDriverError, match="This server is a standby"):
                 r.connect("127.0.0.1", standby.port("connections"))
             run_cli("vault", "key", key, "--add")

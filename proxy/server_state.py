@@ -11,4 +11,5 @@ class ServerState(Enum):
     STARTING = "starting"
     WAITING = "waiting for a leader or its data"
     READY = "ready"
+    NOT_CURRENT = "demoted or replaced"
     STOPPING = "stopping"

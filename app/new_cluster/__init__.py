@@ -4,7 +4,7 @@
     restore_directory          `restore --data-dir`: restores a recovery target into a new data directory
     bootstrap, bootstrap_job   `bootstrap.vault`: restores instead of starting empty
 
-`backup.vaults.planning.lineage` says where in a vault the new cluster keeps its backups.
+`backup.vaults.planning.successors` says where in a vault the new cluster keeps its backups.
 
 Invariant: the new cluster can never be mistaken for the old one.
 """

@@ -29,21 +29,22 @@ from rewinddb.backup.vaults.archiving.archive_job import MARK_INTERVAL_S
 from rewinddb.backup.vaults.format.access import VaultAccess, open_vault
 from rewinddb.backup.vaults.format.vault import LABEL, Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import IMAGES, list_segments
-from rewinddb.backup.vaults.planning.lineage import (
-    AmbiguousLineage,
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.planning.successors import (
+    AmbiguousCluster,
     ClusterArchive,
     base_url,
     current_archive,
     later_writers,
     list_cluster_archives,
 )
-from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.planning.vault_time import log_end_ms
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import WallClock
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_size, format_time, plural
+from rewinddb.model.succession import KEY, SUCCESSION, Succession
 from rewinddb.os_calls import wall_seconds
 
 QUIET_S: Final = MARK_INTERVAL_S + 5  # a running cluster writes into its vault more often than this
@@ -72,7 +73,7 @@ def restore_newest(
 
     archives = list_cluster_archives(access.url, open_at)
     for unknown in (one for one in archives if not one.has_label):
-        raise AmbiguousLineage(
+        raise AmbiguousCluster(
             f"{unknown.url} has no readable {LABEL} that identifies its cluster.",
             f"Restore it with `rewinddb restore --to latest --vault {shlex.quote(unknown.url)} --data-dir DIRECTORY`.",
         )
@@ -82,7 +83,7 @@ def restore_newest(
         say(f"The vault {access.url} is empty, so the cluster starts without data")
         say(f"Warning: nothing is backed up until you run `rewinddb vault add NAME {shlex.quote(access.url)}`")
         return None
-    if not archive.has_backup:
+    if not archive.is_restorable:
         raise RewindError(
             f"{archive.url} belongs to the cluster {archive.cluster_id}, but has no backup.",
             "To start without data, use an empty vault.",
@@ -91,7 +92,7 @@ def restore_newest(
     sleep(min(max(archive.end_ms / 1000 + QUIET_S - now_s(), 0), QUIET_S))
     _check_no_writer(vault, archive)
     for other in archives:
-        if not other.has_backup and other.end_ms > archive.end_ms:
+        if not other.is_restorable and other.end_ms > archive.end_ms:
             say(f"Warning: {other.url} was written later, but has no backup: its changes cannot be restored")
     for other in later_writers(archive, archives):
         say(
@@ -101,7 +102,11 @@ def restore_newest(
 
     def first_effects(catalog: Catalog, cluster_id: str, log_index: int) -> list[Effect]:
         adopt_vault(catalog, access, vault.label(), say)
-        return successor_effects(catalog, cluster_id, log_index, now_ms(), archive.cluster_id)
+        predecessor = Succession(cluster_id=archive.cluster_id, ancestry=archive.ancestry)
+        inherited = SUCCESSION.get(catalog, KEY)  # an earlier cluster's, if this one has archived nothing
+        numbers = [inherited.number] if inherited and inherited.family == predecessor.family else []
+        number = max([0, *numbers, *([archive.claim.number] if archive.claim else ())])
+        return successor_effects(catalog, predecessor.successor(cluster_id, log_index, number), log_index, now_ms())
 
     def restore(planned: RestorePlan) -> NewCluster:
         say(f"Restoring the cluster {archive.cluster_id} from {archive.url}: {format_size(planned.stored_bytes)}")

@@ -19,7 +19,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, parse_backup
-from rewinddb.backup.vaults.planning.lineage import ID_DIGITS, cluster_location
+from rewinddb.backup.service.succession.first_backup import FIRST_BACKUP
+from rewinddb.backup.vaults.planning.successors import ID_DIGITS, cluster_location
 from rewinddb.consensus.confchange import state_after
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import (
@@ -39,6 +40,7 @@ from rewinddb.model.effect import Effect, time_of
 from rewinddb.model.effect_types import DeleteSystem
 from rewinddb.model.formatting import format_time
 from rewinddb.model.scratch_databases import scratch_databases
+from rewinddb.model.succession import Succession, succession_of
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.server.alerts.documents import ALERTS
 from rewinddb.server.cluster.discovery_state import update_discovery_state
@@ -52,7 +54,6 @@ from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
 
 READ_BYTES: Final = 8 << 20
-FIRST_BACKUP: Final = "new cluster"  # `requested_by` and `schedule` of that job
 
 
 def separate(directory: DataDirectory, say: Callable[[str], None], is_recovery: bool = False) -> None:
@@ -197,8 +198,25 @@ def separation_effects(
     return effects
 
 
-def successor_effects(catalog: Catalog, cluster_id: str, log_index: int, now_ms: int, predecessor: str) -> list[Effect]:
-    """Returns the first effects of a cluster that replaces a lost one. Vaults, schedules and alerts stay active."""
+def successor_effects(
+    catalog: Catalog, successor: Succession, log_index: int, now_ms: int, is_lossless: bool = False
+) -> list[Effect]:
+    """Returns the first effects of a cluster that replaces another. Vaults, schedules and alerts stay active.
+
+    Row expiry is paused as after any restore, unless the cluster has every write of its predecessor.
+    """
+    assert successor.ancestry is not None
     dropped = [effect for database in scratch_databases(catalog) for effect in drop_effects(database)]
-    paused = pause_effects(catalog.tables.values())  # as after any restore
-    return [*paused, *dropped, *separation_effects(catalog, cluster_id, log_index, now_ms, predecessor)]
+    paused = [] if is_lossless else pause_effects(catalog.tables.values())
+    separated = separation_effects(catalog, successor.cluster_id, log_index, now_ms, successor.ancestry.predecessor)
+    return [*paused, *dropped, *separated, successor.put(catalog)]
+
+
+def recovery_effects(catalog: Catalog, cluster_id: str, predecessor: str) -> list[Effect]:
+    """Returns the effects that keep a survivor in its family. They can be repeated after a crash.
+
+    Its log may differ from the one in the vault, so no fork is recorded.
+    """
+    if not predecessor or succession_of(catalog, cluster_id).ancestry is not None:
+        return []
+    return [succession_of(catalog, predecessor).successor(cluster_id, None).put(catalog)]

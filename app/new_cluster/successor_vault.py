@@ -14,7 +14,7 @@ from uuid import uuid4
 from rewinddb.backup.service.documents import VAULTS, VaultDocument
 from rewinddb.backup.vaults.format.access import VaultAccess
 from rewinddb.backup.vaults.format.vault import Label
-from rewinddb.backup.vaults.planning.lineage import base_url
+from rewinddb.backup.vaults.planning.successors import base_url
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 

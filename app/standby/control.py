@@ -90,9 +90,11 @@ def _judge(files: StandbyFiles, job: JobStatus, lag_s: float) -> tuple[State, st
     return "lagging" if lag_s > job.delay_ms / 1000 + MAX_LAG_S else "following", job.detail
 
 
-def promote(files: StandbyFiles, to: str | None, notify: Callable[[str], None]) -> Promotion:
+def promote(
+    files: StandbyFiles, to: str | None, notify: Callable[[str], None], without_vault: bool = False
+) -> Promotion:
     """Returns once the server is ready. A request that was not yet accepted ends with this call. Raises RewindError."""
-    request = Request(str(uuid4()), to)
+    request = Request(str(uuid4()), to, without_vault)
     with locked_directory(files.data_dir), files.request.open("wb", buffering=0) as file:  # one sender at a time
         if files.promoted.exists():
             raise RewindError(f"The standby in {files.data_dir} has already been promoted.")

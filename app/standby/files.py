@@ -72,6 +72,7 @@ class JobStatus(Struct, frozen=True, kw_only=True):
 class Request(Struct, frozen=True):
     id: str
     to: str | None
+    without_vault: bool = False
 
 
 class Refusal(Struct, frozen=True):
@@ -82,13 +83,27 @@ class Refusal(Struct, frozen=True):
 
 
 class Promotion(Struct, frozen=True):
-    """`time_ms` and `warnings` are set once the entry `log_index` is applied."""
+    """An accepted request. `time_ms`, `warnings` and `predecessor` are set once the data directory is staged.
+
+    Attributes:
+        cluster_id: the cluster whose history it replays. `predecessor` is the one that wrote the entry `log_index`.
+        successor: the ID of the new cluster.
+        noted, signs: the newest claim's number and holder, and the end of each cluster's log, when it was accepted.
+        obstacle: with `without_vault`, why the standby could not read further.
+    """
 
     request_id: str
     cluster_id: str
     log_index: int
     time_ms: int = 0
     warnings: list[str] = []
+    predecessor: str = ""
+    successor: str = ""
+    noted: tuple[int, str] | None = None
+    signs: dict[str, tuple[int, int]] = {}
+    is_lossless: bool = False
+    without_vault: bool = False
+    obstacle: str = ""
 
 
 class Record(Generic[T]):

@@ -11,20 +11,24 @@ from collections.abc import Callable
 from math import inf
 from typing import Final
 
+from msgspec.structs import replace
+
 from rewinddb.app.standby.files import Position
 from rewinddb.app.standby.replayed_rows import ReplayedRows
 from rewinddb.app.standby.vault_watch import VaultWatch
 from rewinddb.backup.images.integrity import damaged_ancestor
-from rewinddb.backup.recovery.reading.history import vault_history
-from rewinddb.backup.recovery.reading.log_entries import VaultLog
+from rewinddb.backup.recovery.reading.history import History, vault_history
+from rewinddb.backup.service.erasure.member import PURGES
 from rewinddb.backup.vaults.format.base_state import BareState, BaseState
 from rewinddb.backup.vaults.format.plan import LogGap, NoBaseImage, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import NotInVault
-from rewinddb.backup.vaults.format.vault_contents import VaultContents, list_contents
+from rewinddb.backup.vaults.format.vault_contents import HistoryListing, list_contents
 from rewinddb.backup.vaults.planning.history_choice import select_history
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, resolve_stop
 from rewinddb.model.clocks import MonotonicClock, WallClock
+from rewinddb.model.effect import decode_stored, has_row_effects
+from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.formatting import format_size, format_time
 
@@ -57,7 +61,7 @@ class Follower:
         self._now_s = now_s
         self._step_due_s = -inf
         self._sightings: deque[tuple[float, int]] = deque()  # (when, the last entry in the vault)
-        self._overdue_index = 0
+        self._overdue_index = self._searched_index = 0
         self._idle: tuple[Position | None, int] = (None, 0)  # no entry follows this position up to this time
         self.is_restoring = False
 
@@ -78,30 +82,32 @@ class Follower:
         """
         watch, position = self._watch, self._rows.position
         watch.poll(position, is_routine=until is None)
-        if position is None or position.cluster_id != watch.archive.cluster_id:
+        if position is None or (part := watch.part) is None:
             self._restore(until)
             return True
         if position.purge_index > position.clean_index:
             self._say("The cluster has purged erased rows, so the standby replaces its files")
-            self._restore(until)
+            self._restore(until, is_purge=True)
             return True
-        last = min(watch.log.ranges.reach(position.log_index), until or sys.maxsize)
+        goal = min(part.last_index or sys.maxsize, until or watch.last_index or 0)
+        last = min(watch.log.ranges.reach(position.log_index), max(goal, position.log_index))
         is_delayed = until is None and self._delay_ms > 0
-        if last == position.log_index < (until or watch.last_index or 0):
+        if last == position.log_index < goal:
             self._apply_erasures(position.log_index)
             self._bridge_gap(position, until)
             return True
         self._apply_erasures(position.log_index if is_delayed else last)
         has_more = self._replay_delayed(last) if is_delayed else self._replay(last, until)
         self._rows.save_if_due()
-        return has_more or self._position.purge_index > self._position.clean_index
+        is_at_fork = self._position.log_index == part.last_index != until
+        return has_more or is_at_fork or self._position.purge_index > self._position.clean_index
 
     def resolve(self, target: RecoveryTarget) -> int | None:
         """Returns the log index of a target, or None if the standby has passed it."""
-        watch, position, contents = self._watch, self._rows.position, self._contents()
-        log = VaultLog(watch.vault, watch.archive.cluster_id, contents.segments)
+        position, history = self._rows.position, self._history()
+        contents, log = history.contents, history.log
         stop, images = resolve_stop(contents, target, log), _usable(contents)
-        if position is not None and position.cluster_id == watch.archive.cluster_id:
+        if position is not None and self._watch.part is not None:
             if stop.index is not None and stop.index < position.log_index:
                 return None
             if stop.time_ms is not None and stop.time_ms < position.time_ms:
@@ -121,9 +127,16 @@ class Follower:
         assert self._rows.position is not None
         return self._rows.position
 
+    @property
+    def _enters_successor(self) -> bool:
+        part = self._watch.part
+        return part is not None and part.archive.cluster_id != self._position.cluster_id
+
     def _apply_erasures(self, reached_index: int) -> None:
         """Those up to `reached_index` are left to their own entries, which need no scan of the tables."""
         erased, position = self._watch.erased, self._position
+        if self._enters_successor:  # a predecessor's later erasures are not in its successor's list
+            position = replace(position, erased_index=min(position.erased_index, position.log_index))
         if position.erased_index > max(erased.last_index, position.log_index):
             raise UnfitArchive(f"The erasure list in {self._watch.vault.url} is incomplete.", "Its server repairs it.")
         if erased.last_index > max(position.erased_index, reached_index):
@@ -153,10 +166,10 @@ class Follower:
             end, size = step.last_index, size + step.segment.stored_bytes
             if size >= ROUND_BYTES:
                 break
-        if not end:
+        if not end or (part := self._watch.part) is None:
             return False
         try:
-            self._rows.replay(log.read(first, end, until_ms=until_ms), last)
+            self._rows.replay(log.read(first, end, until_ms=until_ms), last, part.archive.cluster_id)
         except (UnfitArchive, NotInVault) as error:
             if isinstance(error, UnknownKey):
                 raise
@@ -168,16 +181,20 @@ class Follower:
     def _bridge_gap(self, position: Position, until: int | None) -> None:
         self._watch.invalidate()
         self._watch.poll(position)  # a listing can miss both a merged segment and its parts
-        if position.log_index + 1 not in self._watch.log.ranges:
+        if self._watch.part is not None and position.log_index + 1 not in self._watch.log.ranges:
             gap = LogGap(
                 f"The vault lacks the log after entry {position.log_index}.",
                 "The standby continues from the next base backup. Take one with `rewinddb backup`.",
             )
             self._restore(until, gap)
 
-    def _restore(self, until: int | None, obstacle: RewindError | None = None) -> None:
-        """Restores the newest base backup that is due, or else the oldest. It must lie beyond any `obstacle`."""
-        contents, watch = self._contents(), self._watch
+    def _restore(self, until: int | None, obstacle: RewindError | None = None, is_purge: bool = False) -> None:
+        """Restores the newest base backup that is due, or else the oldest. It must lie beyond any `obstacle`.
+
+        The rows of a delayed standby may be the last good copy, so only a purge replaces them by younger ones.
+        """
+        history, watch = self._history(), self._watch
+        contents = history.contents
         after = -1 if obstacle is None else self._position.log_index
         failure = obstacle or NoBaseImage(
             f"{watch.vault.url} holds no intact base backup of the whole server.", "Take one with `rewinddb backup`."
@@ -185,12 +202,18 @@ class Follower:
         while images := [one for one in _usable(contents) if after < one.log_index <= (until or inf)]:
             due = [one for one in images if until or not self._delay_ms or one.time_ms <= self._due_ms()]
             image = due[-1] if due else images[0]
+            if not due and not is_purge and self._rows.position is not None and not self._finds_purge(history):
+                raise RewindError(
+                    f"{obstacle.message if obstacle else 'Another history is now the current one.'} The standby keeps "
+                    f"its rows until the base backup of {format_time(image.time_ms)} is as old as its delay.",
+                    "Until then it can be promoted where it is.",
+                )
             self._say(
                 f"{f'{obstacle.message} ' if obstacle else ''}Restoring the base backup {image.image} of "
                 f"{format_time(image.time_ms)} from {watch.vault.url}: {format_size(image.restore_bytes)}"
             )
             try:
-                return self._load(contents, image)
+                return self._load(history, image)
             except (UnfitArchive, NotInVault) as error:
                 if isinstance(error, UnknownKey) or (damaged := damaged_ancestor(image, error)) is None:
                     raise
@@ -198,24 +221,39 @@ class Follower:
                 contents, failure = contents.without([damaged]), error
         raise failure
 
-    def _load(self, contents: VaultContents, image: BaseState) -> None:
+    def _finds_purge(self, history: History) -> bool:
+        """Whether a purge lies ahead, which has deleted the log that leads to it. Each entry is examined once."""
+        log = history.log
+        for first, last in log.ranges.between(max(self._searched_index, self._position.log_index) + 1, sys.maxsize):
+            for entry in log.read(first, last):
+                if entry.payload and not has_row_effects(entry.payload):
+                    puts = PutSystem.among(decode_stored(entry.payload).effects)
+                    if any(put.collection == PURGES.name for put in puts):
+                        return True
+                self._searched_index = entry.log_index
+        return False
+
+    def _load(self, history: History, image: BaseState) -> None:
         plan = plan_restore([image], (), StopPoint(index=image.log_index))
-        source = vault_history(self._watch.vault, contents).source(plan)
+        source = history.source(plan)
         self._sightings.clear()
+        self._searched_index = 0
         self._overdue_index, self._step_due_s, self.is_restoring = 0, -inf, True
         try:
-            self._rows.restore(source, self._watch.erased.last_index, self._say)
+            self._rows.restore(
+                source, self._watch.erased.last_index, self._say, keeps_purge=self._watch.part is not None
+            )
         finally:
             self.is_restoring = False
 
-    def _contents(self) -> VaultContents:
-        return select_history(list_contents(self._watch.vault))
+    def _history(self) -> History:
+        return vault_history(self._watch.vault, select_history(list_contents(self._watch.vault)))
 
     def _due_ms(self) -> int:
         return int(1000 * self._now_s()) - self._delay_ms
 
 
-def _usable(contents: VaultContents) -> list[BaseState]:
+def _usable(contents: HistoryListing) -> list[BaseState]:
     return [one for one in contents.images if one.is_whole_server and one.image not in contents.damage]
 
 

@@ -1,4 +1,4 @@
-"""What a standby answers on its ports. It has no users to log in, so it reveals only its state and numbers."""
+"""What a standby answers on its ports. It has no users to log in, so it reveals only its state, numbers and vault."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from twisted.python.failure import Failure
 from twisted.web import resource
 
 from rewinddb.app.standby.control import StandbyStatus
+from rewinddb.app.standby.status_page import status_page
 from rewinddb.proxy.handshake import MAGIC_BYTES, refusal_for
 from rewinddb.proxy.http_responses import error_response
 from rewinddb.proxy.web_login import HttpError
@@ -54,6 +55,11 @@ class StandbyPages(resource.Resource):
             request.setHeader("content-type", CONTENT_TYPE_LATEST)
             return generate_latest(self._registry)
         status = self._status()
+        if path in (b"", b"/"):
+            request.setResponseCode(503)  # health checks use this page too
+            request.setHeader("content-type", "text/html; charset=utf-8")
+            request.setHeader("content-security-policy", "default-src 'none'; style-src 'unsafe-inline'")
+            return status_page(status).encode()
         passes = {b"/health/live": True, b"/health/ready": False, b"/health/standby": status.healthy}
         if path not in passes:
             return error_response(request, HttpError(503, NOT_SERVING))

@@ -50,11 +50,13 @@ class ReplayedRows:
         self.position: Position | None = None
         self._revert()
 
-    def restore(self, source: RestoreSource, erased_index: int, say: Callable[[str], None]) -> None:
-        """Replaces all files by a restore. The old ones are kept until it is complete, if the disk has room."""
+    def restore(self, source: RestoreSource, erased_index: int, say: Callable[[str], None], keeps_purge: bool) -> None:
+        """Replaces all files by a restore. The old ones are kept until it is complete, if the disk has room.
+
+        `keeps_purge` says that the old rows are of the same history, so the restore also satisfies their purge.
+        """
         image, directory = source.plan.image, self._new_directory()
-        is_same_cluster = self.position is not None and self.position.cluster_id == image.cluster_id
-        purge_index = self.position.purge_index if self.position and is_same_cluster else 0
+        purge_index = self.position.purge_index if self.position and keeps_purge else 0
         try:
             check_space(directory, image.row_bytes)
         except DiskFull:
@@ -77,8 +79,8 @@ class ReplayedRows:
         finally:
             self._revert()
 
-    def replay(self, entries: Iterable[LogEntry], last_index: int) -> None:
-        """Applies entries and builds the indexes that they create. Keeps those that precede an error in reading."""
+    def replay(self, entries: Iterable[LogEntry], last_index: int, cluster_id: str) -> None:
+        """Applies a cluster's entries and builds their indexes. Keeps those that precede an error in reading."""
         errors: list[RewindError] = []
 
         def readable() -> Iterator[LogEntry]:
@@ -94,6 +96,9 @@ class ReplayedRows:
                 replay.apply(readable())
             machine.dropped.clear()
             assert self.position is not None
+            if replay.entries and cluster_id != self.position.cluster_id:  # it has crossed a fork
+                erased_index = min(self.position.erased_index, self.position.log_index)
+                self.position = replace(self.position, cluster_id=cluster_id, erased_index=erased_index)
             if replay.entries:
                 time_ms = replay.time_ms or self.position.time_ms
                 self._update(log_index=replay.log_index, raft_term=replay.raft_term, time_ms=time_ms)

@@ -3,14 +3,19 @@
 Vaults are independent, so a slow, full or unreachable one delays no other. The WAL is retained for required vaults
 until they have it, up to a limit. Beyond that it is released, and the vault is broken until it gets a new base backup.
 Entries from before this server's log are fetched from the other members (`peer_log`).
+
+A demoted or replaced cluster archives the entry that stopped it. Its workers then receive nothing, and so write
+nothing, but keep watching the claims.
 """
 
 from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -24,6 +29,7 @@ from rewinddb.backup.vault_requests import (
     ArchiveEvent,
     ArchiveLog,
     ArchiveReady,
+    ClaimChanged,
     EntriesMissed,
     EntriesNeeded,
     FetchedEntries,
@@ -34,6 +40,7 @@ from rewinddb.backup.vault_requests import (
     MaintenanceFailed,
     SegmentArchived,
 )
+from rewinddb.backup.vaults.format.claims import NewestClaim
 from rewinddb.backup.vaults.format.vault import Label
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import EntryKind
@@ -52,6 +59,7 @@ OK: Final = "ok"
 UNAVAILABLE: Final = "unavailable"
 REFUSED: Final = "refused"
 PAUSED: Final = "paused"
+STOPPED: Final = "stopped"
 BROKEN: Final = "broken: needs a new image"
 
 ARCHIVER_USER: Final = "archiver"  # `requested_by` of the base backup that follows a gap
@@ -143,6 +151,7 @@ class ArchiveStatus:
         self.is_log_released = False  # the log that it needed was released
         self.is_fetching = False
         self.lease_token = ""  # this server's newest (`backup.vaults.archiving.lease`)
+        self.is_stopped = False  # the cluster is not current, and has nothing more to archive there
         self.is_leased_elsewhere = False  # another server holds the lease, or may hold it
 
     @property
@@ -153,12 +162,15 @@ class ArchiveStatus:
     def display_state(self) -> str:
         if self.document.pause:
             return PAUSED
+        if self.is_stopped:
+            return STOPPED
         return BROKEN if self.state == OK and self.document.missing else self.state
 
     @property
     def known_index(self) -> int | None:
-        """The last archived entry. A paused vault is not queried, so its recorded position is used."""
-        return self.document.noted_index if self.shipped_index is None and self.document.pause else self.shipped_index
+        """The last archived entry. A paused or stopped vault is not queried, so its recorded position is used."""
+        is_recorded = self.shipped_index is None and (self.document.pause or self.is_stopped)
+        return self.document.noted_index if is_recorded else self.shipped_index
 
 
 class Archiver:
@@ -180,7 +192,10 @@ class Archiver:
         self.cluster_id = context.cluster_id
         self.log_limit = log_limit
         self.peer_log: PeerLog | None = None  # once the server is connected to its cluster
+        self.on_claim: Callable[[str, NewestClaim | None], None] | None = None  # gets the vault's ID too
         self.statuses: dict[str, ArchiveStatus] = {}  # by vault ID
+        self._context = context
+        self._is_resumed = False
         self._supervisors: dict[str, Supervisor[ArchiveEvent, LogEnd]] = {}
         self._state = state
         self._launcher = context.launcher
@@ -199,11 +214,31 @@ class Archiver:
         self._samples.append((now_s, last))
         for vault_id, status in self.statuses.items():
             supervisor = self._supervisors[vault_id]
-            if supervisor.is_running:
+            status.is_stopped = self.final_index(status.document) <= max(
+                status.shipped_index or 0, status.document.noted_index
+            )
+            if supervisor.is_running and not status.is_stopped:
                 supervisor.send(self._log_end())
                 self._stop_if_stalled(status, last, now_s)
             elif supervisor.is_due and not status.document.pause:
                 supervisor.start(self._request(status.document))
+
+    def final_index(self, vault: VaultDocument) -> float:
+        """Returns the last entry that a vault must get. A replaced cluster archives only where it found the claim."""
+        succession = self._context.succession
+        if succession.is_current or self._is_resumed:
+            return inf
+        is_elsewhere = succession.replaced_by is not None and succession.replaced_by.vault_id != vault.id
+        return 0 if is_elsewhere else succession.stop_index
+
+    @contextmanager
+    def resumed(self) -> Iterator[None]:
+        """Archives during the block, even if the cluster is not current."""
+        self._is_resumed = True
+        try:
+            yield
+        finally:
+            self._is_resumed = False
 
     def expedite(self, retry_failed: bool) -> None:
         """Ticks now if the log has grown since the last tick. `retry_failed` also ends the delays after failures."""
@@ -229,7 +264,7 @@ class Archiver:
         shipped, now_s = status.known_index, self._launcher.seconds()
         if shipped is None:
             return now_s - status.began_s
-        if shipped >= self._state.archivable_index:
+        if shipped >= min(self._state.archivable_index, self._context.succession.stop_index or inf):
             return 0.0
         was_complete_s = max((seen_s for seen_s, index in self._samples if index <= shipped), default=None)
         if was_complete_s is not None:
@@ -309,6 +344,7 @@ class Archiver:
             log_dir=Path(self._state.folder),
             start_after=vault.since_index,
             older_labels={other.name: other.label for other in older if other.label},
+            ancestry=self._context.succession.ancestry,
         )
 
     @property
@@ -387,6 +423,8 @@ class Archiver:
             case LeaseRenewed(key, token):
                 status.lease_token = token
                 self._on_token(key, token)
+            case ClaimChanged(newest) if self.on_claim is not None:
+                self.on_claim(status.document.id, newest)
             case LateSegmentDeleted(first, last):
                 message = "vault %s: deleted entries %d to %d, which a server wrote after losing its lease"
                 log.warning(message, status.name, first, last)
@@ -409,6 +447,7 @@ class Archiver:
         is_due = index - noted >= RECORD_INTERVAL_ENTRIES or (
             index > noted and self._state.bytes_from(noted + 1) >= RECORD_INTERVAL_BYTES
         )
+        is_due |= noted < self.final_index(status.document) <= index  # so that no later leader writes to the vault
 
         def record(vault: VaultDocument) -> VaultDocument:
             noted_index = index if is_due else vault.noted_index

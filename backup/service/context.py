@@ -9,6 +9,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
+from rewinddb.model.succession import Succession, succession_of
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerLauncher
 from rewinddb.server.jobs.sleeper import Sleeper
@@ -35,6 +36,10 @@ class BackupContext:
     stall_s: float
     max_bytes_per_s: int
     max_incrementals: int = 0
+
+    @property
+    def succession(self) -> Succession:
+        return succession_of(self.documents.catalog(), self.cluster_id)
 
     @property
     def work_dir(self) -> Path:

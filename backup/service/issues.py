@@ -16,6 +16,7 @@ from rewinddb.backup.vaults.format.vault import parse_other_owner
 from rewinddb.model.documents import Row
 from rewinddb.model.formatting import format_duration, format_size
 from rewinddb.model.issue import Issue
+from rewinddb.model.succession import succession_of
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.queue import FAILED, JobT
 
@@ -55,7 +56,10 @@ class BackupIssues:
         """Returns the current issues; none unless this server leads."""
         if not self._documents.is_leader():
             return []
-        found = [issue for status in self._archiver.statuses.values() for issue in self._vault_issues(status)]
+        statuses = [status for status in self._archiver.statuses.values() if not status.is_stopped]
+        found = [issue for status in statuses for issue in self._vault_issues(status)]
+        if not succession_of(self._documents.catalog(), self._archiver.cluster_id).is_current:  # it takes no backups
+            return found
         return [*found, *self._age_issues(), *self._job_issues(), *self._foreign_vault_issues()]
 
     def note_removal(self, vault_id: str) -> None:

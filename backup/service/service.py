@@ -21,7 +21,7 @@ from rewinddb.backup.service.archiver import OK, REFUSED, STARTING, UNAVAILABLE,
 from rewinddb.backup.service.checkpoints.key_filters import KeyFilterUpdater, LogExtent
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.context import BackupContext
-from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS, BackupJob
+from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS, BackupJob, VaultDocument
 from rewinddb.backup.service.images.backup_runner import BackupRunner, describe_backup
 from rewinddb.backup.service.images.delegation import Delegation
 from rewinddb.backup.service.images.local_capture import ServerData
@@ -45,6 +45,7 @@ from rewinddb.backup.service.vault_inventory import VaultInventory, VaultStatus,
 from rewinddb.backup.service.vault_progress import VaultProgress
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner, describe_task
 from rewinddb.model.issue import Issue
+from rewinddb.reql.context.env import Env
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.shared_status import SharedStatus
@@ -118,6 +119,7 @@ class BackupService:
         self._checks = VaultChecks(launcher, documents)
         # Read on the leader.
         self.issue_sources: list[Callable[[], Iterable[Issue]]] = [self.backup_issues.issues, self.scheduler.issues]
+        self.check_resume: Callable[[Env, VaultDocument], None] | None = None  # raises if it may not be resumed
         self._is_begun = self._is_archiving_stopped = False
         self._image_requests: ImageRequestHandler | None = None
         self._listed: dict[str, tuple[float, str]] = {}  # vault ID -> (time of the last listing, state then)
@@ -197,7 +199,8 @@ class BackupService:
         if self.documents.is_leader():
             if not self._is_archiving_stopped:
                 self.archiver.tick()
-            self.scheduler.tick()
+            if self.context.succession.is_current:
+                self.scheduler.tick()
             self._list_vaults_if_due()
         else:
             self.archiver.stop()
@@ -322,7 +325,7 @@ class BackupService:
         now_s = self.launcher.seconds()
         for status in self.archiver.statuses.values():
             vault = status.document
-            if not vault.claimed or (status.state == STARTING and not vault.pause):
+            if not vault.claimed or status.display_state == STARTING:
                 continue
             listed_s, state = self._listed.get(vault.id, (0.0, ""))
             if state != status.state or now_s - listed_s >= self._listing_interval_s(status):

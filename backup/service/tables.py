@@ -131,6 +131,8 @@ def _write_vault(service: BackupService, change: RowChange) -> Row | None:
     else:
         vault = replace(vault, claimed=old.claimed, label=old.label, missing=old.missing, added=old.added)
         vault = replace(vault, since_index=old.since_index, noted_index=old.noted_index)
+        if old.pause and not vault.pause and service.check_resume is not None:
+            service.check_resume(change.env, vault)
         status = service.archiver.statuses.get(change.key)
         if vault.pause and status is not None and status.shipped_index is not None:
             vault = replace(vault, noted_index=status.shipped_index)  # the next leader cannot query a paused vault

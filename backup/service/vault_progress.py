@@ -73,7 +73,11 @@ class VaultProgress:
 
     def _lagging(self, log_index: int) -> list[VaultDocument]:
         vaults = self._context.documents.all(VAULTS).values()
-        return [vault for vault in vaults if not vault.pause and self._archived_index(vault) < log_index]
+        return [
+            vault
+            for vault in vaults
+            if not vault.pause and self._archived_index(vault) < min(log_index, self._archiver.final_index(vault))
+        ]
 
     def _archived_index(self, vault: VaultDocument) -> int:
         status = self._archiver.statuses.get(vault.id)

@@ -13,6 +13,7 @@ from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlCompileError, ReqlOpFailedError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import bound_key, key_range, prefix_range, primary_key_bytes
+from rewinddb.model.succession import succession_of
 from rewinddb.model.users import HISTORY
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.compilation.index_functions import index_function
@@ -92,6 +93,7 @@ def _live_changes(read: LiveRead, env: Env, *, path: Path, **optargs: Any) -> Fe
     options = _options(env, optargs)
     if options.include_positions or options.include_offsets:
         fail("A live query has neither positions nor offsets: each change has the whole result.")
+    _require_current_cluster(env)
     return _with_path(env.world.feeds.live.open(env, read, options), path)
 
 
@@ -376,6 +378,7 @@ def _subscribe(env: Env, source: StoredTable, options: FeedOptions, selector: Se
     table, permissions = source.table, env.permissions
     if permissions is not None and options.resume_after is not None:
         permissions.require(HISTORY, table.database, table.uuid)
+    _require_current_cluster(env)
     env.data.count(table.table_id)  # raises if the table was dropped, which the feed would never learn
     hub: FeedHub = env.world.feeds
     feed = env.own(
@@ -385,6 +388,12 @@ def _subscribe(env: Env, source: StoredTable, options: FeedOptions, selector: Se
         feed.guard = lambda: permissions.require("read", table.database, source.uuid)
         feed.guard()  # subscribing may have waited
     return feed
+
+
+def _require_current_cluster(env: Env) -> None:
+    """On a demoted or replaced cluster, a feed would stay silent while its successor takes the writes."""
+    if reason := succession_of(env.data.catalog, env.world.lineage).refusal():
+        raise ReqlOpFailedError(reason)
 
 
 def _row_of(env: Env, source: Any, key: Any) -> list[Any]:

@@ -103,12 +103,13 @@ class LeadershipTransfer:
         self._replica = replica
         self._reactor = reactor
         self._successor = 0
+        self._is_waiting = False
 
     def transfer_to(self, member_id: int) -> None:
         """Transfers leadership as soon as that interrupts no query. A later call replaces an earlier one."""
         self._successor = member_id
-        if not self._replica.is_leaving:
-            self._replica.is_leaving = True
+        if not self._is_waiting:
+            self._is_waiting = self._replica.is_holding = True
             self._check(self._reactor.seconds() + WRITE_DRAIN_TIMEOUT_S)
 
     def _check(self, until_s: float) -> None:
@@ -116,7 +117,7 @@ class LeadershipTransfer:
             self._reactor.callLater(WRITE_DRAIN_POLL_S, self._check, until_s)
             return
         self._node.transfer_leadership(self._successor)  # the node rejects proposals from now on
-        self._replica.is_leaving = False
+        self._is_waiting = self._replica.is_holding = False
 
 
 class Cluster:

@@ -19,8 +19,8 @@ from typing import Any, Final, TypeVar
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, encode
-from rewinddb.model.effect_types import RawEffect, SingleRowEffect, TableEffect
-from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError
+from rewinddb.model.effect_types import RawEffect, SingleRowEffect, SystemEffect, TableEffect
+from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError, ReqlOpIndeterminateError
 from rewinddb.model.lineage import with_lineage_effects
 from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, WritingQuery, catalog_mark
 from rewinddb.model.table_definition import lifted_warnings
@@ -195,10 +195,11 @@ class Replica:
         self.on_soft_write = on_soft_write
         self.followed = followed
         self.read_only = WriteRestrictions()
-        self.refusal = ""  # if set, the reason why all writes are rejected
+        self.refusal = ""  # see `refuse_writes`
+        self._writable_collections: Collection[str] = ()
         self.shortage = ""  # if set, the reason why no rows can be added
         self.may_delete = True  # whether deletes are allowed during a shortage
-        self.is_leaving = False  # a leadership transfer is imminent, so no query may start writing
+        self.is_holding = False  # no query may start writing yet, as before a leadership transfer; it is retried
         self.require_feature = require_feature
         self.transactions = Transactions(self, rows, pending, fibers, atomic_limits, seconds)
         schemas, unique = Schemas(self, rows, pending, fibers, self.transactions), UniqueIndexes(rows, pending, fibers)
@@ -282,6 +283,11 @@ class Replica:
         self._wait_for_soft_writes(staged_at)
         return self.newest_soft[0] <= self._log.applied_index
 
+    def refuse_writes(self, reason: str, writable_collections: Collection[str] = ()) -> None:
+        """Rejects later writes with this message, except those of system documents in these collections; "" ends it."""
+        self._propose_batch()  # its writes were accepted, and must precede any entry that follows
+        self.refusal, self._writable_collections = reason, writable_collections
+
     def can_write(self) -> bool:
         """Whether a write would currently be accepted. It may still be rejected when it is unpacked."""
         return not self.refusal and self._log.can_serve
@@ -330,7 +336,7 @@ class Replica:
         may_batch = len(effects) == 1 and durability == "hard" and effects[0][0] in SingleRowEffect.kinds
         if self.read_only.reasons:
             self.read_only.check(effects, self._fibers.current)
-        is_open = not self.refusal and not self.shortage and not self.is_leaving
+        is_open = not self.refusal and not self.shortage and not self.is_holding
         if may_batch and is_open and self._log.accepts_proposals:  # otherwise `_propose` rejects it right away
             return self._add_to_batch(effects[0], query, new, not is_last)
         position = self._propose(effects, query, new, not is_last)
@@ -467,13 +473,15 @@ class Replica:
         unpacked: list[Effect] | None = None,
         is_exempt: bool = False,
     ) -> tuple[int, int]:
-        if (self.refusal and not is_exempt) or not self._log.can_serve:
+        if self.refusal and not is_exempt and not self._is_writable(effects):
             raise self._refusal()
+        if not self._log.can_serve:
+            raise _not_leader_error()
         if self.read_only.reasons:
             self.read_only.check(effects, self._fibers.current)
         if self.shortage and not (self.may_delete and all(effect[0] not in GROWING_EFFECTS for effect in effects)):
             raise ReqlOpFailedError(self.shortage)
-        if self.is_leaving and self._fibers.current not in self.writers:
+        if self.is_holding and self._fibers.current not in self.writers:
             raise _not_leader_error()
         self._close_batch()
         if self._attempts:
@@ -493,10 +501,14 @@ class Replica:
             self.writers.add(self._fibers.current)
         return position
 
+    def _is_writable(self, effects: list[Effect]) -> bool:
+        documents = map(SystemEffect.of, effects)
+        return all(one is not None and one.collection in self._writable_collections for one in documents)
+
     def _refusal(self) -> Exception:
-        """The error for a write that cannot be accepted."""
-        # The server may be the leader again in a later term, before its pending writes are complete.
-        return ReqlOpFailedError(self.refusal) if self.refusal else _not_leader_error()
+        if self._fibers.current in self.writers:
+            return ReqlOpIndeterminateError(f"{self.refusal}  The query's earlier writes remain applied.")
+        return ReqlOpFailedError(self.refusal)
 
     def _add_to_batch(self, effect: RawEffect, query: WritingQuery | None, new: int, may_write_more: bool) -> Subscribe:
         """Adds a hard single-row write to the batch, which is proposed next iteration or before any other entry."""
@@ -541,8 +553,8 @@ class Replica:
             return None
         self._pending.batched.clear()
         try:
-            if self.refusal or not self._log.can_serve:
-                raise self._refusal()
+            if not self._log.can_serve:  # it may lead again in a later term, before its pending writes are complete
+                raise _not_leader_error()
             position = self._append(batch.effects)
         except Exception as error:  # any error must reach all waiters
             self._refuse(batch, error)

@@ -259,6 +259,10 @@ class DataDirectory:
         ids = {"server_id": str(uuid4()), "cluster_id": str(uuid4()), "cluster_secret": os.urandom(SECRET_BYTES).hex()}
         self._update_identity(**ids, name=name, peers={}, alone_in=self.number, is_separating=True, doubt="")
 
+    def use_cluster_id(self, cluster_id: str) -> None:
+        """Gives a new directory the ID under which its cluster was announced in advance."""
+        self._update_identity(cluster_id=cluster_id)
+
     def separated(self) -> None:
         """Records that the data now belongs to the new cluster as well."""
         self._update_identity(is_separating=False)

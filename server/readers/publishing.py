@@ -116,7 +116,10 @@ class StatePublisher:
         self.publish_lease()
         if not self._server.node.is_leader:
             self._slots[SOFT] = 0
-            self.running.broadcast(MessageKind.FAIL_FEEDS, is_stopping)
+            self.fail_feeds(is_stopping)
+
+    def fail_feeds(self, is_stopping: bool) -> None:
+        self.running.broadcast(MessageKind.FAIL_FEEDS, is_stopping)
 
 
 def _request_delivery(reader: ReaderHandle, log_index: int) -> None:

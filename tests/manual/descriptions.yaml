@@ -29,10 +29,12 @@ system_tables:
   recovery_targets: "[Resolves a recovery target](time-travel-queries.md#pin-a-point-in-time) to a log index. Read with `get`"
   restorable: "The [earliest restorable time](point-in-time-recovery.md#without-a-vault)"
   restores: "[Restore jobs](point-in-time-recovery.md#from-a-driver)"
+  role_changes: "[Demotions and promotions](standby.md#from-a-driver) of this cluster"
   server_config: Server names and tags
   server_status: Addresses and process details of each server
   sources: "[Live replication](live-replication.md) and its status"
   stats: "Query rates, table sizes and [stalls](monitoring.md#stalls)"
+  succession: "Whether this cluster is [current](standby.md#from-a-driver), and which one it succeeded"
   table_config: Table definitions
   table_status: Table availability
   undo_conflicts: "The complete [conflict list](undo.md#from-a-driver) of an undo. Read with `get`"
@@ -72,6 +74,8 @@ issues:
   certificate_expires: A certificate expires within two weeks. Critical once it has expired
   certificate_unusable: A reloaded certificate is unusable, so the previous one remains in use
   clock_leap: "The system clock jumped away from [log time](clocks.md)"
+  cluster_has_rival: "Another cluster [competes for this one's vault](standby.md#rivals). Critical while both write"
+  cluster_not_current: "This cluster is read-only, because it was [demoted or replaced](standby.md#the-replaced-cluster)"
   cluster_unavailable: "There is no leader, so writes fail. See [Failover](cluster.md#failover)"
   constraint_lost: "A table has [lost a unique index, its row expiry or its schema](unique-indexes.md#lost-constraints-and-duplicates)"
   disk_full: "Writes are refused until [space is freed](troubleshooting.md#the-disk-is-full)"

@@ -61,6 +61,7 @@ class ListDelivery:
                 vault=VaultRef(vault.access, vault.claimed, backups.context.cluster_id),
                 writer=ServerJob(backups.context.data_dir),
                 erasures=list(self._documents.all(ERASURE_LIST).values()),
+                ancestry=backups.context.succession.ancestry,
             )
             try:
                 await backups.tasks.run(request)

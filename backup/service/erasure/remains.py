@@ -9,7 +9,7 @@ from rewinddb.backup.service.documents import VaultDocument
 from rewinddb.backup.service.erasure.request import Remainder
 from rewinddb.backup.vaults.lifecycle.retention import DAY_MS, parse_policy
 from rewinddb.backup.vaults.planning.inventory import VaultListing
-from rewinddb.backup.vaults.planning.lineage import base_url
+from rewinddb.backup.vaults.planning.successors import base_url
 from rewinddb.conf.settings import Settings
 from rewinddb.model.formatting import format_size, plural
 from rewinddb.server.jobs.documents import Timestamp

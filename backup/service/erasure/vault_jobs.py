@@ -10,6 +10,7 @@ from rewinddb.backup.vaults.archiving.writers import writing_to
 from rewinddb.backup.vaults.format.access import claim_if_new
 from rewinddb.backup.vaults.format.erasure_list import add_erasures
 from rewinddb.model.erasure import Erasure
+from rewinddb.model.succession import Ancestry
 from rewinddb.server.jobs.pipe import SimplePipe
 
 
@@ -17,6 +18,7 @@ class StoreErasures(WriteRequest[None], tag="store_erasures", frozen=True, kw_on
     """Makes sure that a vault has all erasures of the cluster `vault.cluster_id`."""
 
     erasures: list[Erasure]
+    ancestry: Ancestry | None = None
 
 
 class PurgeVault(WriteRequest[list[str]], tag="purge_vault", frozen=True, kw_only=True):
@@ -29,7 +31,9 @@ def store_erasures(request: StoreErasures, pipe: SimplePipe) -> None:
     ref = request.vault
     assert ref.cluster_id is not None
     opened = ref.open()
-    claim_if_new(request.writer.attach(opened), ref.cluster_id, ref.is_known, time.time_ns() // 1_000_000)
+    claim_if_new(
+        request.writer.attach(opened), ref.cluster_id, ref.is_known, time.time_ns() // 1_000_000, request.ancestry
+    )
     with writing_to(opened, request.writer) as vault:
         add_erasures(vault, request.erasures, is_complete=True)
 

@@ -130,6 +130,7 @@ class LocalCapture:
                 cluster_id=context.cluster_id,
                 writer=ServerJob(context.data_dir, vault.lease_token),
                 label=vault.label,
+                ancestry=context.succession.ancestry,
             )
             for vault in spec.vaults
         ]

@@ -27,8 +27,8 @@ from rewinddb.backup.vaults.format.access import VaultAccess, VaultRef
 from rewinddb.backup.vaults.format.plan import LogEndsEarly, NoBaseImage
 from rewinddb.backup.vaults.format.vault import NotInVault
 from rewinddb.backup.vaults.planning.inventory import VaultListing
-from rewinddb.backup.vaults.planning.lineage import is_successor_location
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.planning.successors import is_successor_location
 from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, parse_steps
 from rewinddb.model.documents import replace
 from rewinddb.model.erasure import ERASURE_LIST

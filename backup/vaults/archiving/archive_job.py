@@ -21,6 +21,7 @@ from rewinddb.backup.vault_requests import (
     ArchiveEvent,
     ArchiveLog,
     ArchiveReady,
+    ClaimChanged,
     EntriesMissed,
     EntriesNeeded,
     FetchedEntries,
@@ -29,6 +30,7 @@ from rewinddb.backup.vault_requests import (
     LogEnd,
     SegmentArchived,
 )
+from rewinddb.backup.vaults.archiving.claim_watch import ClaimWatch
 from rewinddb.backup.vaults.archiving.compaction import HistoryMismatch
 from rewinddb.backup.vaults.archiving.lease import POLL_INTERVAL_S, LeaseHeld, WriterLease
 from rewinddb.backup.vaults.archiving.maintenance import Maintenance
@@ -37,13 +39,13 @@ from rewinddb.backup.vaults.archiving.writers import ServerJob
 from rewinddb.backup.vaults.format.access import (
     VaultAccess,
     VaultMissing,
+    claim_if_new,
     file_fingerprints,
     open_vault,
-    prepare_for_writing,
 )
 from rewinddb.backup.vaults.format.key_filters import FILTERS
 from rewinddb.backup.vaults.format.vault import Vault, VaultUnavailable
-from rewinddb.backup.vaults.format.vault_contents import LOG, MARKS
+from rewinddb.backup.vaults.format.vault_contents import LOG, MARKS, check_keys
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.planning.restorable import has_backup_since
 from rewinddb.model.backoff import Backoff
@@ -74,8 +76,10 @@ class ArchiveHost:
 
 def ship(request: ArchiveLog, pipe: WorkerPipe[ArchiveEvent, LogEnd]) -> None:
     executor = ThreadPoolExecutor(1, thread_name_prefix="maintenance")
+    family = request.cluster_id if request.ancestry is None else request.ancestry.family
     try:
-        ArchiveLoop(request, pipe, ArchiveHost(executor)).run()
+        with ClaimWatch(request.vault.access, family, lambda newest: pipe.send(ClaimChanged(newest))).polling():
+            ArchiveLoop(request, pipe, ArchiveHost(executor)).run()
     finally:
         executor.shutdown(wait=False, cancel_futures=True)
 
@@ -197,7 +201,9 @@ class ArchiveLoop:
                     "To use a copy as a separate vault, delete its vault.json before adding it.",
                 )
         data_dir = request.log_dir.parent
-        prepare_for_writing(ServerJob(data_dir).attach(vault), request.cluster_id, self._is_known, self._now_ms())
+        labelled = ServerJob(data_dir).attach(vault)
+        claim_if_new(labelled, request.cluster_id, self._is_known, self._now_ms(), request.ancestry)
+        check_keys(vault)
         if self._lease is None:
             self._has_lease = False
             self._lease = WriterLease(vault, data_dir, self._report_token, host.seconds, host.sleep)

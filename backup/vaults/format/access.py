@@ -23,6 +23,7 @@ from rewinddb.backup.vaults.format.vault import RETRY_DELAYS_S, Vault, VaultUnav
 from rewinddb.backup.vaults.format.vault_contents import check_keys
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.succession import Ancestry
 from rewinddb.model.text_files import read_text
 from rewinddb.model.user_paths import expand_home
 
@@ -211,7 +212,9 @@ class VaultRef:
         return vault
 
 
-def claim_if_new(vault: WritableVault, cluster_id: str, is_known: bool, time_ms: int) -> None:
+def claim_if_new(
+    vault: WritableVault, cluster_id: str, is_known: bool, time_ms: int, ancestry: Ancestry | None = None
+) -> None:
     """Claims a vault for this cluster if it is new.
 
     Raises:
@@ -221,7 +224,7 @@ def claim_if_new(vault: WritableVault, cluster_id: str, is_known: bool, time_ms:
     """
     if is_known and vault.label() is None:
         raise VaultMissing(vault)
-    vault.claim(cluster_id, time_ms)
+    vault.claim(cluster_id, time_ms, ancestry)
 
 
 def prepare_for_writing(

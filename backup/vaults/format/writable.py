@@ -17,7 +17,9 @@ from typing import Protocol
 from rewinddb.backup.stores.store import PARTIAL_MARKER, ObjectStore
 from rewinddb.backup.vaults.format.sealing import seal
 from rewinddb.backup.vaults.format.vault import FORMAT, LABEL, Label, Vault
+from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.succession import Ancestry
 from rewinddb.os_calls import locked_directory
 
 
@@ -37,16 +39,16 @@ class WritableVault(Vault):
         vars(self).update(vars(vault))
         self.permit = permit
 
-    def claim(self, cluster_id: str, time_ms: int) -> None:
+    def claim(self, cluster_id: str, time_ms: int, ancestry: Ancestry | None = None) -> None:
         """Claims a new vault for this cluster. Raises UnfitArchive if it belongs to another.
 
         The label gets a random ID, by which servers can check that they see the same vault. A server's archiver and
-        jobs may all find the vault new, and stores have no exclusive creation, so they lock their data directory.
+        jobs may all find the vault new, and not every store has exclusive creation, so they lock their data directory.
         """
         if (label := self.label()) is None:
             data_dir = self.permit.data_dir
             with nullcontext() if data_dir is None else locked_directory(data_dir):
-                label = self.label() or self._write_label(cluster_id, time_ms)
+                label = self.label() or self._write_label(cluster_id, time_ms, ancestry)
         if label["cluster_id"] != cluster_id:
             raise UnfitArchive(
                 f"The vault {self.url} belongs to the cluster {label['cluster_id']}, not to {cluster_id}.",
@@ -125,8 +127,9 @@ class WritableVault(Vault):
         """Recursively removes empty directories, including `directory` itself."""
         self._write(f"remove {directory}", lambda store: store.delete_empty(self._path(directory)))
 
-    def _write_label(self, cluster_id: str, time_ms: int) -> Label:
+    def _write_label(self, cluster_id: str, time_ms: int, ancestry: Ancestry | None) -> Label:
         label = {"format": FORMAT, "id": secrets.token_hex(8), "cluster_id": cluster_id, "created_ms": time_ms}
+        label |= {} if ancestry is None else to_datum(ancestry)
         text = json.dumps(label).encode()
         self._with_retries(f"write {LABEL}", lambda store: store.write(self._path(LABEL), text, True))
         return label

@@ -1,4 +1,4 @@
-"""Resolves a vault's URL that a user gave to the location of one of its clusters (see `lineage`).
+"""Resolves a vault's URL that a user gave to the location of one of its clusters (see `successors`).
 
     VAULT                the current cluster, or an earlier one if that has the recovery target
     VAULT/cluster=ID     the cluster whose ID begins with ID
@@ -10,26 +10,29 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
 from rewinddb.backup.vaults.format.access import VaultAccess, open_vault
+from rewinddb.backup.vaults.format.claims import list_claims
 from rewinddb.backup.vaults.format.vault import Vault
-from rewinddb.backup.vaults.planning.lineage import (
+from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget
+from rewinddb.backup.vaults.planning.successors import (
     CLOCK_SLACK_MS,
     ID_DIGITS,
-    AmbiguousLineage,
+    AmbiguousCluster,
     ClusterArchive,
     base_url,
     check_not_replaced,
+    discarded_ids,
     find_archive,
+    is_claimed,
     later_writers,
     list_cluster_archives,
     nested_locations,
     succession,
 )
-from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget
 from rewinddb.model.formatting import format_time
 
 RUNNING_MS: Final = 30_000  # a running cluster writes into its vault more often than this
@@ -50,13 +53,13 @@ class ResolvedUrl(NamedTuple):
 
 
 def resolve_url(access: VaultAccess, target: RecoveryTarget, image: str | None, now_ms: int) -> ResolvedUrl:
-    """Finds the cluster that has a target or the base backup `image`. Raises AmbiguousLineage or VaultUnavailable."""
+    """Finds the cluster that has a target or the base backup `image`. Raises AmbiguousCluster or VaultUnavailable."""
 
     def open_at(url: str) -> Vault:
         return open_vault(replace(access, url=url))
 
     choice, url = CLUSTER_CHOICE.search(access.url), CLUSTER_CHOICE.sub("", access.url).rstrip("/")
-    if choice is None and not nested_locations(url, open_at):
+    if choice is None and not nested_locations(url, open_at) and not list_claims(open_at(base_url(url))):
         return ResolvedUrl(access)
     archives = list_cluster_archives(url, open_at)
     if choice is None and url != base_url(url) and all(one.url != url for one in archives):
@@ -65,7 +68,7 @@ def resolve_url(access: VaultAccess, target: RecoveryTarget, image: str | None, 
         if choice is not None:
             return ResolvedUrl(replace(access, url=find_archive(archives, url, choice[1]).url))
         *passed, chosen = _path_to(archives, url, target, image, now_ms)
-    except AmbiguousLineage as error:
+    except AmbiguousCluster as error:
         error.hint = f"Choose one with {_as_options(archives)}." if archives else "Check the URL."
         raise
     notes = []
@@ -74,6 +77,7 @@ def resolve_url(access: VaultAccess, target: RecoveryTarget, image: str | None, 
             f"Using the cluster {chosen.cluster_id[:ID_DIGITS]} at {chosen.url}, which was recovered from this vault. "
             f"For the data before that, use {_as_options(passed)}."
         )
+    notes += _doubts(chosen, archives, target)
     for other in later_writers(chosen, archives):
         if _is_running(chosen, now_ms) and not other.predecessor and other.end_ms - chosen.end_ms <= CLOCK_SLACK_MS:
             continue  # a copy that runs beside it
@@ -93,23 +97,47 @@ def _path_to(
     archives: Sequence[ClusterArchive], url: str, target: RecoveryTarget, image: str | None, now_ms: int
 ) -> list[ClusterArchive]:
     """Returns the clusters from the one at `url` to the first that has the target, or else to the current one."""
-    path = []
+    path: list[ClusterArchive] = []
     for archive in succession(find_archive(archives, url), archives):
         path.append(archive)
-        if _has(archive, target, image):
+        if _has(archive, _claimed_successor(archive, archives), target, image):
             return path
     if url == base_url(url) and not _is_running(path[-1], now_ms):  # any other URL already says which copy is meant
         check_not_replaced(path[-1], archives)
     return path
 
 
-def _has(archive: ClusterArchive, target: RecoveryTarget, image: str | None) -> bool:
+def _claimed_successor(archive: ClusterArchive, archives: Sequence[ClusterArchive]) -> ClusterArchive | None:
+    return next((one for one in _direct_successors(archive, archives) if is_claimed(one, archives)), None)
+
+
+def _direct_successors(archive: ClusterArchive, archives: Sequence[ClusterArchive]) -> list[ClusterArchive]:
+    return [one for one in archives if one.predecessor == archive.cluster_id[:ID_DIGITS] != ""]
+
+
+def _has(archive: ClusterArchive, successor: ClusterArchive | None, target: RecoveryTarget, image: str | None) -> bool:
+    """What a cluster wrote after a claim by its `successor` does not count."""
     if name := image or target.image:
         return name in archive.images
+    fork_index = None if successor is None else successor.fork_index
     if (index := target.drop_index if target.index is None else target.index) is not None:
-        return archive.has_backup and index <= archive.last_index
-    is_absolute = target.time_ms is not None and not target.is_relative
-    return is_absolute and archive.has_backup and (target.time_ms or 0) <= archive.end_ms
+        return archive.is_restorable and index <= min(archive.last_index, fork_index or archive.last_index)
+    if target.time_ms is None or target.is_relative or not archive.is_restorable:
+        return False
+    if successor is not None and target.time_ms > successor.created_ms:
+        return False
+    return target.time_ms <= archive.end_ms or (fork_index is not None and archive.last_index > fork_index)
+
+
+def _doubts(chosen: ClusterArchive, archives: Sequence[ClusterArchive], target: RecoveryTarget) -> Iterator[str]:
+    """Yields a warning for an incomplete promotion, and for a successor without a claim that has the target too."""
+    if chosen.claim is not None and all(one.cluster_id != chosen.claim.cluster_id for one in archives):
+        yield f"The promotion of the cluster {chosen.claim.cluster_id} has left no data in this vault."
+    for one in _direct_successors(chosen, archives):
+        is_later = target.time_ms is not None and target.time_ms > one.created_ms
+        is_later |= target.index is not None and one.fork_index is not None and target.index > one.fork_index
+        if is_later and one.cluster_id not in discarded_ids(archives) and _has(one, None, target, None):
+            yield f"The cluster at {one.url} has that target too. For its data, use {_as_options([one])}."
 
 
 def _is_running(archive: ClusterArchive, now_ms: int) -> bool:

@@ -12,7 +12,7 @@ from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.vaults.format.access import access_for_url
 from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import VaultUnavailable
-from rewinddb.backup.vaults.planning.lineage import cluster_location
+from rewinddb.backup.vaults.planning.successors import cluster_location
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.effect import decode
 from rewinddb.model.errors import RewindError

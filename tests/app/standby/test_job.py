@@ -16,19 +16,28 @@ from rewinddb.backup.images import index_entries
 from rewinddb.backup.images.expire import expire
 from rewinddb.backup.images.purge import purge_before
 from rewinddb.backup.service.erasure.member import PURGE_KEY, PURGES
+from rewinddb.backup.vaults.format.claims import (
+    Claim,
+    ClaimName,
+    NewestClaim,
+    list_claims,
+    read_newest_claim,
+    write_claim,
+)
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment, merged_name
 from rewinddb.backup.vaults.format.plan import IdleMark
 from rewinddb.backup.vaults.format.vault import VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import list_segments, mark_name
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
-from rewinddb.backup.vaults.planning.lineage import cluster_location
+from rewinddb.backup.vaults.planning.successors import cluster_location
 from rewinddb.conf.settings import Bootstrap
 from rewinddb.model.documents import put_effect
 from rewinddb.model.effect import encode
 from rewinddb.model.errors import BadSetting, DiskFull
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.succession import KEY, SUCCESSION
 from rewinddb.os_calls import locked_directory
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -84,20 +93,20 @@ class Site:
         return sum("Restoring the base backup" in line for line in self.lines)
 
     @contextmanager
-    def requesting(self, to):
+    def requesting(self, to, without_vault=False):
         with self.files.request.open("wb", buffering=0) as file:
-            file.write(msgspec.json.encode(Request(secrets.token_hex(4), to)))
+            file.write(msgspec.json.encode(Request(secrets.token_hex(4), to, without_vault)))
             fcntl.flock(file, fcntl.LOCK_EX)
             yield file
 
-    def refusal(self, to=None):
-        with self.requesting(to):
+    def refusal(self, to=None, without_vault=False):
+        with self.requesting(to, without_vault):
             assert self.job.step() is not None and self.files.promotion.read() is None
         return self.files.refusal.read()
 
-    def promote(self, to=None, log_index=None):
+    def promote(self, to=None, log_index=None, without_vault=False):
         before = objects(self.vault)
-        with self.requesting(to):
+        with self.requesting(to, without_vault):
             assert self.job.step() is None, self.lines
         assert objects(self.vault) == before
         self.history.check_directory(self.folder / "data/staging/rows", log_index or self.history.last_index)
@@ -295,20 +304,22 @@ def test_promotion_needs_a_quiet_vault_and_counts_the_time_before_the_request(si
     assert site.slept_s == 25
 
 
-def test_promotion_is_refused_beside_another_promoted_standby(site):
+def test_promotion_is_refused_beside_a_successor_without_a_claim(site, monkeypatch):
     (site.folder / "vault/vault.json").unlink()
-    site.vault.claim("a" * 8, 1)
+    site.vault.claim("a" * 8, 1)  # a location needs an ID of eight digits, which the segments do not have
+    monkeypatch.setattr("rewinddb.app.standby.promotion.ends_with_demotion", lambda watch: False)
     OfflineVault(cluster_location(site.vault.url, "b" * 8, "a" * 8)).claim("b" * 8, 1000 * site.seconds())
     assert "bbbbbbbb is still writing" in site.refusal().message
 
 
 def test_promotion_is_in_the_vault_before_the_server_starts(site):
-    site.start()
-    site.follow()
+    fork_index = site.follow().log_index
     site.promote()
     with closing(DataDirectory(site.folder / "data/staging")) as staged:
         successor = staged.identity.cluster_id
-    assert OfflineVault(cluster_location(site.vault.url, successor, CLUSTER)).label()["cluster_id"] == successor
+    label = OfflineVault(cluster_location(site.vault.url, successor, CLUSTER)).label()
+    assert label.items() >= {"cluster_id": successor, "family": CLUSTER, "fork_index": fork_index}.items()
+    assert read_newest_claim(site.vault, CLUSTER) == NewestClaim(1, successor, Claim(CLUSTER))
     assert "the next start completes it" in control.read_status(site.files).detail
 
 
@@ -316,11 +327,74 @@ def test_promotion_needs_no_write_access(site, monkeypatch):
     def deny(*_):
         raise VaultUnavailable("Access denied.")
 
-    site.start()
     site.follow()
-    monkeypatch.setattr(WritableVault, "claim", deny)
+    monkeypatch.setattr(WritableVault, "put_stored", deny)
     site.promote()
-    assert any("Access denied" in line for line in site.lines)
+    assert any("Access denied" in line for line in site.lines) and list_claims(site.vault) == []
+    assert "no claim" in site.files.promotion.read().warnings[0]
+
+
+@pytest.mark.parametrize("delay_s", [0, 1000])
+@pytest.mark.parametrize("later", ["nothing", "a job", "a row", "a claim"])
+def test_promotion_is_lossless_and_does_not_wait_only_after_a_demotion(site, later, delay_s):
+    site.start(delay_s)
+    site.follow()
+    site.history.put([1])
+    site.history.write(put_effect(SUCCESSION.name, KEY, {"cluster_id": CLUSTER, "is_demoted": True}))
+    if later == "a job":
+        site.history.write(put_effect("backup_log", "1", {}))
+    elif later == "a row":
+        site.history.put([2])
+    elif later == "a claim":  # it was promoted again, and has not archived that yet
+        write_claim(site.vault, ClaimName(CLUSTER, 1, CLUSTER), Claim())
+    site.history.ship(site.vault)
+    site.promote("latest")
+    is_lossless = later in ("nothing", "a job")
+    assert (site.files.promotion.read().is_lossless, site.slept_s == 0) == (is_lossless, is_lossless)
+
+
+@pytest.mark.parametrize("event", ["write", "claim"])
+def test_interrupted_promotion_is_given_up_if_the_family_has_changed(site, monkeypatch, event):
+    def crash(*_):
+        raise Crash
+
+    site.follow()
+    with monkeypatch.context() as patch, site.requesting(None), pytest.raises(Crash):
+        patch.setattr("rewinddb.app.standby.successor_claim.win_claim", crash)
+        site.job.step()
+    if event == "write":
+        site.history.put([1])
+        site.history.ship(site.vault)
+    else:
+        write_claim(site.vault, ClaimName(CLUSTER, 1, "other"), Claim(CLUSTER))
+    site.start()
+    assert site.follow().state == "failing" and site.files.promotion.read() is None
+    assert site.follow().healthy and all(name.cluster_id == "other" for name in list_claims(site.vault))
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_promotion_without_the_vault_serves_what_the_standby_has(site, is_restarted):
+    reached = site.follow().log_index
+    site.history.put([1])
+    (site.folder / "vault").rename(site.folder / "away")
+    if is_restarted:
+        site.start()
+    assert "--without-vault" in site.refusal().hint
+    assert "has passed" in site.refusal(f"index:{reached - 1}", without_vault=True).message
+    site.promote(log_index=reached, without_vault=True)
+    assert site.slept_s == 0 and not (site.folder / "vault").exists()
+
+
+def test_delayed_standby_keeps_its_rows_until_the_next_backup_is_due(site):
+    site.start(delay_s=100)
+    reached = site.follow().log_index
+    site.history.churn()
+    site.history.back_up(site.vault, limit=0)
+    expire(site.vault, RetentionPolicy(keep_images=1), 1 << 40)
+    status = site.follow()
+    assert (status.state, status.log_index, site.restores) == ("failing", reached, 1)
+    site.sleep(100)
+    assert site.follow().log_index == site.history.last_index
 
 
 def test_cluster_in_the_url_is_refused(site):
@@ -337,7 +411,7 @@ def test_request_ends_with_its_sender(site):
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("step", ["replayed_rows.LogReplay", "job.create_log", "job.paused_notices"])
+@pytest.mark.parametrize("step", ["replayed_rows.LogReplay", "promotion.create_log", "promotion.paused_notices"])
 def test_promotion_is_completed_after_a_crash(site, monkeypatch, step):
     def crash(*_):
         raise Crash

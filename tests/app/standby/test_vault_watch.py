@@ -8,13 +8,13 @@ from benchmarks.archiving.simulated_s3 import BUCKET, SimulatedS3
 from rewinddb.app.standby import control
 from rewinddb.backup.vaults.format.manifest import SliceName
 from rewinddb.backup.vaults.format.vault_contents import MARKS
-from rewinddb.backup.vaults.planning.lineage import cluster_location
+from rewinddb.backup.vaults.planning.successors import cluster_location
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.app.standby.test_job import Site
 from tests.backup.chain_history import BASE
 
-MAX_IDLE_REQUESTS = 36  # a minute
+MAX_IDLE_REQUESTS = 45  # a minute
 
 
 @pytest.fixture

@@ -28,7 +28,11 @@ class Server(ScriptedServer):
         status = ArchiveStatus(self.vault(), 0.0)
         status.shipped_index = shipped_index
         archiver = SimpleNamespace(
-            statuses={"main": status}, gap_s=lambda _: gap_s, retained_bytes=lambda _: retained, log_limit=lambda: 20
+            cluster_id="c1",
+            statuses={"main": status},
+            gap_s=lambda _: gap_s,
+            retained_bytes=lambda _: retained,
+            log_limit=lambda: 20,
         )
         return BackupIssues(
             self.documents, archiver, self.inventory, max_gap_s=60, max_age_s=max_age_s, access_errors=lambda _: {}

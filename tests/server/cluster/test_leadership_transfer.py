@@ -11,12 +11,12 @@ class Leader:
 
     def __init__(self):
         self.is_leader = True
-        self.is_leaving = False
+        self.is_holding = False
         self.has_active_writers = True
         self.transfers = []
 
     def transfer_leadership(self, member):
-        self.transfers.append((member, self.is_leaving))
+        self.transfers.append((member, self.is_holding))
 
 
 @pytest.fixture
@@ -37,11 +37,11 @@ def leadership_transfer(leader, clock):
 def test_transfer_waits_for_active_writers(leader, clock, leadership_transfer):
     leadership_transfer.transfer_to(2)
     clock.advance(WRITE_DRAIN_POLL_S)
-    assert (leader.transfers, leader.is_leaving) == ([], True)
+    assert (leader.transfers, leader.is_holding) == ([], True)
     leadership_transfer.transfer_to(3)
     leader.has_active_writers = False
     clock.advance(WRITE_DRAIN_POLL_S)
-    assert (leader.transfers, leader.is_leaving) == ([(3, True)], False)
+    assert (leader.transfers, leader.is_holding) == ([(3, True)], False)
     assert not clock.getDelayedCalls()
 
 
@@ -54,4 +54,4 @@ def test_wait_for_writers_times_out(leader, clock, leadership_transfer):
 def test_follower_forwards_the_transfer_at_once(leader, clock, leadership_transfer):
     leader.is_leader = False
     leadership_transfer.transfer_to(2)
-    assert (leader.transfers, leader.is_leaving) == ([(2, True)], False)
+    assert (leader.transfers, leader.is_holding) == ([(2, True)], False)

@@ -280,7 +280,7 @@ def test_leaving_leader_accepts_only_active_writers(world, durability):
     amid, new = Fiber(), Fiber()
     log.fibers.current = amid
     commit(replica, ROW, "soft")
-    replica.is_leaving = True
+    replica.is_holding = True
     assert not isinstance(Run(promise, replica, ROW, durability).result, NotLeader)
     assert len(log.entries) == 2
     log.fibers.current = new
@@ -290,7 +290,7 @@ def test_leaving_leader_accepts_only_active_writers(world, durability):
     assert replica.has_active_writers
     amid.item = None  # its query has ended
     assert not replica.has_active_writers
-    replica.is_leaving = False
+    replica.is_holding = False
     assert not isinstance(Run(promise, replica, ROW, durability).result, NotLeader)
 
 

@@ -5,8 +5,8 @@ import re
 import pytest
 
 from rewinddb.backup.vaults.format.access import access_for_url
-from rewinddb.backup.vaults.planning.lineage import AmbiguousLineage, cluster_location
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.planning.successors import AmbiguousCluster, cluster_location
 from rewinddb.backup.vaults.planning.url_resolution import resolve_url
 from tests.backup.vault_kit import OfflineVault, put_image, put_segment
 
@@ -73,7 +73,7 @@ def test_successor_is_found_without_a_label(url, lost):
 
 def test_copy_that_may_have_replaced_the_cluster_is_a_candidate(url):
     copy = add_cluster(cluster_location(url, B), B, 95, 300)
-    with pytest.raises(AmbiguousLineage) as raised:
+    with pytest.raises(AmbiguousCluster) as raised:
         resolve(url)
     assert suggested(raised.value.hint) == [url, copy]
     assert (resolve(copy).access.url, resolve(url, "index:50").access.url) == (copy, url)
@@ -86,5 +86,5 @@ def test_copy_beside_a_running_cluster_is_ignored_until_it_outlives_it(url):
 
 
 def test_unknown_cluster_is_an_error(url):
-    with pytest.raises(AmbiguousLineage, match="no single cluster dddd"):
+    with pytest.raises(AmbiguousCluster, match="no single cluster dddd"):
         resolve(f"{url}/cluster=dddd")

@@ -2,7 +2,12 @@
 
 import pytest
 
-from rewinddb.backup.vaults.planning.lineage import AmbiguousLineage, ClusterArchive, cluster_location, current_archive
+from rewinddb.backup.vaults.planning.successors import (
+    AmbiguousCluster,
+    ClusterArchive,
+    cluster_location,
+    current_archive,
+)
 
 URL = "s3://b/prod"
 A, B, C = "aaaaaaaa-1", "bbbbbbbb-2", "cccccccc-3"
@@ -47,7 +52,7 @@ def test_the_chain_of_successors_is_followed(others, expected):
     ],
 )
 def test_ambiguous_lineage_is_refused(others):
-    with pytest.raises(AmbiguousLineage):
+    with pytest.raises(AmbiguousCluster):
         current_archive([FIRST, *others], URL)
     assert current_archive([FIRST, *others], URL, "aaaa") == FIRST
     assert current_archive([FIRST, *others], URL, B) == others[0]
@@ -57,5 +62,5 @@ def test_ambiguous_lineage_is_refused(others):
 def test_only_a_vault_without_any_cluster_is_empty():
     assert current_archive([], URL) is None
     for archives, cluster in (([], "aaaa"), ([archive(B, A, 200, 300)], "")):
-        with pytest.raises(AmbiguousLineage):
+        with pytest.raises(AmbiguousCluster):
             current_archive(archives, URL, cluster)

@@ -1,0 +1,256 @@
+"""Carries out `rewinddb standby promote` in the standby's job.
+
+    request ──► target resolved ──► family quiet ──► promotion.json ──► replay ──► claim ──► staging/ ──► label
+
+Invariant: a promotion that is recorded is completed after a crash, unless its sender was told that it failed, or
+another cluster of the family has written or claimed meanwhile.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import shlex
+import shutil
+from collections.abc import Callable
+from contextlib import closing
+from typing import Final
+from uuid import uuid4
+
+from msgspec.structs import replace
+
+from rewinddb.app.new_cluster.bootstrap_job import QUIET_S
+from rewinddb.app.new_cluster.separation import successor_effects
+from rewinddb.app.new_cluster.successor_vault import adopt_vault
+from rewinddb.app.standby.files import Position, Promotion, Request, StandbyFiles
+from rewinddb.app.standby.follower import Follower
+from rewinddb.app.standby.replayed_rows import ReplayedRows
+from rewinddb.app.standby.successor_claim import SuccessorClaim, ends_with_demotion
+from rewinddb.app.standby.vault_watch import VaultWatch
+from rewinddb.backup.vaults.archiving.claiming import Overtaken
+from rewinddb.backup.vaults.format.plan import LATEST
+from rewinddb.backup.vaults.format.vault import VaultUnavailable
+from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, parse_recovery_target
+from rewinddb.backup.vaults.planning.successors import ID_DIGITS
+from rewinddb.model.clocks import MonotonicClock, WallClock
+from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.formatting import format_time
+from rewinddb.model.succession import succession_of
+from rewinddb.model.table_definition import paused_notices
+from rewinddb.os_calls import sync_path
+from rewinddb.server.cluster.new_log import create_log
+from rewinddb.server.host.data_directory import STAGING, DataDirectory
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+
+WITHOUT_VAULT_HINT: Final = "To serve the rows that the standby has, without a claim, add --without-vault."
+UNCLAIMED: Final = (
+    "The promotion has written no claim, so nothing stops the old cluster or another standby. Once the vault is "
+    "writable, run `rewinddb promote` on this server."
+)
+UNREAD: Final = "The vault may have later writes and erasures, which the standby could not read."
+FILE_FLAGS: Final = {
+    "key_file": "--vault-key",
+    "passphrase_file": "--vault-passphrase-file",
+    "options_file": "--vault-options",
+}
+
+
+@dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
+class Promoter:
+    """The methods raise RewindError or OSError. `report` publishes what the promotion is doing."""
+
+    files: StandbyFiles
+    watch: VaultWatch
+    rows: ReplayedRows
+    follower: Follower
+    is_delayed: bool
+    say: Callable[[str], None]
+    report: Callable[[str], None]
+    seconds: MonotonicClock
+    now_s: WallClock
+    sleep: Callable[[float], object]
+
+    def accept(self, request: Request) -> Promotion:
+        """Nothing is replayed meanwhile, so the standby cannot pass the target."""
+        if request.to is None and self.is_delayed:
+            raise BadSetting(
+                "A delayed standby needs a recovery target.",
+                "Give --to with a target before the mistake, or `--to latest` to replay everything.",
+            )
+        watch, target = self.watch, parse_recovery_target(request.to or LATEST, self._now_ms())
+        try:
+            self._survey()
+            log_index = self.follower.resolve(target)
+        except RewindError as error:
+            if request.without_vault and self.rows.position is not None:
+                return self._accept_in_place(request, target, error)
+            if isinstance(error, VaultUnavailable) and self.rows.position is not None:
+                error.hint = f"{error.hint} {WITHOUT_VAULT_HINT}".lstrip()
+            raise
+        if log_index is None:
+            raise self._passed(target)
+        is_lossless = not request.without_vault and log_index == watch.last_index and ends_with_demotion(watch)
+        if not request.without_vault and not is_lossless:
+            self._wait_until_quiet(request)
+        if self.files.pending_request() != request:
+            raise RewindError("The command was interrupted.")
+        return Promotion(
+            request.id,
+            watch.current.cluster_id,
+            log_index,
+            successor=str(uuid4()),
+            noted=None if (claim := watch.newest_claim) is None else (claim.number, claim.cluster_id),
+            signs=watch.family_signs(),
+            is_lossless=is_lossless,
+            without_vault=request.without_vault,
+        )
+
+    def _accept_in_place(self, request: Request, target: RecoveryTarget, error: RewindError) -> Promotion:
+        position = self._position
+        if target.index is None and target.time_ms is None and not target.newest:  # only the log can resolve it
+            raise error
+        if (target.index or position.log_index) < position.log_index or (
+            target.time_ms or position.time_ms
+        ) < position.time_ms:
+            raise self._passed(target)
+        return Promotion(
+            request.id,
+            position.cluster_id,
+            position.log_index,
+            obstacle=error.message,
+            successor=str(uuid4()),
+            without_vault=True,
+        )
+
+    def _wait_until_quiet(self, request: Request) -> None:
+        """The standby has been watching the current cluster. Others are watched now, if they have written lately."""
+        watch, began_s = self.watch, self.seconds()
+        changes, signs, since_ms = watch.changes, watch.family_signs(), self._now_ms() - 2000 * QUIET_S
+        recent = [one for one in watch.relatives if one.end_ms > since_ms]
+        for one in watch.archives:  # a promotion or bootstrap without a claim, which is not followed yet
+            if one.predecessor == watch.current.cluster_id[:ID_DIGITS] and any(
+                other.url == one.url and other.is_rival for other in recent
+            ):
+                raise _still_writing(one.cluster_id, one.url)
+        has_waited = watch.quiet_s < QUIET_S or bool(recent)
+        while watch.quiet_s < QUIET_S or (recent and self.seconds() - began_s < QUIET_S):
+            if watch.changes != changes or self.files.pending_request() != request:
+                break
+            self.report(f"Checking that the vault stays unchanged for {QUIET_S:.0f} seconds.")
+            self.sleep(watch.pause_s)
+            watch.poll(self.rows.position)
+        if has_waited:
+            self._survey()
+        if watch.changes != changes:
+            raise _still_writing(watch.current.cluster_id, watch.current.url)
+        for relative in watch.relatives:
+            if watch.family_signs().get(relative.cluster_id) != signs.get(relative.cluster_id):
+                raise _still_writing(relative.cluster_id, relative.url)
+
+    def _passed(self, target: RecoveryTarget) -> RewindError:
+        access, position = self.watch.access, self._position
+        url = access.url if len(self.watch.archives) <= 1 else f"{access.url}/cluster={position.cluster_id}"
+        words = ["rewinddb", "restore", "--to", target.absolute_text, "--vault", url]
+        for name, flag in FILE_FLAGS.items():
+            words += [flag, file] if (file := getattr(access, name)) else []
+        return RewindError(
+            f"The standby has passed {target.text}: it is at log index {position.log_index} "
+            f"({format_time(position.time_ms)}).",
+            f"Restore that state instead: {shlex.join(words)} --data-dir NEW_DIRECTORY",
+        )
+
+    def complete(self, promotion: Promotion, is_resumed: bool = False) -> None:
+        """Stages the data directory. If the promotion is overtaken, its record is deleted."""
+        if not promotion.successor:  # an earlier version accepted it, and so it claims nothing
+            self.files.promotion.write(promotion := replace(promotion, successor=str(uuid4()), without_vault=True))
+        self.report(f"Replaying the log up to entry {promotion.log_index}.")
+        try:
+            with self.watch.pinned(promotion.cluster_id):
+                if is_resumed:
+                    self._check_not_overtaken(promotion)
+                if not promotion.obstacle:
+                    promotion = self._replay(promotion)
+                self._check_not_overtaken(promotion)
+                self._stage(promotion)
+        except Overtaken as error:
+            self.files.promotion.write(None)
+            error.hint = "This standby has given up its promotion, and follows the current cluster."
+            raise
+        self.report("The server is starting.")
+
+    def _replay(self, promotion: Promotion) -> Promotion:
+        """The last round replays nothing, so it applies the erasure list as it is after the replay."""
+        try:
+            while True:
+                before = self.rows.position
+                if not self.follower.advance(promotion.log_index) and self.rows.position == before:
+                    return promotion
+        except RewindError as error:
+            if not promotion.without_vault or self.rows.position is None:
+                raise
+            return replace(promotion, log_index=self._position.log_index, obstacle=error.message)
+
+    def _check_not_overtaken(self, promotion: Promotion) -> None:
+        if promotion.without_vault or promotion.is_lossless:
+            return
+        self._survey()
+        signs = self.watch.family_signs()
+        signs.pop(promotion.successor, None)
+        if signs != promotion.signs and not self.watch.has_claimed(promotion.successor):
+            writer = next((key for key in signs if signs[key] != promotion.signs.get(key)), promotion.cluster_id)
+            raise Overtaken(f"The cluster {writer} has written into the vault since the promotion began.")
+
+    def _stage(self, promotion: Promotion) -> None:
+        position, watch, staging = self._position, self.watch, self.files.data_dir / STAGING
+        assert promotion.without_vault or position.log_index == promotion.log_index
+        shutil.rmtree(staging, ignore_errors=True)
+        warnings = [f"{UNREAD} {promotion.obstacle}"] if promotion.obstacle else []
+        with closing(DataDirectory(staging)) as directory:
+            directory.use_cluster_id(promotion.successor)
+            directory.rows.rmdir()
+            self.rows.copy_to(directory.rows)
+            with CheckpointReader(directory.rows) as reader:
+                catalog = reader.catalog
+            newest = watch.newest_claim.number if watch.newest_claim else 0
+            successor = succession_of(catalog, position.cluster_id).successor(promotion.successor, position.log_index)
+            claim = SuccessorClaim(watch, catalog, successor, self.sleep)
+            number = None if promotion.without_vault else claim.win(promotion.noted, self.say)
+            warnings += [UNCLAIMED] if number is None else []
+            successor = replace(successor, number=number or max(successor.number, newest))
+            adopt_vault(catalog, watch.access, watch.label, warnings.append)
+            effects = successor_effects(catalog, successor, position.log_index, self._now_ms(), promotion.is_lossless)
+            create_log(directory.log, position.log_index, position.raft_term, effects, self._now_ms())
+            sync_path(staging)
+        if not promotion.obstacle:
+            claim.write_label(self._now_ms(), self.say)
+        warnings = [one.removeprefix("Warning: ") for one in warnings]
+        warnings += [] if promotion.is_lossless else paused_notices(catalog)
+        done = replace(promotion, log_index=position.log_index, time_ms=position.time_ms, warnings=warnings)
+        self.files.promotion.write(replace(done, predecessor=position.cluster_id))
+        for warning in warnings:
+            self.say(f"Warning: {warning}")
+        lost = (
+            "No write is lost"
+            if promotion.is_lossless
+            else f"Later writes of the cluster {position.cluster_id}, if any, are lost"
+        )
+        self.say(f"Promoted at log index {position.log_index} ({format_time(position.time_ms)}). {lost}")
+
+    def _survey(self) -> None:
+        self.watch.invalidate()
+        self.watch.poll(self.rows.position)
+
+    @property
+    def _position(self) -> Position:
+        assert self.rows.position is not None
+        return self.rows.position
+
+    def _now_ms(self) -> int:
+        return int(1000 * self.now_s())
+
+
+def _still_writing(cluster_id: str, url: str) -> RewindError:
+    return RewindError(
+        f"The cluster {cluster_id} is still writing into {url}.",
+        "Run `rewinddb demote` on it, or stop all its servers. To copy a running cluster, use `rewinddb restore "
+        "--data-dir`.",
+    )

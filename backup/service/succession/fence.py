@@ -1,0 +1,164 @@
+"""Makes a demoted or replaced cluster read-only.
+
+Invariant: once this server has read a claim that fences its cluster, it accepts no further write. It closes the commit
+gate first, and then commits the document that closes it on all members.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, Final
+
+from twisted.internet.defer import Deferred, DeferredList, ensureDeferred
+
+from rewinddb.backup.service.documents import VAULTS, VaultDocument
+from rewinddb.backup.service.succession.request import ROLE_CHANGES
+from rewinddb.backup.service.succession.vault_jobs import ReadClaim, fencing_claim
+from rewinddb.backup.vaults.format.claims import NewestClaim
+from rewinddb.backup.vaults.format.locations import local_directory
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace
+from rewinddb.model.effect import Effect
+from rewinddb.model.errors import RewindError
+from rewinddb.model.origin import ORIGINS
+from rewinddb.model.succession import Replacement, Succession, succession_of
+from rewinddb.server.cluster.members import INVITATIONS, MEMBERS
+from rewinddb.server.context import ServerContext
+from rewinddb.server.host.work_threads import in_daemon_thread
+from rewinddb.server.jobs.documents import EVENT_LOG
+from rewinddb.server.jobs.sleeper import Sleeper
+from rewinddb.server.system_tables.server_info import SERVERS
+
+log = logging.getLogger("rewinddb.backup")
+
+LISTING_TIMEOUT_S: Final = 5.0  # at startup, and when a vault is resumed
+WRITABLE_COLLECTIONS: Final = frozenset(
+    {VAULTS.name, MEMBERS, INVITATIONS, SERVERS.name, ROLE_CHANGES.name, EVENT_LOG, ORIGINS}
+)
+"""What queries may still change. None of it passes to a successor in a way that loses an application's write."""
+
+
+class Fence:
+    """Keeps the commit gate in step with the cluster's role. Call `sync` whenever the document may have changed.
+
+    Args:
+        on_change: called with the new state whenever the server stops or resumes accepting writes.
+
+    Attributes:
+        problems: by vault ID, the newest claim there if it is invalid.
+    """
+
+    def __init__(self, server: ServerContext, on_change: Callable[[Succession], None]) -> None:
+        self._server = server
+        self._on_change = on_change
+        self._seen: Replacement | None = None  # the newest claim of another cluster that this server has read
+        self._is_demoting = self._is_recording = False
+        self._refusal = ""
+        self.problems: dict[str, NewestClaim] = {}
+
+    @property
+    def stored(self) -> Succession:
+        """The state in the applied catalog."""
+        return succession_of(self._server.machine.catalog, self._server.directory.identity.cluster_id)
+
+    @property
+    def state(self) -> Succession:
+        """The state that this server obeys, which includes what it has not committed yet."""
+        state, seen = self.stored, self._seen
+        if seen is not None and state.is_fenced_by(seen.number, seen.cluster_id):
+            newest = max(filter(None, (state.replaced_by, seen)), key=lambda claim: claim.number)
+            state = replace(state, replaced_by=newest)
+        return replace(state, is_demoted=True) if self._is_demoting else state
+
+    def sync(self) -> None:
+        state = self.state
+        if (refusal := state.refusal()) != self._refusal:
+            was_current, self._refusal = not self._refusal, refusal
+            self._server.replica.refuse_writes(refusal, WRITABLE_COLLECTIONS)
+            log.warning("%s", " ".join(refusal.split()) or "This cluster is current, and accepts writes again.")
+            if was_current != state.is_current:
+                self._on_change(state)
+
+    def tick(self) -> None:
+        """Commits a claim that this server has read, if it leads. A failure is logged, and the next tick repeats it."""
+
+        def on_done(outcome: object) -> None:
+            self._is_recording = False
+
+        if not self._is_recording and self._server.documents.is_leader() and self.state != self.stored:
+            self._is_recording = True
+            self._server.documents.change(self._record).addBoth(on_done)
+
+    # -- claims
+
+    def on_claim(self, vault_id: str, claim: NewestClaim | None) -> None:
+        """Takes note of the newest claim in a vault."""
+        self.problems.pop(vault_id, None)
+        if claim is None:
+            return
+        if claim.problem:
+            self.problems[vault_id] = claim
+        elif self.stored.is_fenced_by(claim.number, claim.cluster_id):
+            if self._seen is None or claim.number > self._seen.number:
+                self._seen = Replacement(number=claim.number, cluster_id=claim.cluster_id, vault_id=vault_id)
+            self.sync()
+            self.tick()
+
+    def read_fencing_claim(self, vault: VaultDocument) -> Deferred[NewestClaim | None]:
+        """A directory is read in a thread, because a worker would delay every start by half a second."""
+        server = self._server
+        if local_directory(vault.access.url) is None:
+            return server.launcher.start(ReadClaim(vault=vault.ref, succession=self.stored)).done
+        return in_daemon_thread(
+            server.reactor.callFromThread, "claims", partial(fencing_claim, vault.access, self.stored)
+        )
+
+    async def check_at_startup(self) -> None:
+        """Reads the claims before the first write. A vault that fails or is slow does not prevent the start."""
+        server = self._server
+        vaults = [vault for vault in server.documents.all(VAULTS).values() if not vault.pause]
+        if not vaults:
+            return
+        reads = [ensureDeferred(self._check(vault)) for vault in vaults]
+        for read in reads:
+            read.addErrback(lambda failure: log.error("could not read the claims: %s", failure.getTraceback()))
+        timeout = Sleeper(server.timers).sleep(LISTING_TIMEOUT_S)
+        server.replica.is_holding = True  # other members may already forward writes
+        first: list[Deferred[Any]] = [DeferredList(reads), timeout]
+        await DeferredList(first, fireOnOneCallback=True)
+        server.replica.is_holding = False
+
+    async def _check(self, vault: VaultDocument) -> None:
+        try:
+            self.on_claim(vault.id, await self.read_fencing_claim(vault))
+        except RewindError as error:
+            log.warning("vault %s cannot show yet whether this cluster was replaced: %s", vault.name, error)
+
+    # -- changes of role
+
+    async def demote(self) -> None:
+        """Closes the gate as it proposes the document, so that no write follows that entry. Raises RewindError."""
+
+        def effects(catalog: Catalog) -> Iterator[Effect]:
+            self._is_demoting = True
+            self.sync()
+            return self._record(catalog)
+
+        try:
+            await self._server.documents.change(effects)
+        finally:
+            self._is_demoting = False
+            self.sync()
+
+    def promotion_effects(self, number: int, catalog: Catalog) -> list[Effect]:
+        """Returns the effects that make the cluster current. Raises RewindError if a newer claim has replaced it."""
+        state = self.state
+        if state.replaced_by is not None and state.replaced_by.number > number:
+            raise RewindError(f"The cluster {state.replaced_by.cluster_id} was promoted meanwhile.")
+        return [Succession(cluster_id=state.cluster_id, ancestry=state.ancestry, number=number).put(catalog)]
+
+    def _record(self, catalog: Catalog) -> Iterator[Effect]:
+        if (state := self.state) != self.stored:
+            yield replace(state, stop_index=state.stop_index or self._server.node.last_index + 1).put(catalog)

@@ -1,0 +1,168 @@
+"""Carries out `rewinddb demote` and `rewinddb promote`. Both can be repeated.
+
+    demote     check the vaults ──► close the gate, commit ──► wait until the vaults have that entry
+    promote    check the vaults and --discard ──► claim in all vaults ──► commit, open the gate
+
+Invariant: a new leader continues a demotion, but never a promotion, which may fence another cluster and so must not
+happen when its operator has left.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from rewinddb.backup.service.documents import VAULTS, VaultDocument
+from rewinddb.backup.service.service import BackupService
+from rewinddb.backup.service.succession.fence import Fence
+from rewinddb.backup.service.succession.request import DEMOTE, RoleChange
+from rewinddb.backup.service.succession.rivals import Rivals, promote_command
+from rewinddb.backup.service.succession.vault_jobs import FamilyView, InspectFamily, VaultClaim, WriteClaims
+from rewinddb.backup.service.vault_progress import VaultBehind
+from rewinddb.backup.vaults.archiving.writers import ServerJob
+from rewinddb.backup.vaults.format.claims import Claim, ClaimName
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace
+from rewinddb.model.effect import Effect
+from rewinddb.model.errors import RewindError
+from rewinddb.server.jobs.queue import STEPPED_DOWN, Job
+
+CATCH_UP_TIMEOUT_S: Final = 10.0  # before a demotion stops writes
+ARCHIVE_TIMEOUT_S: Final = 60.0
+MAX_PROMOTION_WAIT_MS: Final = 120_000  # in the queue, behind a demotion
+
+
+class RoleChanger:
+    def __init__(self, backups: BackupService, fence: Fence, rivals: Rivals) -> None:
+        self._backups = backups
+        self._documents = backups.documents
+        self._fence = fence
+        self._rivals = rivals
+        self._writer = ServerJob(backups.context.data_dir)
+
+    async def run(self, job: Job[RoleChange]) -> RoleChange:
+        return await (self._demote if job.row.action == DEMOTE else self._promote)(job)
+
+    # -- demotion
+
+    async def _demote(self, job: Job[RoleChange]) -> RoleChange:
+        if not self._fence.stored.is_demoted:
+            await job.wait_for(self._check_demotion())
+            job.disable_cancel()
+            await self._fence.demote()
+        stop_index = self._fence.stored.stop_index
+        if all(vault.pause for vault in self._vaults()):
+            raise RewindError("The cluster is demoted, but no vault is archiving.", "Resume one, and repeat this.")
+        if behind := await self._archive(stop_index, ARCHIVE_TIMEOUT_S):
+            raise RewindError(
+                f"The cluster is demoted, but {_describe(behind)}",
+                "Repeat `rewinddb demote` once that is repaired, or reverse it with `rewinddb promote`.",
+            )
+        return replace(job.row, log_index=stop_index)
+
+    async def _check_demotion(self) -> None:
+        """A demotion must be able to finish, and `promote` to reverse it."""
+        if all(vault.pause for vault in self._vaults()):
+            raise RewindError(
+                "No vault is archiving, so no standby could take over.",
+                "Add one with `rewinddb vault add`, or resume it.",
+            )
+        views = await self._inspect()
+        if (replacement := self._fence.state.replaced_by) is not None:
+            raise RewindError(f"The cluster {replacement.cluster_id} has already replaced this one.")
+        self._require_lease(views)
+        if behind := await self._archive(self._backups.state.archivable_index, CATCH_UP_TIMEOUT_S):
+            raise RewindError(f"The cluster is not demoted, because {_describe(behind)}")
+
+    # -- promotion
+
+    async def _promote(self, job: Job[RoleChange]) -> RoleChange:
+        waited_ms = self._documents.now_ms() - 1000 * job.row.requested.epoch_time
+        if job.row.attempt or waited_ms > MAX_PROMOTION_WAIT_MS:
+            raise RewindError("The promotion was interrupted.", "Run `rewinddb promote` again.")
+        views = await job.wait_for(self._inspect())
+        self._check_discarded(job.row.discard, views.values())
+        if any(view.lease_error for view in views.values()) and not self._fence.state.is_current:
+            with self._backups.archiver.resumed():  # it takes the lease over, as after a move of the data directory
+                await job.wait_for(self._archive(self._backups.state.archivable_index, ARCHIVE_TIMEOUT_S))
+        state = self._fence.state
+        request = WriteClaims(
+            claims=[self._claim_in(vault, views[vault.id]) for vault in self._vaults() if vault.id in views],
+            succession=state,
+            above=max(state.number, state.replaced_by.number if state.replaced_by else 0),
+            writer=self._writer,
+        )
+        job.disable_cancel()
+        number = await self._backups.tasks.wait_for(self._backups.launcher.start(request))
+        row = replace(job.row, claim=number)
+
+        def effects(catalog: Catalog) -> list[Effect]:
+            return [*self._fence.promotion_effects(number, catalog), *job.finish(row, catalog)]
+
+        await self._documents.change(effects)
+        self._rivals.invalidate()
+        return row
+
+    def _check_discarded(self, prefixes: Sequence[str], views: Iterable[FamilyView]) -> None:
+        state = self._fence.state
+        required = {
+            *self._rivals.writing_predecessors(),
+            *([state.replaced_by.cluster_id] if state.replaced_by else ()),
+        }
+        known = set(required)
+        for view in views:
+            required |= {one.cluster_id for one in view.relatives if one.is_rival}
+            required |= {view.newest.cluster_id} if view.newest else set()
+            known |= {*view.holders, *(one.cluster_id for one in view.relatives)}
+        required.discard(state.cluster_id)
+        if missing := sorted(one for one in required if not one.startswith(tuple(prefixes))):
+            raise RewindError(
+                f"This would replace the cluster {' and '.join(missing)}, whose writes are not in this one.",
+                f"To make it read-only and discard those writes, run `{promote_command(required)}`.",
+            )
+        for prefix in prefixes:
+            if not any(one.startswith(prefix) for one in known - {state.cluster_id}):
+                raise RewindError(f"No vault shows another cluster {prefix}.", "`rewinddb status` names the rivals.")
+
+    def _claim_in(self, vault: VaultDocument, view: FamilyView) -> VaultClaim:
+        state, newest = self._fence.state, view.newest
+        noted = None if newest is None else ClaimName(state.family, newest.number, newest.cluster_id)
+        discarded = tuple(one.cluster_id for one in view.relatives if not one.is_predecessor)
+        return VaultClaim(vault.ref, noted, Claim(state.ancestry.predecessor if state.ancestry else "", discarded))
+
+    # -- vaults
+
+    def _vaults(self) -> list[VaultDocument]:
+        return list(self._documents.all(VAULTS).values())
+
+    async def _inspect(self) -> dict[str, FamilyView]:
+        """Reads all vaults, also paused ones, whose claims are not obeyed."""
+        views = {}
+        for vault in self._vaults():
+            request = InspectFamily(vault=vault.ref, succession=self._fence.stored, writer=self._writer)
+            try:
+                views[vault.id] = await self._backups.tasks.run(request)
+            except RewindError as error:
+                raise RewindError(
+                    f"Vault {vault.name} cannot be read. {error.message}",
+                    f"Repair it, or give it up with `rewinddb vault remove {vault.name}`.",
+                ) from error
+            if not vault.pause:
+                self._fence.on_claim(vault.id, views[vault.id].newest)
+        return views
+
+    def _require_lease(self, views: Mapping[str, FamilyView]) -> None:
+        for view in views.values():
+            if view.lease_error:
+                raise RewindError(view.lease_error)
+
+    async def _archive(self, log_index: int, timeout_s: float) -> list[VaultBehind]:
+        behind = await self._backups.progress.wait_for(log_index, timeout_s)
+        if not self._documents.is_leader():
+            raise RewindError(STEPPED_DOWN)
+        return behind
+
+
+def _describe(behind: Sequence[VaultBehind]) -> str:
+    first = behind[0]
+    return f"vault {first.name} lacks the log entries {first.first_index} to {first.last_index}. {first.error}".strip()

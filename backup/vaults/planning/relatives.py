@@ -1,0 +1,69 @@
+"""Finds the clusters in a vault that continue the same data as a given one. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from rewinddb.backup.vaults.planning.successors import ClusterArchive, discarded_ids, predecessors
+
+
+class Relative(Struct, frozen=True, kw_only=True):
+    """A predecessor of a cluster, or a successor of it or of another cluster of its family.
+
+    Attributes:
+        last_index, end_ms: the end of its archived log.
+    """
+
+    cluster_id: str
+    url: str
+    is_predecessor: bool
+    is_discarded: bool
+    last_index: int
+    end_ms: int
+
+    @property
+    def is_rival(self) -> bool:
+        """Whether it competes for the vault's URL. A predecessor does so only while it writes."""
+        return not self.is_predecessor and not self.is_discarded
+
+    @property
+    def end(self) -> tuple[int, int]:
+        return self.last_index, self.end_ms
+
+
+def find_relatives(cluster_id: str, family: str, archives: Sequence[ClusterArchive]) -> list[Relative]:
+    """Copies are no relatives. A successor that is the first of its own family is one."""
+    own = next((one for one in archives if one.cluster_id == cluster_id), None)
+    earlier = [] if own is None else predecessors(own, archives)
+    discarded = discarded_ids(archives)
+    return [
+        Relative(
+            cluster_id=one.cluster_id,
+            url=one.url,
+            is_predecessor=one in earlier,
+            is_discarded=one.cluster_id in discarded,
+            last_index=one.last_index,
+            end_ms=max(one.end_ms, one.created_ms),
+        )
+        for one in archives
+        if one is not own
+        and (one in earlier or any(older.family == family for older in (one, *predecessors(one, archives))))
+    ]
+
+
+def erasing_archives(archive: ClusterArchive, archives: Sequence[ClusterArchive]) -> list[ClusterArchive]:
+    """Returns the other clusters whose erasures hide all versions of a row in `archive`.
+
+    They are its successors, and for a discarded cluster also those that remain. A discarded cluster hides nothing in
+    others, so that a failover test cannot erase production's rows.
+    """
+    discarded = discarded_ids(archives)
+    related = {one.cluster_id for one in find_relatives(archive.cluster_id, archive.family, archives)}
+    return [
+        one
+        for one in archives
+        if one.cluster_id in related - discarded
+        and (archive.cluster_id in discarded or archive in predecessors(one, archives))
+    ]

@@ -1,0 +1,67 @@
+"""A promotion stalls at a chosen step, for as long as the file that PROMOTION_STALL names holds that step's name.
+
+It then creates the same path with the suffix `.reached`. FAILOVER_FLAW removes the fence or the bid, to show that a
+test notices.
+"""
+
+import os
+import time
+import uuid
+from contextlib import suppress
+from pathlib import Path
+
+STALL = Path(os.environ["PROMOTION_STALL"])
+FLAW = os.environ.get("FAILOVER_FLAW")
+CONSTANTS = {}
+
+
+def is_stalled(step):
+    with suppress(FileNotFoundError):
+        return STALL.read_text() == step
+    return False
+
+
+def reach(step):
+    while is_stalled(step):
+        STALL.with_suffix(".reached").touch()
+        time.sleep(0.02)
+
+
+def stall_before(owner, name, step):
+    original = getattr(owner, name)
+
+    def stalling(*arguments, **options):
+        reach(step)
+        return original(*arguments, **options)
+
+    setattr(owner, name, stalling)
+
+
+def change_claiming(module):
+    write_claim = module.write_claim
+
+    def stalling(base, name, content):
+        reach("bid" if name.is_bid else "claim")
+        write_claim(base, name._replace(is_bid=False) if FLAW == "bid" else name, content)
+        reach("after bid" if name.is_bid else "after claim")
+
+    module.write_claim = stalling
+
+
+def change_promotion(module):
+    stall_before(module.Promoter, "_replay", "replay")
+    stall_before(module.SuccessorClaim, "write_label", "label")
+    # Of two claims with one number, the greater ID is the newer. That is the dangerous order for a late candidate.
+    module.uuid4 = lambda: f"{'fff' if is_stalled('bid') else ''}{str(uuid.uuid4())[3 * is_stalled('bid') :]}"
+
+
+def change_fence(module):
+    if FLAW == "fence":
+        module.Fence.on_claim = lambda *arguments: None
+
+
+CHANGES = {
+    "rewinddb.backup.vaults.archiving.claiming": change_claiming,
+    "rewinddb.app.standby.promotion": change_promotion,
+    "rewinddb.backup.service.succession.fence": change_fence,
+}

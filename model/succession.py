@@ -1,0 +1,98 @@
+"""Whether a cluster is the current one of its family: a first cluster and the successors that replaced it.
+
+Invariant: the stored state applies only to the cluster whose ID it holds. A standby, a restore, a branch or a copy has
+the document of the cluster that it comes from, and is never stopped by it.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Literal
+
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import Collection, Document
+from rewinddb.model.effect import Effect
+
+KEY: Final = "cluster"
+Role = Literal["current", "demoted", "replaced"]
+
+
+class Ancestry(Document, frozen=True, kw_only=True, omit_defaults=True):
+    """Where a successor comes from. The labels of its vaults have the same fields.
+
+    Attributes:
+        family: the ID of the first cluster.
+        fork_index: the last log entry that it shares with its predecessor, if the predecessor's archived log is known
+            to lead there.
+    """
+
+    family: str
+    predecessor: str
+    fork_index: int | None = None
+
+
+class Replacement(Document, frozen=True, kw_only=True):
+    """The claim of another cluster that has fenced this one, and the ID of the vault in which it was found."""
+
+    number: int
+    cluster_id: str
+    vault_id: str
+
+
+class Succession(Document, frozen=True, kw_only=True):
+    """A cluster's position in its family.
+
+    Attributes:
+        number: that of the claim by which it, or a predecessor, became current; 0 if there has been none.
+        stop_index: the entry at which it stopped accepting writes; 0 while it is current.
+    """
+
+    cluster_id: str
+    ancestry: Ancestry | None = None
+    number: int = 0
+    is_demoted: bool = False
+    replaced_by: Replacement | None = None
+    stop_index: int = 0
+
+    @property
+    def family(self) -> str:
+        return self.cluster_id if self.ancestry is None else self.ancestry.family
+
+    @property
+    def role(self) -> Role:
+        return "replaced" if self.replaced_by is not None else "demoted" if self.is_demoted else "current"
+
+    @property
+    def is_current(self) -> bool:
+        return self.role == "current"
+
+    def is_fenced_by(self, number: int, cluster_id: str) -> bool:
+        """Whether the newest claim of its family, which has this number and holder, replaces this cluster."""
+        return cluster_id != self.cluster_id and number > self.number
+
+    def refusal(self) -> str:
+        """Returns the reason why it accepts no writes, or "" if it is current."""
+        if self.replaced_by is not None:
+            return (
+                f"This cluster is read-only, because the cluster {self.replaced_by.cluster_id} has replaced it.  "
+                "Connect to that one, or see `rewinddb status`."
+            )
+        if self.is_demoted:
+            return "This cluster is read-only, because it was demoted.  See `rewinddb status`."
+        return ""
+
+    def successor(self, cluster_id: str, fork_index: int | None, number: int = 0) -> Succession:
+        """Returns the state of a new cluster that continues this one. `number` is that of the newest known claim."""
+        ancestry = Ancestry(family=self.family, predecessor=self.cluster_id, fork_index=fork_index)
+        return Succession(cluster_id=cluster_id, ancestry=ancestry, number=max(self.number, number))
+
+    def put(self, catalog: Catalog) -> Effect:
+        return SUCCESSION.put(catalog, KEY, self)
+
+
+SUCCESSION: Final = Collection("succession", Succession)
+
+
+def succession_of(catalog: Catalog, cluster_id: str) -> Succession:
+    """A cluster without a document of its own is the first of its family."""
+    stored = SUCCESSION.get(catalog, KEY)
+    return stored if stored is not None and stored.cluster_id == cluster_id else Succession(cluster_id=cluster_id)
