@@ -48,8 +48,8 @@ class Backlog:
     def kept_count(self) -> int:
         return len(self._kept)
 
-    def examine(self) -> None:
-        """Keeps or discards the next few changes."""
+    def examine(self, limit: int) -> None:
+        """Keeps or discards the next few changes. Stops once more than `limit` are kept."""
         kept, unexamined = self._kept, self.unexamined
         for _ in range(min(STEP_CHANGES, len(unexamined))):
             change = unexamined[0]
@@ -66,6 +66,8 @@ class Backlog:
             if earlier is not None:
                 self.kept_bytes -= earlier.size
             unexamined.popleft()
+            if len(kept) > limit:
+                return
 
     def discard_kept(self) -> int:
         """Discards the kept changes and returns their number."""

@@ -13,6 +13,7 @@ A feed that filters or squashes, and falls behind by its queue size, moves its c
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
+from operator import attrgetter
 from typing import Any, Final, Protocol
 
 from rewinddb.model.errors import ReqlError
@@ -97,9 +98,16 @@ class FeedChannel:
     def _limit_queues(self) -> None:
         """Drops or condenses the queues that have grown too long, and schedules the next check."""
         smallest = UNLIMITED
+        overflowed = []
         for feed in self.feeds:
-            feed.limit_queue()
+            if feed.backlog is not None:
+                feed.limit_backlog()
+            elif feed.is_overflowed:
+                overflowed.append(feed)
             smallest = min(smallest, feed.limit)
+        reached = None  # so that the list is traversed once, however many readers have stalled
+        for feed in sorted(overflowed, key=attrgetter("overflow_end")):
+            reached = feed.drop_overflow(reached)
         self._next_check_count = self.tail.count + max(1, smallest // 2)
         self._next_check_size = self.tail.size + MAX_QUEUED_BYTES // CHECKS_PER_QUEUE
 
@@ -122,8 +130,8 @@ class Hub(Protocol):
 class Subscription:
     """One reader's position on a channel.
 
-    `limit` is the queue size. If it is exceeded, all queued changes are dropped and the reader receives their count.
-    With a `backlog`, only the changes that it keeps count.
+    `limit` is the queue size. As in RethinkDB, the change that exceeds it is dropped with all queued ones, and the
+    queue fills again. The reader receives their count first. With a `backlog`, only the changes that it keeps count.
     """
 
     __slots__ = (
@@ -134,6 +142,7 @@ class Subscription:
         "channel",
         "closed",
         "dropped_count",
+        "dropped_of_next",
         "failure",
         "guard",
         "heartbeat",
@@ -159,6 +168,7 @@ class Subscription:
         self.backlog: Backlog | None = None  # the changes before `at` that are still to be read
         self._last: ChangeLink | None = None  # where the feed ends, once it has failed
         self.dropped_count = 0  # dropped changes not yet reported to the reader
+        self.dropped_of_next = 0  # how many changes of the link after `at` were dropped
         self.failure: ReqlError | None = None
         self.guard: Callable[[], None] | None = None  # raises if the reader has lost read permission
         self.source: Any = None  # the system table, for a polled feed
@@ -184,7 +194,7 @@ class Subscription:
     @property
     def queued_count(self) -> int:
         """The number of queued changes."""
-        return self.tail.count - self.at.count + len(self.backlog or ())
+        return self.tail.count - self.at.count - self.dropped_of_next + len(self.backlog or ())
 
     @property
     def is_overflowed(self) -> bool:
@@ -197,16 +207,32 @@ class Subscription:
         """Whether the reader has to get the number of dropped changes, unless condensing shortens the queue."""
         return self.dropped_count > 0 or self.is_overflowed
 
-    def limit_queue(self) -> None:
-        """Keeps the queue of a reader that is not reading within its limits."""
-        if self.backlog is None:
-            if self.has_skipped:
-                self._drop_queue()
-            return
+    @property
+    def overflow_end(self) -> int:
+        """The channel's count at the last change that overflows a queue without a backlog."""
+        return self.tail.count - self.queued_count % (self.limit + 1)
+
+    def drop_overflow(self, start: ChangeLink | None = None) -> ChangeLink:
+        """Drops the changes up to `overflow_end`, or all if the rest are too large.
+
+        Returns the last link that ends by then. `start` is such a result for an earlier `overflow_end`.
+        """
+        end = self.overflow_end
+        link = start if start is not None and start.count > self.at.count else self.at
+        while link.next is not None and link.next.count <= end:
+            link = link.next
+        self.dropped_count += end - self.at.count - self.dropped_of_next
+        self.at, self.dropped_of_next = link, end - link.count
+        if self.is_overflowed:
+            self.drop_queue()
+        return link
+
+    def limit_backlog(self) -> None:
+        """Keeps a queue with a backlog within its limits while the reader is not reading."""
         count, size = self.tail.count - self.at.count, self.tail.size - self.at.size
         if count > self.limit + MAX_UNEXAMINED or size > MAX_QUEUED_BYTES:  # writes are faster than condensing
-            self._drop_queue()
-        elif self.has_skipped or size >= MAX_QUEUED_BYTES // CHECKS_PER_QUEUE:
+            self.drop_queue()
+        elif self.is_overflowed or size >= MAX_QUEUED_BYTES // CHECKS_PER_QUEUE:
             self._hub.condense(self)
 
     def condense_step(self) -> bool:
@@ -219,25 +245,26 @@ class Subscription:
                 return False
             assert self.at.next is not None
             self.at = self.at.next
-            backlog.unexamined += self.at.changes
-        backlog.examine()
+            backlog.unexamined += self.at.changes[self.dropped_of_next :]
+            self.dropped_of_next = 0
+        backlog.examine(self.limit)
         if backlog.kept_count > self.limit or backlog.kept_bytes > MAX_QUEUED_BYTES:
             self.dropped_count += backlog.discard_kept()
         return True
 
-    def _drop_queue(self) -> None:
+    def drop_queue(self) -> None:
         self.dropped_count += self.queued_count
-        self.at = self.tail
+        self.at, self.dropped_of_next = self.tail, 0
         if self.backlog is not None:
             self.backlog.discard_kept()
             self.backlog.unexamined.clear()
 
     def take_skipped(self, maybe_yield: Callable[[], object] = lambda: None) -> int:
-        """Returns and resets the count of dropped changes. After an overflow, all queued changes are dropped."""
-        while self.has_skipped and self.condense_step():
+        """Returns and resets the count of dropped changes. They precede those that are still queued."""
+        while self.is_overflowed and self.condense_step():
             maybe_yield()
-        if self.has_skipped:
-            self._drop_queue()
+        if self.backlog is None and self.is_overflowed:
+            self.drop_overflow()
         skipped, self.dropped_count = self.dropped_count, 0
         return skipped
 
@@ -259,6 +286,9 @@ class Subscription:
             assert link.next is not None
             link = link.next
             links.append(link)
+        if self.dropped_of_next:  # a private link, which shares no cached output
+            links[0] = ChangeLink(links[0].changes[self.dropped_of_next :], 0, 0)
+            self.dropped_of_next = 0
         self.at = link
         return links
 
@@ -315,13 +345,15 @@ class Subscription:
             try:
                 self.guard()
             except ReqlError as error:
-                self._drop_queue()
+                self.drop_queue()
                 self.dropped_count = 0
                 self.fail(error)
 
     def close(self) -> None:
         if not self.closed:
             self.closed = True
+            self.at = self._last = ChangeLink([], 0, 0)  # the other parts of a union may go on
+            self.dropped_of_next = 0
             self.on_half_full = None
             if self.heartbeat is not None:
                 self.heartbeat.cancel()

@@ -77,7 +77,7 @@ class FeedCursor:
         feeds = self._env.feeds
         if is_woken:
             self.unlisten()
-        if any(feed.is_ready for feed in feeds):
+        if _is_any_ready(feeds):
             return NEEDS_FIBER
         for feed in feeds:
             feed.feed.listen(wake)
@@ -118,7 +118,7 @@ class FeedCursor:
             items += texts
             size += sum(map(len, texts))
             env.fibers.maybe_yield()
-            if not texts and not any(feed.is_ready for feed in env.feeds):
+            if not texts and not _is_any_ready(env.feeds):
                 break
         self._was_full = len(items) >= max_rows or size >= max_bytes
         items, self._left = split_batch(items, size, 1, max_rows, max_bytes)
@@ -132,7 +132,7 @@ class FeedCursor:
         env = self._env
         if self._squash_s > 0:
             self._wait_squash_interval(max(feed.last_sent_s for feed in env.feeds) + self._squash_s)
-        if any(feed.is_ready for feed in env.feeds):
+        if _is_any_ready(env.feeds):
             return True
         timeout_s = None
         if self._empty_after_s is not None:
@@ -169,6 +169,11 @@ class FeedCursor:
                     feed.watch_half_full(None)
 
 
+def _is_any_ready(feeds: list[FeedStream]) -> bool:
+    """A part of a union is closed once its `limit` is reached."""
+    return any(feed.is_ready and not feed.feed.closed for feed in feeds)
+
+
 def wait_for_changes(env: Env, timeout_s: float | None = None) -> None:
     """Waits in its fiber until a feed of the query has changes, or raises WaitTimeout."""
     feeds = env.feeds
@@ -177,7 +182,7 @@ def wait_for_changes(env: Env, timeout_s: float | None = None) -> None:
         for feed in feeds:
             feed.feed.listen(lambda: done(None))
 
-    if any(feed.is_ready for feed in feeds):
+    if _is_any_ready(feeds):
         return
     try:
         env.fibers.wait_for(listen, timeout_s)

@@ -242,6 +242,8 @@ class LimitFeed(FeedStream):
 
     def _report_overflow(self, env: Env, skipped: int) -> Rows:
         self._has_overflowed = True
+        self.feed.drop_queue()  # the rows are read again
+        self.feed.take_skipped()
         return self._new_changes(env)
 
     def body(self, max_rows: int, max_bytes: int) -> bytes | None:

@@ -2,11 +2,15 @@
 
 Invariant: a subscriber that has processed all elements up to one with a position, and resumes from it, misses nothing.
 Unless the feed squashes, it also gets nothing twice.
+
+A replayed change without its old row replaces every copy that the subscriber has of that row, including those from
+other parts of a union. The parts therefore replay in one log order, and none continues live before all have finished.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from math import inf
 from typing import Any, Final
 
 from rewinddb.model import datum as d
@@ -15,13 +19,14 @@ from rewinddb.model.catalog import Table
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.channel import Subscription
 from rewinddb.reql.feeds.positions import ALL, INITIALIZING, FeedSource, Progress, part_for, position_text, refusal
-from rewinddb.reql.feeds.resume import ErasedChange, KeyOnlyChange, check_position, past_changes
+from rewinddb.reql.feeds.resume import ErasedChange, KeyOnlyChange, check_position, has_erasures, past_changes
 from rewinddb.reql.feeds.row_feeds import CHUNK_BYTES, PointFeed, RangeFeed, RowChangeFeed
 from rewinddb.reql.feeds.shared_change import SharedChange
 from rewinddb.reql.feeds.streams import FeedOptions, apply_to_row
 from rewinddb.reql.streams.row_sources import Rows
 
 REPLAY_CHANGES: Final = 128  # between two yields
+NOT_REPLAYING: Final = (inf, inf)
 
 
 class ResumableFeed(RowChangeFeed):
@@ -37,6 +42,7 @@ class ResumableFeed(RowChangeFeed):
         self._reached: Progress | None = (
             None  # by the chunks so far; None until a resumed feed has checked its position
         )
+        self._next_replayed: tuple[float, float] = NOT_REPLAYING  # the log index and ordinal of that change, at least
         if options.resume_after is None:
             self._reached = INITIALIZING if options.include_initial else self._opened_at
         if options.heartbeat_s is not None:
@@ -46,6 +52,10 @@ class ResumableFeed(RowChangeFeed):
     def _group(self) -> list[ResumableFeed]:
         """The query's feeds with positions."""
         return [feed for feed in self._env.feeds if isinstance(feed, ResumableFeed)]
+
+    def close(self) -> None:
+        self._next_replayed = NOT_REPLAYING
+        super().close()
 
     # -- positions
 
@@ -123,23 +133,64 @@ class ResumableFeed(RowChangeFeed):
         if self.options.resume_after is None:
             return super()._begin(env)
         assert self._reached is not None
-        self._initial = self._replay(env, self._reached)
+        self._initial, self._next_replayed = self._replay(env, self._reached), (0, 0)
+        self._check_not_overtaken(env, self._reached)
         return []
+
+    def _parts_ahead(self, of: Progress) -> dict[ResumableFeed, Progress]:
+        """The other resumed feeds of the same table that have delivered more, with their progress."""
+        return {
+            feed: feed._progress()
+            for feed in self._group
+            if feed is not self and feed._source.table_id == self._source.table_id and feed.options.resume_after
+            if feed._progress() > of
+        }
+
+    def _check_not_overtaken(self, env: Env, after: Progress) -> None:
+        """Raises ReqlOpFailedError if replaying an erasure would delete a later row that another part has delivered."""
+        if not has_erasures(env, self._table, after) or not (ahead := self._parts_ahead(after)):
+            return
+        erased_keys = set()
+        until = min(max(ahead.values()).log_index, self._opened_at.log_index)
+        for change in past_changes(env, self._table, after, until, self._may_contain):
+            if isinstance(change, ErasedChange):
+                erased_keys.add(change.key)
+            elif change.key in erased_keys and any(
+                progress[:2] >= (change.log_index, change.ordinal)
+                and feed._may_contain(change.key)
+                and feed.elements([change])
+                for feed, progress in ahead.items()
+            ):
+                raise refusal("a row was erased and written again, and only some parts of the union have reported that")
 
     def _replay(self, env: Env, after: Progress) -> Iterator[Rows]:
         """Yields the elements for the changes between a position and the opening of the feed."""
         out: Rows = []
         size = 0
         changes = past_changes(env, self._table, after, self._opened_at.log_index, self._may_contain)
+        others = [feed for feed in self._group if feed is not self]
         for number, change in enumerate(changes, 1):
+            self._next_replayed = change.log_index, change.ordinal
+            for other in others:
+                while other._next_replayed < self._next_replayed:
+                    yield out
+                    out, size = [], 0
             self._reached = Progress(change.log_index, change.ordinal)
+            if type(change) is KeyOnlyChange:  # a part that needs the old row to delete its copy later must refuse
+                for feed in self._parts_ahead(self._reached._replace(copies=0)):
+                    if feed._may_contain(change.key):
+                        feed._partial_elements(change)
             is_begun = self._reached[:2] == after[:2] and not isinstance(change, ErasedChange)
             out += self.elements([change])[after.copies if is_begun else 0 :]
             size += change.size
             if not number % REPLAY_CHANGES or size >= CHUNK_BYTES:
                 yield out
                 out, size = [], 0
+        self._next_replayed = NOT_REPLAYING
         yield out
+        for other in others:
+            while other._next_replayed != NOT_REPLAYING:
+                yield []
 
     def _may_contain(self, key: bytes) -> bool:
         """Whether the row with this primary key can be in the feed."""

@@ -96,6 +96,11 @@ def past_changes(
                     yield SharedChange(index, PastChange(table_id, key, old, new), ordinal)
 
 
+def has_erasures(env: Env, table: Table, after: Progress) -> bool:
+    """Whether a replay may report an erased row."""
+    return _erasure_list(env)().affects(table.table_id, after.next_entry - 1)
+
+
 def _batches(
     entries: Iterator[tuple[int, list[RowWrite]]], may_contain: Callable[[bytes], bool]
 ) -> Iterator[list[tuple[int, dict[int, RowWrite]]]]:

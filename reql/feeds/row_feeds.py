@@ -147,6 +147,7 @@ class RowChangeFeed(FeedStream):
             or not self._begun
             or self._initial is not None
             or feed.dropped_count
+            or feed.dropped_of_next
             or feed.backlog
             or feed.failure is not None
         ):

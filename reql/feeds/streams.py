@@ -184,8 +184,9 @@ class PolledFeed(FeedStream):
             except (ReqlError, RewindError):
                 return True  # the reader runs into the same error
         if len(self._found) > self.options.queue_size:
-            self._skipped += len(self._found)
-            self._found = []
+            dropped = len(self._found) - len(self._found) % (self.options.queue_size + 1)  # as in `Subscription`
+            self._skipped += dropped
+            del self._found[:dropped]
         return bool(self._found or self._skipped)
 
     def initial_chunks(self, env: Env) -> Any:

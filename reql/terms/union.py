@@ -50,19 +50,21 @@ class UnionStream(Stream):
         return keep_texts
 
     def source_chunk(self, env: Env) -> Rows | None:
-        return self._next(lambda stream: stream.chunk(env))
+        return self._next(env, lambda stream: stream.chunk(env))
 
     def source_texts(self, env: Env) -> list[bytes] | None:
-        return self._next(lambda stream: stream.texts(env))
+        return self._next(env, lambda stream: stream.texts(env))
 
-    def _next(self, read: Callable[[Stream], list[Any] | None]) -> list[Any] | None:
+    def _next(self, env: Env, read: Callable[[Stream], list[Any] | None]) -> list[Any] | None:
         """Reads the next chunk from the current stream."""
         waiting = self._waiting
         tried = 0
         while waiting:
             rows = read(waiting[0])
             if rows is None:
-                waiting.popleft()
+                ended = waiting.popleft()
+                if env.feeds:  # nobody reads its changes any more
+                    ended.close()
                 continue
             if self._interleaved:
                 waiting.rotate(-1)

@@ -54,7 +54,16 @@ def test_squashed_changes_count_once(selection):
 
 def test_overflow_reports_the_number_of_changes_that_the_reader_lost():
     found = read_late(T.filter(HIGH).changes(**QUEUE), insert(10, 35, 101), insert(100, 200, 1), insert(35, 36, 101))
-    assert found == [{"error": "Changefeed cache over array size limit, skipped 26 elements."}]
+    assert found[0] == {"error": "Changefeed cache over array size limit, skipped 22 elements."}
+    assert [change["new_val"]["id"] for change in found[1:]] == [32, 33, 34, 35]
+
+
+@pytest.mark.parametrize("options", [{}, {"squash": True}, {"include_positions": True}], ids=str)
+@pytest.mark.parametrize("selection", [T, T.between(50, 500), T.filter(HIGH), T.union(T.get_all(-1))], ids=range(4))
+def test_changes_of_a_large_write_that_fit_after_an_overflow_are_delivered(selection, options):
+    error, *rest = read_late(selection.changes(changefeed_queue_size=100, **options), insert(100, 300, 101))
+    assert error == {"error": "Changefeed cache over array size limit, skipped 101 elements."}
+    assert [change["new_val"]["id"] for change in rest] == list(range(201, 300))
 
 
 def test_dropped_changes_do_not_count_towards_the_size_limit(monkeypatch):

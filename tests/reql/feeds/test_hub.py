@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import product
 from typing import Any
 
 import pytest
@@ -94,8 +95,6 @@ class EagerQueue:
         if len(self.queue) >= self.limit:
             self.skipped += len(self.queue) + 1
             self.queue.clear()
-        elif self.skipped:
-            self.skipped += 1
         else:
             self.queue.append(number)
 
@@ -107,21 +106,21 @@ class EagerQueue:
 
 @given(
     st.lists(st.integers(1, 6), min_size=1, max_size=4),
-    st.lists(st.one_of(st.just("change"), st.integers(0, 3)), max_size=60),
+    st.lists(st.one_of(st.integers(-9, -1), st.integers(0, 3)), max_size=60),
 )
 def test_overflow_matches_a_queue_per_feed(limits, steps):
     harness = HubHarness()
     feeds = [harness.hub.subscribe(TABLE, limit) for limit in limits]
     queues = [EagerQueue(limit) for limit in limits]
     for step in [*steps, *range(len(limits))]:
-        if step == "change":
-            harness.change(b"a")
-            for queue in queues:
-                queue.push(harness.log_index)
+        if step < 0:  # a write of that many rows
+            harness.change(*(b"%d" % number for number in range(-step)))
+            for queue, ordinal in product(queues, range(-step)):
+                queue.push((harness.log_index, ordinal))
         elif step < len(limits):
             skipped, expected = queues[step].read()
             assert feeds[step].take_skipped() == skipped
-            assert [change.log_index for change in feeds[step].take_changes()] == expected
+            assert [(change.log_index, change.ordinal) for change in feeds[step].take_changes()] == expected
 
 
 def test_backlog_of_idle_reader_is_dropped():
@@ -131,7 +130,7 @@ def test_backlog_of_idle_reader_is_dropped():
         harness.change(b"a")
         assert idle_feed.queued_count <= 15
     assert len(taken(reader)) == 30
-    assert idle_feed.take_skipped() == 30
+    assert (idle_feed.take_skipped(), len(taken(idle_feed))) == (22, 8)
 
 
 def test_backlog_is_bounded_in_bytes():

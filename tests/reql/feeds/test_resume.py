@@ -223,14 +223,14 @@ def test_limit_feed_rejects_positions(world: FeedWorld) -> None:
 def erase(world, key):
     [table_id], key = world.machine.catalog.tables, primary_key_bytes(key)
     erasure = Erasure(
-        id="e",
+        id=(name := f"e{world.machine.applied_index}"),
         name="test.t",
         cluster_id="",
         log_index=world.machine.applied_index + 1,
         tables=((table_id, ""),),
         keys=KeyDigests.of("secret", [key]),
     )
-    world.apply((DELETE_ROW, table_id, key), ERASURE_LIST.put(world.machine.catalog, "e", erasure))
+    world.apply((DELETE_ROW, table_id, key), ERASURE_LIST.put(world.machine.catalog, name, erasure))
 
 
 def test_erased_row_is_replayed_only_as_deletion_of_its_key(world: FeedWorld) -> None:
@@ -347,6 +347,85 @@ def test_erasure_reaches_a_feed_that_selects_by_value(world, query):
     write(world, ("put", 1, 2))
     erase(world, 1)
     assert world.missed(query, position) == [({"id": 1}, None)]
+
+
+def apply_as_documented(items, copies, position):
+    """The loop of docs/changefeeds.md. Returns the position."""
+    for item in items:
+        if (old := item.get("old_val")) or item.get("new_val"):
+            kept = copies.setdefault((old or item["new_val"])["id"], [])
+            if old in kept:
+                kept.remove(old)
+            elif old:
+                kept.clear()
+            kept += [item["new_val"]] if item["new_val"] else []
+        position = item.get("position", position)
+    return position
+
+
+UNIONS = {
+    "indexes": T.get_all(1, index="v").union(T.get_all(2, index="v")),
+    "overlapping filters": T.filter(r.row["v"] < 2).union(T.filter(r.row["v"] > 0)),
+    "nested": T.get_all(0, index="v").union(T.filter({"v": 1}).union(T.between(1, 3))),
+}
+
+
+@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("name", UNIONS)
+def test_union_keeps_rows_that_are_erased_and_written_again(world, name, seed):
+    """The subscriber stops anywhere: in a replay, or between the live changes of two parts."""
+    rng, query = random.Random(seed), UNIONS[name]
+    world.run(T.index_create("v"))
+    copies, position = {}, None
+
+    def open_feed():
+        nonlocal position
+        with suppress(ReqlOpFailedError):
+            if position is not None:
+                return world.open(query.changes(resume_after=position, heartbeat=1))
+        copies.clear()
+        cursor, items = world.open(query.changes(include_initial=True, heartbeat=1))
+        position = apply_as_documented(items, copies, None)
+        return cursor, []
+
+    def change_rows():
+        for _ in range(rng.randrange(5)):
+            if rng.random() < 0.4:
+                erase(world, rng.randrange(2))
+            write(world, ("put", rng.randrange(2), rng.randrange(3)))
+
+    for _ in range(15):
+        cursor, items = open_feed()
+        change_rows()
+        items += world.read_changes(cursor)
+        count = rng.choice([len(items), rng.randint(0, len(items))])
+        position = apply_as_documented(items[:count], copies, position)
+        if count == len(items):
+            assert {key: kept[-1] for key, kept in copies.items() if kept} == {
+                one["id"]: one for one in world.run(query)
+            }
+        cursor.close()
+        change_rows()
+
+
+def test_parts_of_a_union_are_replayed_in_log_order(world):
+    world.run(T.index_create("v"))
+    write(world, ("put", 1, 1))
+    position = world.position(UNIONS["indexes"])
+    erase(world, 1)
+    for number in range(1, 7):
+        write(world, ("put", number, 2 - number % 2))
+    inserts = [(None, {"id": number, "v": 2 - number % 2}) for number in range(1, 7)]
+    assert world.missed(UNIONS["indexes"], position) == [({"id": 1}, None)] * 2 + inserts
+
+
+def test_part_that_ends_does_not_hold_up_the_replay(world):
+    position = world.position(T)
+    for number in range(300):
+        write(world, ("put", number, 1))
+    feed = T.changes(resume_after=position)
+    cursor, items = world.open(feed.limit(2).union(feed))
+    assert len(items + world.read_changes(cursor)) == 302
 
 
 def test_position_of_a_replaced_table_or_index_is_refused(world):

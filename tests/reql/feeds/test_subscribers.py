@@ -398,7 +398,9 @@ def test_overflow_reports_the_number_of_skipped_changes(server: Server) -> None:
     for number in range(10):
         server.write(T.get(1).update({"a": 10 + number}))
     driver.send(1, CONTINUE)
-    assert driver.read_elements() == [{"error": "Changefeed cache over array size limit, skipped 10 elements."}]
+    error, *rest = driver.read_elements()
+    assert error == {"error": "Changefeed cache over array size limit, skipped 8 elements."}
+    assert [element["new_val"]["a"] for element in rest] == [18, 19]
     driver.send(1, CONTINUE)
     other.send(1, CONTINUE)
     assert len(other.read_elements()) == 10
