@@ -22,7 +22,16 @@ def compiled(schema):
         ({"properties": {"a": {"requried": ["b"]}}}, "`#/properties/a`: `requried` .* Did you mean `required`"),
         ({"$ref": "#/x-part", "x-part": {"bsonType": "int"}}, "`bsonType`"),
         ({"properties": {"a": {"type": "text"}}}, "`#/properties/a/type`"),
-        ({"items": [{}]}, "`#/items`"),
+        ({"items": [{}]}, "`#/items`.*`prefixItems`"),
+        ({"minimum": 1, "exclusiveMinimum": True}, "the limit itself, in place of `minimum`"),
+        ({"properties": {"a": {"required": True}}}, "`required` of their object"),
+        ({"$jsonSchema": {}}, "the object inside it"),
+        ({"bsonType": "date"}, "Use `type`.*urn:reql:time"),
+        ({"nullable": True}, 'add it to `type`, as in ."string", "null"'),
+        ({"additionalItems": False}, "`prefixItems`, and give `items`"),
+        ({"tpye": "string"}, "Did you mean `type`"),
+        ({"min_length": 1}, "Did you mean `minLength`"),
+        ({"name": {"type": "string"}}, "under `properties`"),
         ({"properties": {"child": {"$ref": "#"}}}, "recursive"),
         ({"$defs": {"a/b": {"not": {"$ref": "#/%24defs/a~1b"}}}}, "recursive"),
         ({"$dynamicRef": "#a"}, "not a supported keyword"),
@@ -61,6 +70,15 @@ def test_problem_has_the_path_and_the_rule_but_not_the_value(rule, value, proble
     found = compiled({"properties": {"a": rule}}).problem(json.dumps({"a": value}).encode())
     assert problem in found
     assert "4711" not in found
+
+
+@pytest.mark.parametrize(
+    "keyword", ["$jsonSchema", "additionalItems", "dependencies", "formatMinimum", "id", "length", "maxDate", "unique"]
+)
+def test_similar_keyword_with_another_meaning_is_not_suggested(keyword):
+    with pytest.raises(ReqlOpFailedError) as raised:
+        compiled({keyword: {}})
+    assert "Did you mean" not in str(raised.value)
 
 
 def test_names_of_fields_and_constants_are_not_keywords():
