@@ -84,8 +84,10 @@ def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
             yield "The purge deletes the history of all tables and branches, after a full backup into every vault."
             yield f"The recovery window{since} would be lost."
         else:
-            vaults = "this cluster's backups" if row["remains"] else "vaults"
-            yield f"The bytes are removed from all servers, branches and {vaults}. The recovery window{since} is gone."
+            places = "all servers, branches and vaults"
+            if row["remains"]:
+                places = "all servers and branches, and this cluster's older backups and log are deleted"
+            yield f"The bytes are removed from {places}. The recovery window{since} is gone."
         if row["remains"]:
             yield from ("", "A purge does not reach these:", "")
             yield from format_table(("WHERE", "WHAT", "UNTIL"), map(_remainder_cells, row["remains"]))
@@ -93,8 +95,13 @@ def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
     else:
         yield from (f"Their bytes {'would ' if is_dry else ''}remain on disk, where no command returns them:", "")
         yield from format_table(("WHERE", "WHAT", "UNTIL"), map(_remainder_cells, row["remains"]))
-        yield from ("", "--purge removes them now.")
+        yield from ("", _purge_hint(row))
     yield ELSEWHERE
+
+
+def _purge_hint(row: Row) -> str:
+    is_kept = any(one["what"].startswith("deleted objects") for one in row["remains"])
+    return f"--purge removes them now{', except for the deleted objects' if is_kept else ''}."
 
 
 def _format_key(row: Row, at: int, key: str) -> str:

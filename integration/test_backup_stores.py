@@ -25,6 +25,8 @@ def test_vault_on_s3(start, tmp_path, s3):  # noqa: F811
     conn = server.connect()
     add_vault(conn, f"s3://{BUCKET}/one", options_file=str(file))
     use_a_vault(conn)
+    preview = done(conn, "erasures", table="test.t", keys=["last"], purge=True, dry_run=True)
+    assert [one["where"] for one in preview["remains"]] == ["vault main"]  # the bucket may keep versions
     server.stop()  # it replaces its lease, which would vanish between the listing and the read
     assert "hunter" not in server.output
     objects = client.list_objects_v2(Bucket=BUCKET, Prefix="one/")["Contents"]

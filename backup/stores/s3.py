@@ -6,11 +6,17 @@ On its own, s3fs sends a HEAD before each GET, and a LIST after each HEAD that f
 from __future__ import annotations
 
 from contextlib import suppress
+from http import HTTPStatus
 from typing import Any, Final
 
 from rewinddb.backup.stores.bucket import BucketStore, Listing
 
 MAX_DELETES: Final = 1000  # S3's limit for one DeleteObjects request
+CHECKSUM_OPTION: Final = "request_checksum_calculation"
+CHECKSUM_HINT: Final = (
+    "Some S3-compatible stores refuse the checksums that the client adds to uploads. To omit them, add "
+    f'{{"config_kwargs": {{"{CHECKSUM_OPTION}": "when_required"}}}} to the vault\'s options'
+)
 
 
 class S3Store(BucketStore):
@@ -26,6 +32,14 @@ class S3Store(BucketStore):
             return int(self._fs.call_s3("head_object", self._fs.kwargs, Bucket=bucket, Key=key)["ContentLength"])
         except FileNotFoundError:
             return None
+
+    def write(self, path: str, content: bytes, sync_directory: bool) -> None:
+        try:
+            super().write(path, content, sync_directory)
+        except OSError as error:
+            if _may_refuse_checksum(error) and CHECKSUM_OPTION not in self._fs.config_kwargs:
+                raise OSError(f"{str(error).rstrip('.')}. {CHECKSUM_HINT}") from error
+            raise
 
     def delete(self, *paths: str) -> None:
         for path in paths if len(paths) == 1 else self._delete_batch(paths):
@@ -71,3 +85,11 @@ class S3Store(BucketStore):
             if not page.get("IsTruncated"):
                 return found
             position = {"ContinuationToken": page["NextContinuationToken"]}
+
+
+def _may_refuse_checksum(error: OSError) -> bool:
+    """Stores report the unknown headers or encoding with many codes, most of which do not mention checksums."""
+    response = getattr(error.__cause__, "response", None) or {}
+    status, code = response.get("ResponseMetadata", {}).get("HTTPStatusCode"), response.get("Error", {}).get("Code", "")
+    is_malformed = status in (HTTPStatus.BAD_REQUEST, HTTPStatus.LENGTH_REQUIRED, HTTPStatus.NOT_IMPLEMENTED)
+    return (is_malformed and "Token" not in code and code != "RequestTimeout") or code == "SignatureDoesNotMatch"

@@ -7,6 +7,7 @@ from typing import Final
 
 from rewinddb.backup.service.documents import VaultDocument
 from rewinddb.backup.service.erasure.request import Remainder
+from rewinddb.backup.vaults.format.locations import canonical_scheme
 from rewinddb.backup.vaults.lifecycle.retention import DAY_MS, parse_policy
 from rewinddb.backup.vaults.planning.inventory import VaultListing
 from rewinddb.backup.vaults.planning.successors import base_url
@@ -15,6 +16,12 @@ from rewinddb.model.formatting import format_size, plural
 from rewinddb.server.jobs.documents import Timestamp
 
 EVERY_SERVER: Final = "every server"
+WITHOUT_VERSIONS: Final = frozenset({"file", "ssh", "memory"})
+KEPT_OBJECTS: Final = {  # by URL scheme: the features that keep deleted objects, and until when
+    "s3": ("versioning or replication", "you delete the noncurrent versions in each bucket, or they expire"),
+    "gs": ("soft delete (the default) or versioning", "you delete the noncurrent versions and soft delete expires"),
+    "abfs": ("soft delete or versioning", "you delete the previous versions and soft delete expires"),
+}
 
 
 def on_servers(settings: Settings, now_ms: int) -> Iterator[Remainder]:
@@ -40,6 +47,14 @@ def of_earlier_clusters(vault: VaultDocument) -> Iterator[Remainder]:
     if (url := base_url(vault.url)) != vault.url.rstrip("/"):
         what = f"the backups of earlier clusters in {url}"
         yield Remainder(where=f"vault {vault.name}", what=what, until=f"you delete them; keep {vault.url}")
+
+
+def in_deleted_objects(vault: VaultDocument) -> Iterator[Remainder]:
+    """An object store may keep what is deleted from it. Its settings are not read: few credentials allow that."""
+    if (scheme := canonical_scheme(vault.url)) not in WITHOUT_VERSIONS:
+        features, remedy = KEPT_OBJECTS.get(scheme, ("versions or a trash", "you delete them there"))
+        what = f"deleted objects, if {vault.url} has {features}"
+        yield Remainder(where=f"vault {vault.name}", what=what, until=remedy)
 
 
 def in_vault(vault: VaultDocument, listing: VaultListing | None, now_ms: int) -> Iterator[Remainder]:

@@ -147,7 +147,9 @@ class ErasureRunner:
         current = await self._server.fibers.run_task(lambda: set(self._current_rows(searched, keys)))
         findings = Findings(graph, planned, keys, counted.versions, current)
         row = findings.describe(row, ErasureList(self._documents.all(ERASURE_LIST).values()))
-        others = [one for vault in self._documents.all(VAULTS).values() for one in remains.of_earlier_clusters(vault)]
+        vaults = self._documents.all(VAULTS).values()
+        others = [one for vault in vaults for one in remains.of_earlier_clusters(vault)]
+        deleted = [one for vault in vaults for one in remains.in_deleted_objects(vault)]
         window = self._backups.recovery_window()
         job.row = replace(
             row,
@@ -156,7 +158,7 @@ class ErasureRunner:
                 *(f"Versions may be missing from the counts. {error}" for error in counted.errors if not past.unread),
                 *(f"A restore from {one.what} still returns the rows." for one in others),
             ],
-            remains=others if row.purge else list(self._remains()),
+            remains=others + deleted if row.purge else list(self._remains()),
             lost_since=self._oldest_time(None if window is None else window.since_ms) if row.purge else None,
         )
         return covered, set(findings.spared())
@@ -184,6 +186,7 @@ class ErasureRunner:
             yield from (remains.in_branch(server, name) for name in ([] if state is None else state.branches))
         for vault in self._documents.all(VAULTS).values():
             yield from remains.in_vault(vault, self._backups.inventory.listing(vault), now_ms)
+            yield from remains.in_deleted_objects(vault)
 
     async def _wait_for_room(self, job: Job[ErasureJob], table_ids: Collection[int]) -> list[str]:
         """Names the members that lack the disk space for a purge, even after the running compactions."""

@@ -29,6 +29,12 @@ def local_directory(url: str) -> str | None:
     return rest if _base_scheme(scheme) in LOCAL_SCHEMES else None
 
 
+def canonical_scheme(url: str) -> str:
+    """Returns the URL's scheme, the same for all its aliases."""
+    scheme = _base_scheme(url.partition("://")[0])
+    return _SCHEME_ALIASES.get(scheme, scheme)
+
+
 def absolute_url(url: str) -> str:
     """Returns the URL with an absolute path. Raises BadSetting if it starts at neither `/` nor a home directory."""
     scheme, _, rest = url.partition("://")
@@ -122,11 +128,7 @@ def _is_same_directory(url: str, other: str) -> bool:
 
 
 def _parts(url: str) -> list[str]:
-    scheme, _, rest = url.partition("://")
-    scheme = _base_scheme(scheme)
-    if scheme in LOCAL_SCHEMES:
-        return ["file", *filter(None, os.path.normpath(rest).split("/"))]
-    return [_SCHEME_ALIASES.get(scheme, scheme), *filter(None, os.path.normpath(rest).split("/"))]
+    return [canonical_scheme(url), *filter(None, os.path.normpath(url.partition("://")[2]).split("/"))]
 
 
 def _base_scheme(scheme: str) -> str:

@@ -48,15 +48,16 @@ def cloud(monkeypatch):
     return cloud
 
 
-def vault():
-    return OfflineVault("abfs://container/vault", retry_delays_s=(0, 0, 0))
+def vault(scheme="abfs"):
+    return OfflineVault(f"{scheme}://container/vault", retry_delays_s=(0, 0, 0))
 
 
-def test_frozen_store_is_unavailable(cloud, monkeypatch):
+@pytest.mark.parametrize("scheme", ["abfs", "abfss", "az", "gs", "gcs"])
+def test_frozen_store_is_unavailable(cloud, monkeypatch, scheme):
     monkeypatch.setattr(deadlines, "PROBE_TIMEOUT_S", 0.01)
     cloud.is_frozen = True
     with pytest.raises(VaultUnavailable) as raised:
-        vault().get_stored("object")
+        vault(scheme).get_stored("object")
     assert isinstance(raised.value.__cause__, TimeoutError) and cloud.requests == MAX_TIMEOUTS
 
 

@@ -4,8 +4,11 @@ import errno
 import json
 import os
 import pickle
+import re
 import stat
-from contextlib import suppress
+import threading
+from contextlib import ExitStack, suppress
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from urllib.request import Request, urlopen
 
@@ -343,6 +346,37 @@ def test_s3_operations_take_one_request_each(s3, monkeypatch):
     refused.add("delete_object")
     with pytest.raises(OSError, match="not implemented"):
         store.delete(d, e)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("status", "code"), [(400, "XAmzContentSHA256Mismatch"), (501, "NotImplemented"), (403, "AccessDenied")]
+)
+def test_s3_store_that_refuses_checksums_gets_a_hint_that_works(status, code):
+    class Strict(BaseHTTPRequestHandler):
+        def do_PUT(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            is_refused = "x-amz-sdk-checksum-algorithm" in self.headers
+            body = f"<Error><Code>{code}</Code><Message>No.</Message></Error>".encode() if is_refused else b""
+            self.send_response(status if is_refused else 200)
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+    def write(**more):
+        options = {"key": "k", "secret": "s", "endpoint_url": f"http://127.0.0.1:{server.server_port}", **more}
+        store, root = open_store("s3://bucket/vault", options)
+        store.write(f"{root}/a", b"", True)
+
+    with HTTPServer(("127.0.0.1", 0), Strict) as server, ExitStack() as cleanup:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        cleanup.callback(server.shutdown)
+        with pytest.raises(OSError, match="No") as raised:
+            write()
+        hint = re.search(r"\{.*\}", str(raised.value))
+        assert bool(hint) == (code != "AccessDenied")
+        if hint:
+            write(**json.loads(hint[0]))
 
 
 def test_end_of_a_directory_is_listed_and_several_objects_are_deleted(vault):

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from rewinddb.backup.service.documents import VaultDocument
-from rewinddb.backup.service.erasure.remains import in_vault
+from rewinddb.backup.service.erasure.remains import in_deleted_objects, in_vault
 from rewinddb.backup.vaults.lifecycle.retention import DAY_MS
 from rewinddb.backup.vaults.planning.inventory import ListedImage, VaultListing
 from rewinddb.server.jobs.documents import Timestamp
@@ -32,3 +32,14 @@ def test_earliest_expiry_follows_retention(retention: dict[str, Any] | None, day
     assert rest.what.startswith("2 base backups")
     assert rest.not_before == (None if day is None else Timestamp.at(day * DAY_MS))
     assert until in rest.until
+
+
+@pytest.mark.parametrize("scheme", ["s3", "s3a", "gs", "gcs", "abfs", "abfss", "az", "simplecache::s3", "hdfs"])
+def test_object_store_may_keep_deleted_objects(scheme: str) -> None:
+    [kept] = in_deleted_objects(VaultDocument(id="v", name="main", url=f"{scheme}://bucket/v"))
+    assert kept.where == "vault main" and f"{scheme}://bucket/v" in kept.what and "you delete" in kept.until
+
+
+@pytest.mark.parametrize("url", ["file:///v", "local:///v", "ssh://host/v", "sftp://host/v"])
+def test_directory_keeps_no_deleted_objects(url: str) -> None:
+    assert not list(in_deleted_objects(VaultDocument(id="v", name="main", url=url)))
