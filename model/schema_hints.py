@@ -19,8 +19,8 @@ _REFERENCE: Final = 'Refer to a part by its path, as in {"$ref": "#/$defs/NAME"}
 _REMEDIES: Final = {
     "$jsonSchema": "This is MongoDB's wrapper: use the object inside it as the schema.",
     "bsonType": (
-        'Use `type`, with "integer" for int and long, "number" for double and decimal, and "boolean" for bool. For date '
-        'and binData, use {"$ref": "urn:reql:time"} and {"$ref": "urn:reql:binary"}.'
+        'Use `type`, with "integer" for int and long, "number" for double and decimal, and "boolean" for bool. For '
+        'date and binData, use {"$ref": "urn:reql:time"} and {"$ref": "urn:reql:binary"}.'
     ),
     "nullable": (
         'To allow null, add it to `type`, as in ["string", "null"], or use `anyOf` with {"type": "null"}. To forbid '
