@@ -40,6 +40,7 @@ PRELOADED = (
 )
 """With the modules of all jobs. A fork imports anything else when it needs it."""
 MAX_DESCRIPTORS = 32
+MADV_POPULATE_WRITE = 23
 LIMITS = {getattr(resource, name) for name in dir(resource) if name.startswith("RLIMIT_")}
 SIGNALS = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP, signal.SIGPIPE, signal.SIGXFSZ}
 """Without the two that cannot be handled, and the two that Python always ignores."""
@@ -135,6 +136,16 @@ def place_descriptors(numbers, received):
         os.close(spare)
 
 
+def unshare_memory():
+    """Copies the inherited pages at once. Faults would otherwise use up the time slices of a server's first queries."""
+    madvise = ctypes.CDLL(None).madvise
+    for line in Path("/proc/self/maps").read_text().splitlines():
+        addresses, permissions = line.split()[:2]
+        if permissions == "rw-p":
+            start, end = (int(address, 16) for address in addresses.split("-"))
+            madvise(ctypes.c_size_t(start), ctypes.c_size_t(end - start), MADV_POPULATE_WRITE)  # from Linux 5.14
+
+
 def show_command(command):
     """Replaces the command line that `ps` shows. Linux ends it at the first NUL if the last byte is not one."""
     start, end = map(int, Path("/proc/self/stat").read_text().rpartition(")")[2].split()[45:47])
@@ -164,13 +175,16 @@ def main():
     control = socket.socket(fileno=os.dup(0))
     control.send(b"ready")
     request, status, descriptors = wait_for_request(control)
-    request, status, descriptors = fork_own_template(descriptors) or (request, status, descriptors)
+    if of_worker := fork_own_template(descriptors):
+        request, status, descriptors = of_worker
     reply, *received = descriptors
     inherit(request, status)
     show_command(request.command)
     os.write(reply, str(os.getpid()).encode())
     os.close(reply)
     place_descriptors(list(request.descriptors), received)
+    if not of_worker:
+        unshare_memory()
     run(request.command)
 
 
