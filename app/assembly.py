@@ -352,7 +352,7 @@ class Assembly:
             past_data=lambda run, at: self.time_travel.data(run, at),
             traffic=self.traffic.traffic,
             defaults=defaults_of(self.settings),
-            lineage=self.directory.identity.cluster_id,
+            cluster_id=self.directory.identity.cluster_id,
             now_s=self.log_time.now_s,
             query_stats=self.query_stats,
             disk=self.disk,

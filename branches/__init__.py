@@ -4,7 +4,7 @@
     service          creates, resets and drops branches
     builder          builds a branch's data directory; `prepare/` masks its rows, `initialization` detaches it
     record           a branch's stored record and directory layout
-    lineage          where its data came from, and the start of its history
+    provenance       where its data came from, and the start of its history
     diff/            compares it with its state at creation, or with another branch
     branch, process  a branch's port and its process, which is started on demand
     settings         the settings of that process

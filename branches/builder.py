@@ -14,8 +14,8 @@ from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.time_travel.rebuild_jobs import RebuildAll
 from rewinddb.branches.initialization import initialize_branch
-from rewinddb.branches.lineage import Lineage, create_first_checkpoint, new_lineage, write_lineage
 from rewinddb.branches.prepare.statements import PrepareBranch, StatementReport
+from rewinddb.branches.provenance import Provenance, create_first_checkpoint, new_provenance, write_provenance
 from rewinddb.branches.record import DATA_DIR, BranchRequest
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import Overloaded, RewindError
@@ -95,11 +95,11 @@ class BranchBuilder:
         self._now_ms = now_ms
 
     async def make(
-        self, request: BranchRequest, folder: Path, source: RowsSource, parent: Lineage | None = None
+        self, request: BranchRequest, folder: Path, source: RowsSource, parent: Provenance | None = None
     ) -> BuiltBranch:
         """Creates the directory, which must not exist, and removes it on failure. Raises RewindError.
 
-        `parent` is the lineage of the branch `request.source`, if it has one.
+        `parent` is the provenance of the branch `request.source`, if it has one.
         """
         data = folder / DATA_DIR
         try:
@@ -114,7 +114,7 @@ class BranchBuilder:
             hooked = await self._in_thread(initialize_branch, data, checkpoint.raft_term, request.credential, now_ms)
             start = await self._in_thread(create_first_checkpoint, rows, checkpoint.raft_term, now_ms)
             may_be_masked = bool(request.prepare or (request.source and parent is None))
-            await self._in_thread(write_lineage, folder, new_lineage(start, checkpoint, parent, may_be_masked))
+            await self._in_thread(write_provenance, folder, new_provenance(start, checkpoint, parent, may_be_masked))
         except BaseException:
             await self._in_thread(shutil.rmtree, folder)
             raise

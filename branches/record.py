@@ -1,7 +1,7 @@
 """A branch's stored record and directory layout.
 
     branches/<name>/branch.json   the record
-    branches/<name>/lineage.json  see `lineage`
+    branches/<name>/lineage.json  see `provenance`
     branches/<name>/data/         an ordinary data directory
     branches/<name>/server.log    the output of its process
     branches/<name>/used          an empty file, created at the first login

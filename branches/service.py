@@ -31,8 +31,8 @@ from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_targe
 from rewinddb.branches.branch import FAILED, PORT_TAKEN, Branch
 from rewinddb.branches.builder import BranchBuilder, BuiltBranch, LiveRows, RowsSource
 from rewinddb.branches.disk import disk_for_branch, disk_limit, measure_branches
-from rewinddb.branches.lineage import read_lineage
 from rewinddb.branches.process import REOPEN, SPACE_LEFT, BranchEntryPoint, BranchLaunch, BranchProcess
+from rewinddb.branches.provenance import read_provenance
 from rewinddb.branches.record import (
     CREATING_SUFFIX,
     DATA_DIR,
@@ -335,7 +335,7 @@ class BranchService:
             raise RewindError(f"The branch `{request.name}` is already being created.")
         source, parent = self._server.source, None
         if request.source:
-            source, parent = self.awake(request.source), read_lineage(self.named(request.source).folder)
+            source, parent = self.awake(request.source), read_provenance(self.named(request.source).folder)
         self._creating[request.name] = request
         folder = self._folder / f"{request.name}{CREATING_SUFFIX}"
         try:

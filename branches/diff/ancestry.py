@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
-from rewinddb.branches.lineage import Lineage
+from rewinddb.branches.provenance import Provenance
 
 
 class Position(NamedTuple):
@@ -25,26 +25,26 @@ class Span(NamedTuple):
     end: Checkpoint
 
 
-def spans_between(one: Position, other: Position, lineages: Mapping[str, Lineage]) -> list[Span] | None:
+def spans_between(one: Position, other: Position, provenances: Mapping[str, Provenance]) -> list[Span] | None:
     """Returns None if no logs connect the two, because of masking, or because an ancestor was dropped or reset.
 
-    `lineages` has those of the existing branches by `history_id`.
+    `provenances` has those of the existing branches by `history_id`.
     """
-    ours, theirs = (list(_ancestors(position, lineages)) for position in (one, other))
+    ours, theirs = (list(_ancestors(position, provenances)) for position in (one, other))
     for depth, position in enumerate(ours):
         for other_depth, shared in enumerate(theirs):
             if shared.history_id == position.history_id:
                 own = (*ours[:depth], *theirs[:other_depth])
-                spans = [Span(history_id, lineages[history_id].start, at) for history_id, at in own]
+                spans = [Span(history_id, provenances[history_id].start, at) for history_id, at in own]
                 return _without_empty([*spans, Span(shared.history_id, *sorted((position.at, shared.at)))])
     return None
 
 
-def _ancestors(position: Position, lineages: Mapping[str, Lineage]) -> Iterator[Position]:
+def _ancestors(position: Position, provenances: Mapping[str, Provenance]) -> Iterator[Position]:
     """Yields a position, then the one at which its history was copied, and so on."""
     yield position
-    while (lineage := lineages.get(position.history_id)) is not None and lineage.is_exact_copy:
-        position = Position(lineage.source_id, lineage.source)
+    while (provenance := provenances.get(position.history_id)) is not None and provenance.is_exact_copy:
+        position = Position(provenance.source_id, provenance.source)
         yield position
 
 

@@ -24,8 +24,8 @@ from rewinddb.backup.service.history_tables import computed_table
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.branches.diff.ancestry import Position, spans_between
 from rewinddb.branches.diff.report import BranchDiff, DiffBranches, LogRange, Side
-from rewinddb.branches.lineage import SERVER, Lineage, read_lineage
 from rewinddb.branches.process import DESCRIBE_LOG
+from rewinddb.branches.provenance import SERVER, Provenance, read_provenance
 from rewinddb.branches.service import BranchService
 from rewinddb.model.errors import RewindError
 from rewinddb.reql.context.env import Env
@@ -87,31 +87,31 @@ class _Comparison:
             self._check_unchanged()
 
     async def _since_creation(self, name: str, samples: int) -> BranchDiff:
-        lineage = read_lineage(self._existing[name].folder)
+        provenance = read_provenance(self._existing[name].folder)
         reset = f"`rewinddb branch reset {name}` starts it again with a history, and discards its changes."
-        if lineage is None:
+        if provenance is None:
             raise RewindError(f"The branch `{name}` has no history: an earlier release created it.", reset)
         now = await self._link(name, "new")
         log = await self._log_of(name, now.log_index)
-        if lineage.start not in log.checkpoints or log.checkpoints_folder is None:
+        if provenance.start not in log.checkpoints or log.checkpoints_folder is None:
             raise RewindError(
                 f"The history of the branch `{name}` no longer reaches its creation: it was deleted for lack of disk "
                 "space, or by `rewinddb erase --purge`.",
                 reset,
             )
         request = DiffBranches(
-            old=log.checkpoints_folder / lineage.start.name,
+            old=log.checkpoints_folder / provenance.start.name,
             old_history=log,
             new=self._scratch / "new",
-            writes=[LogRange(log, lineage.start.log_index, now.log_index)],
+            writes=[LogRange(log, provenance.start.log_index, now.log_index)],
             samples=samples,
             scratch=self._scratch,
         )
-        first = Side(branch=name, log_index=lineage.start.log_index, is_at_creation=True)
+        first = Side(branch=name, log_index=provenance.start.log_index, is_at_creation=True)
         return await self._compare(request, first, Side(branch=name, log_index=now.log_index))
 
     async def _between(self, name: str, other: str, samples: int) -> BranchDiff:
-        one, two = (read_lineage(self._existing[side].folder) for side in (name, other))
+        one, two = (read_provenance(self._existing[side].folder) for side in (name, other))
         old, new = await self._link(name, "old"), await self._link(other, "new")
         writes = None
         if one is not None and two is not None:
@@ -129,12 +129,12 @@ class _Comparison:
 
     async def _writes_between(self, one: Position, other: Position) -> list[LogRange] | None:
         """Returns None unless the logs that connect the two are all available."""
-        lineages: dict[str, Lineage] = {}
+        provenances: dict[str, Provenance] = {}
         names: dict[str, str | None] = {SERVER: None}
         for name, branch in self._existing.items():
-            if branch.has_port and (lineage := read_lineage(branch.folder)) is not None:
-                lineages[lineage.history_id], names[lineage.history_id] = lineage, name
-        spans = spans_between(one, other, lineages)
+            if branch.has_port and (provenance := read_provenance(branch.folder)) is not None:
+                provenances[provenance.history_id], names[provenance.history_id] = provenance, name
+        spans = spans_between(one, other, provenances)
         if spans is None or any(span.history_id not in names for span in spans):
             return None
         ranges = []

@@ -92,7 +92,7 @@ class OfflineWorld:
     runs_write_hooks = False
     plans_filters = True
     query_stats = NO_STATS
-    server_name = lineage = ""
+    server_name = cluster_id = ""
     array_limit = 100_000
     durability = "soft"
     now_s = staticmethod(wall_seconds)
@@ -156,7 +156,7 @@ class OfflineWorld:
         while self._machine.build_step():  # a query can only be waiting for an index
             pass
         for table_id, index_id in unfinished_builds(self._machine.catalog):  # no leader is there to resume them
-            self.data.finish_unique(table_id, index_id, env.query, lambda seconds: None, True)
+            self.data.admin.finish_unique(table_id, index_id, env.query, lambda seconds: None, True)
 
     def data_at(self, env: Env, view: str) -> Any:
         raise ReqlOpFailedError(f"View `{view}` does not exist.")

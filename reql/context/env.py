@@ -19,6 +19,7 @@ from rewinddb.reql.context.commit import RowBatch, Subscribe
 from rewinddb.reql.context.disk import Disk
 from rewinddb.reql.context.permissions import ADMIN, PermissionsCache
 from rewinddb.reql.context.responses import DoneCallback, Fibers, Response
+from rewinddb.reql.context.services import HttpFetcher, PolledFeeds, ScriptEngines, ScriptSession, Threads
 from rewinddb.reql.context.trace import Trace
 from rewinddb.reql.context.traffic import TableCounters
 
@@ -66,20 +67,8 @@ class RowReader(Protocol):
     def index_progress(self, index_id: int) -> float: ...
 
 
-class Data(RowReader, Protocol):
-    """The stored data. Reads see the applied state, and every write that was acknowledged before they began."""
-
-    @property
-    def applied_index(self) -> int: ...
-    @property
-    def newest_soft(self) -> tuple[int, int]:
-        """(log index, Raft term) of the newest soft write that was acknowledged; it may not be applied yet."""
-
-    def run_atomically(self, execute: Callable[[Data], T], may_write: bool) -> tuple[T, Subscribe | None]:
-        """Calls `execute(data)`, repeatedly after conflicts, and proposes all that it committed as one entry.
-
-        `data` reads one state and its own writes. Returns the last result, and how to wait for the entry.
-        """
+class Administration(Protocol):
+    """The rare operations that only the leader's live data supports."""
 
     def finish_unique(
         self, table_id: int, index_id: int, query: WritingQuery, pause: Callable[[float], None], may_read: bool
@@ -96,8 +85,12 @@ class Data(RowReader, Protocol):
         with the keys of some rows that do not match.
         """
 
-    def require_feature(self, feature: str, /) -> None:
-        """Raises ReqlOpFailedError with the reason unless a feature of `model/features` may be used now."""
+    def note(self, query: WritingQuery, done: Sequence[str]) -> None:
+        """Logs a query's change to an object outside the catalog, as (change, what, name)."""
+
+
+class RetainedLog(Protocol):
+    """The entries from which a changefeed resumes."""
 
     def log_first_index(self) -> int:
         """Returns the index of the oldest retained log entry."""
@@ -111,6 +104,33 @@ class Data(RowReader, Protocol):
         The result is (the first entry with complete information, old rows by (log index, key)). An entry may write a
         row several times; there is one old row for each write that found one.
         """
+
+
+class Data(RowReader, Protocol):
+    """The stored data. Reads see the applied state, and every write that was acknowledged before they began."""
+
+    @property
+    def applied_index(self) -> int: ...
+    @property
+    def newest_soft(self) -> tuple[int, int]:
+        """(log index, Raft term) of the newest soft write that was acknowledged; it may not be applied yet."""
+
+    @property
+    def admin(self) -> Administration:
+        """Raises the error of a write if this data cannot be administered."""
+
+    @property
+    def retained(self) -> RetainedLog:
+        """Raises likewise if it has no log."""
+
+    def run_atomically(self, execute: Callable[[Data], T], may_write: bool) -> tuple[T, Subscribe | None]:
+        """Calls `execute(data)`, repeatedly after conflicts, and proposes all that it committed as one entry.
+
+        `data` reads one state and its own writes. Returns the last result, and how to wait for the entry.
+        """
+
+    def require_feature(self, feature: str, /) -> None:
+        """Raises ReqlOpFailedError with the reason unless a feature of `model/features` may be used now."""
 
     def get_pending(self, table_id: int, key: bytes) -> bytes | None:
         """Returns a row including all proposed writes. Leader only; call it with a batch open."""
@@ -144,9 +164,6 @@ class Data(RowReader, Protocol):
 
     def change_catalog(self, change: CatalogChange, query: WritingQuery) -> Any:
         """Runs `change` exclusively of other catalog changes, commits its effects and returns its result."""
-
-    def note(self, query: WritingQuery, done: Sequence[str]) -> None:
-        """Logs a query's change to an object outside the catalog, as (change, what, name)."""
 
     def prepare_read(self, read_mode: str) -> None:
         """Waits until a read in this mode ("single", "majority", "outdated") may use the applied state."""
@@ -235,19 +252,27 @@ class World(Protocol):
 
     system: SystemTables
     permissions: PermissionsCache
-    feeds: Any
-    http: Any
-    javascript: Any
     disk: Disk
-    threads: Any  # runs long GIL-releasing calls off the reactor thread; None runs them inline
     server_name: str
-    lineage: str  # identifies the log's history; changes with every restore
+    cluster_id: str  # identifies the log's history; changes with every restore
     server_uuid: str
     array_limit: int  # default for queries
     durability: str  # default for tables and writes
     runs_write_hooks: bool
     query_stats: QueryStats
     plans_filters: bool  # whether filters, sorts and joins may use an index that they do not name
+
+    @property
+    def feeds(self) -> PolledFeeds | None:
+        """None without a server, as in a branch's `prepare`."""
+
+    @property
+    def http(self) -> HttpFetcher | None: ...
+    @property
+    def javascript(self) -> ScriptEngines | None: ...
+    @property
+    def threads(self) -> Threads | None:
+        """None runs long calls inline."""
 
     def traffic(self, table_id: int) -> TableCounters:
         """Returns a table's read and write counters."""
@@ -332,7 +357,7 @@ class Env:
         self.stored: Any = None  # `partial.PartialRows` of the current chunk, if its rows are fully decoded
         self.has_copies = False  # an array was repeated, so static size bounds do not hold
         self.projection: Hashable = None  # feeds with an equal key produce the same output for the same changes
-        self.javascript: Any = None  # the JavaScript session, once a script has run
+        self.javascript: ScriptSession | None = None  # once a script has run
         self.may_be_slow_per_row = False  # for a single row
         self.query: Any = None  # for a write, its origin as recorded in the log (`model/origin.WritingQuery`)
         self.may_defer_response = False  # waiting for the last commit may be left to the sender of the response

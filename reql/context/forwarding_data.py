@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from rewinddb.model.catalog import Catalog
 
 if TYPE_CHECKING:
-    from rewinddb.reql.context.env import Data
+    from rewinddb.reql.context.env import Administration, Data, RetainedLog
 
 
 class ForwardingData:
@@ -31,9 +31,6 @@ class ForwardingData:
         self.can_read = data.can_read
         self.view = data.view
         self.hold = data.hold
-        self.log_first_index = data.log_first_index
-        self.read_log = data.read_log
-        self.replaced = data.replaced
         self.can_write = data.can_write
         self.get_pending = data.get_pending
         self.get_pending_many = data.get_pending_many
@@ -43,9 +40,6 @@ class ForwardingData:
         self.sync = data.sync
         self.run_atomically = data.run_atomically
         self.change_catalog = data.change_catalog
-        self.finish_unique = data.finish_unique
-        self.verifying_schema = data.verifying_schema
-        self.note = data.note
         self.require_feature = data.require_feature
 
     @property
@@ -59,3 +53,11 @@ class ForwardingData:
     @property
     def newest_soft(self) -> tuple[int, int]:
         return self._data.newest_soft
+
+    @property
+    def admin(self) -> Administration:
+        return self._data.admin
+
+    @property
+    def retained(self) -> RetainedLog:
+        return self._data.retained

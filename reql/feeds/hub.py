@@ -21,10 +21,11 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable
 from contextlib import closing
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, cast
 
 from rewinddb.model.clocks import MonotonicClock, MonotonicSeconds
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import IsBusy
 from rewinddb.reql.feeds.channel import FeedChannel, Subscription
 from rewinddb.reql.feeds.routing import KeySpace, Route, Router
@@ -46,6 +47,7 @@ Selector = bytes | Route | None
 class LiveRegistry(Protocol):
     """The server's live queries (`server/data/live`), which receive the same events as its feeds."""
 
+    def open(self, env: Env, read: Any, options: Any, /) -> Any: ...
     def on_changes(self, changes: Iterable[RowChange]) -> None: ...
     def fail_all(self) -> None: ...
 
@@ -426,3 +428,8 @@ class FeedHub:
             return
         for acknowledge in acknowledgements:
             acknowledge()
+
+
+def hub_of(env: Env) -> FeedHub:
+    """Returns the hub of a query that opens a changefeed, which only a server runs."""
+    return cast(FeedHub, env.world.feeds)

@@ -1,8 +1,8 @@
 """Changefeed positions: the tokens of `include_positions` and `resume_after` (rethinkdb#3471).
 
-A position is `<lineage>:<part>,<part>...`, with one part for each feed of the query, so that the feeds of a union need
+A position is `<cluster>:<part>,<part>...`, with one part for each feed of the query, so that the feeds of a union need
 no common order. A part is `<log index>-<ordinal>[.<copies>]t<table ID>[i<index ID>]`, with all numbers in hex. Up to
-version 0.3, a position was `<lineage>:<log index>-<ordinal>`.
+version 0.3, a position was `<cluster>:<log index>-<ordinal>`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlQueryLogicEr
 ALL: Final = 0xFFFF_FFFF
 REFUSED: Final = "Cannot resume the changefeed"  # clients recognize a refused position by it
 
-_LINEAGE: Final = re.compile(r"[0-9a-f-]+")
+_CLUSTER_ID: Final = re.compile(r"[0-9a-f-]+")
 _PART: Final = re.compile(r"(N)-(N)(?:\.(N))?(?:t(N)(?:i(N))?)?".replace("N", "[0-9a-f]{1,16}"))
 
 
@@ -60,8 +60,8 @@ def refusal(reason: str, error_type: type[ReqlError] = ReqlOpFailedError) -> Req
     return error_type(f"{REFUSED}: {reason}.  Read the table again, for example with `include_initial`.")
 
 
-def position_text(lineage: str, parts: Iterable[tuple[Progress, FeedSource]]) -> str:
-    return f"{lineage}:{','.join(_part_text(*part) for part in parts)}"
+def position_text(cluster_id: str, parts: Iterable[tuple[Progress, FeedSource]]) -> str:
+    return f"{cluster_id}:{','.join(_part_text(*part) for part in parts)}"
 
 
 def _part_text(progress: Progress, source: FeedSource) -> str:
@@ -70,20 +70,20 @@ def _part_text(progress: Progress, source: FeedSource) -> str:
     return f"{progress.log_index:x}-{progress.ordinal:x}{copies}t{source.table_id:x}{index}"
 
 
-def parse_position(text: str, lineage: str) -> tuple[Part, ...]:
-    """Raises ReqlQueryLogicError if the text is malformed or from another lineage."""
+def parse_position(text: str, cluster_id: str) -> tuple[Part, ...]:
+    """Raises ReqlQueryLogicError if the text is malformed or from another cluster."""
     found, _, rest = text.partition(":")
     parts = []
     for part in rest.split(","):
         match = _PART.fullmatch(part)
-        if match is None or not _LINEAGE.fullmatch(found):
+        if match is None or not _CLUSTER_ID.fullmatch(found):
             reason = f"`{text[:200]}` is not a changefeed position, as a feed with `include_positions` returns it"
             raise refusal(reason, ReqlQueryLogicError)
         progress = Progress(*(int(number, 16) for number in match.groups()[:3] if number))
         parts.append(Part(progress, FeedSource(int(match[4], 16), int(match[5] or "0", 16)) if match[4] else None))
-    if found != lineage:
+    if found != cluster_id:
         raise refusal(
-            f"the position belongs to the history {found}, but this server's is {lineage}: it was restored, or is "
+            f"the position belongs to the history {found}, but this server's is {cluster_id}: it was restored, or is "
             "another cluster",
             ReqlQueryLogicError,
         )

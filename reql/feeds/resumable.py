@@ -18,6 +18,7 @@ from rewinddb.model import order
 from rewinddb.model.catalog import Table
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.channel import Subscription
+from rewinddb.reql.feeds.hub import hub_of
 from rewinddb.reql.feeds.positions import ALL, INITIALIZING, FeedSource, Progress, part_for, position_text, refusal
 from rewinddb.reql.feeds.resume import ErasedChange, KeyOnlyChange, check_position, has_erasures, past_changes
 from rewinddb.reql.feeds.row_feeds import CHUNK_BYTES, PointFeed, RangeFeed, RowChangeFeed
@@ -38,7 +39,7 @@ class ResumableFeed(RowChangeFeed):
         super().__init__(env, feed, options, **others)
         self._table = table
         self._source = FeedSource(table.table_id, index_id)
-        self._opened_at = Progress(env.world.feeds.applied_index)
+        self._opened_at = Progress(hub_of(env).applied_index)
         self._reached: Progress | None = (
             None  # by the chunks so far; None until a resumed feed has checked its position
         )
@@ -66,12 +67,12 @@ class ResumableFeed(RowChangeFeed):
             part = part_for(self.options.resume_after, [feed._source for feed in self._group], self._group.index(self))
             self._reached = check_position(self._env, self._table, part, self._opened_at.log_index)
         elif self.is_streaming_changes and not self.feed.has_changes:
-            self._reached = Progress(self._env.world.feeds.applied_index)
+            self._reached = Progress(hub_of(self._env).applied_index)
         return self._reached
 
     def _position(self, own: Progress) -> str:
         parts = [(own if feed is self else feed._progress(), feed._source) for feed in self._group]
-        return position_text(self._env.world.lineage, parts)
+        return position_text(self._env.world.cluster_id, parts)
 
     def elements(self, changes: list[Any]) -> Rows:
         out: Rows = []
@@ -119,7 +120,7 @@ class ResumableFeed(RowChangeFeed):
         is_ready = all(feed.is_streaming_changes for feed in self._group)
         for feed in self._group if is_ready else [self]:
             if feed.options.heartbeat_s is not None:
-                env.world.feeds.schedule_heartbeat(feed.feed, feed.options.heartbeat_s)
+                hub_of(env).schedule_heartbeat(feed.feed, feed.options.heartbeat_s)
         if not is_ready or self.feed.failure is not None:
             return []
         return [self._typed({"position": self._position(reached)}, "heartbeat")]

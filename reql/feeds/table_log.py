@@ -25,7 +25,7 @@ class RowWrite(NamedTuple):
 
 def check_retained(env: Env, log_index: int) -> None:
     """Raises ReqlOpFailedError if the log begins after an entry."""
-    first = env.data.log_first_index()
+    first = env.data.retained.log_first_index()
     if log_index < first:
         raise refusal(f"it needs log entry {log_index}, but this server keeps the log only from entry {first} on")
 
@@ -56,7 +56,7 @@ def got_its_name(env: Env, table_id: int, low: int, high: int) -> bool:
 def _entries(env: Env, table_id: int, low: int, high: int) -> Iterator[tuple[int, list[Effect]]]:
     while low <= high:
         check_retained(env, low)  # the log may be trimmed while a slow client reads
-        entries = env.data.read_log(low, min(high, low + CHUNK_ENTRIES - 1), CHUNK_BYTES)
+        entries = env.data.retained.read_log(low, min(high, low + CHUNK_ENTRIES - 1), CHUNK_BYTES)
         for log_index, payload in entries:
             if payload:
                 yield log_index, decode_for_tables(payload, (table_id,)).effects

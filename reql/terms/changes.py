@@ -21,7 +21,7 @@ from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.prefetch import prefetch_rows
 from rewinddb.reql.context.responses import ATOM_FEED, SEQUENCE_FEED
 from rewinddb.reql.feeds.channel import Subscription
-from rewinddb.reql.feeds.hub import FeedHub, Selector
+from rewinddb.reql.feeds.hub import Selector, hub_of
 from rewinddb.reql.feeds.limit import MAX_STEPS, LimitFeed, SliceOrder
 from rewinddb.reql.feeds.positions import Part, parse_position, refusal
 from rewinddb.reql.feeds.resumable import ResumablePointFeed, ResumableRangeFeed
@@ -94,7 +94,9 @@ def _live_changes(read: LiveRead, env: Env, *, path: Path, **optargs: Any) -> Fe
     if options.include_positions or options.include_offsets:
         fail("A live query has neither positions nor offsets: each change has the whole result.")
     _require_current_cluster(env)
-    return _with_path(env.world.feeds.live.open(env, read, options), path)
+    live = hub_of(env).live
+    assert live is not None, "a reader process forwards live queries"
+    return _with_path(live.open(env, read, options), path)
 
 
 _CHANGES = TermSpec(Term.CHANGES, "changes", 1, 1, (), CHANGES_OPTARGS, "never", NEVER, needs_path=True, body=changes)
@@ -156,7 +158,7 @@ def _options(env: Env, optargs: dict[str, Any]) -> FeedOptions:
     if "resume_after" in optargs:
         if optargs.get("include_initial"):
             fail("Cannot use both `resume_after` and `include_initial`.", "resume_after")
-        resume_after = parse_position(optargs["resume_after"], env.world.lineage)
+        resume_after = parse_position(optargs["resume_after"], env.world.cluster_id)
         if squash_s is not None:
             _refuse_earlier_position(resume_after, "`squash`")
     heartbeat_s = optargs.get("heartbeat")
@@ -380,7 +382,7 @@ def _subscribe(env: Env, source: StoredTable, options: FeedOptions, selector: Se
         permissions.require(HISTORY, table.database, table.uuid)
     _require_current_cluster(env)
     env.data.count(table.table_id)  # raises if the table was dropped, which the feed would never learn
-    hub: FeedHub = env.world.feeds
+    hub = hub_of(env)
     feed = env.own(
         hub.subscribe_from_applied(table.table_id, options.queue_size, selector, partial(env.world.pause, env))
     )
@@ -417,5 +419,5 @@ def _polled_feed(
                 found[order.hashable_key(row[primary_key])] = output
         return found
 
-    feed = env.own(env.world.feeds.subscribe_polled(options.queue_size, source))
+    feed = env.own(hub_of(env).subscribe_polled(options.queue_size, source))
     return PolledFeed(env, feed, options, read, note, source.is_append_only)

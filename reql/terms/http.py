@@ -12,6 +12,7 @@ from urllib.parse import quote
 from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlError, ReqlNonExistenceError, ReqlOpFailedError, ReqlQueryLogicError
 from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.http_interface import HttpCredentials, HttpFailure, HttpRequest, HttpResponse
 from rewinddb.reql.context.permissions import require_connect
 from rewinddb.reql.runtime.values import (
     Func,
@@ -28,7 +29,6 @@ from rewinddb.reql.streams.row_sources import Rows, Stream
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import NEVER, fail, term
 from rewinddb.reql.syntax.traits import MAY_BE_SLOW, NEEDS_LEADER, RUNS_ONCE
-from rewinddb.reql.terms.http_interface import HttpCredentials, HttpFailure, HttpRequest, HttpResponse
 from rewinddb.reql.terms.http_parsing import BadResponse, body_text, parse_body, parse_headers
 
 METHODS: Final = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE")
@@ -129,6 +129,7 @@ class _RequestState:
             verify=self.verify,
         )  # fmt: skip
         try:
+            assert env.world.http is not None
             response = env.world.http.fetch(env, request)
         except HttpFailure as error:
             self._fail(error.message, ("null", "null") if error.in_time else ())

@@ -13,7 +13,7 @@ import re2
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.pseudo_binary import make_binary
 from rewinddb.model.rethinkdb.rapidjson import BadJson, parse
-from rewinddb.reql.terms.http_interface import HttpResponse
+from rewinddb.reql.context.http_interface import HttpResponse
 
 JSON_TYPES: Final = ("application/json",)
 JSONP_TYPES: Final = ("text/javascript", "application/json-p", "text/json-p")

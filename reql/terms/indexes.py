@@ -159,7 +159,7 @@ def finish_unique(env: Env, table: CatalogTable, index_id: int) -> None:
             env.permissions.require("read", table.database, table.uuid)
     except ReqlPermissionError:
         may_read = False
-    env.data.finish_unique(table.table_id, index_id, env.query, partial(env.world.pause, env), may_read)
+    env.data.admin.finish_unique(table.table_id, index_id, env.query, partial(env.world.pause, env), may_read)
 
 
 def _require_table(catalog: Catalog, table: Table, table_id: int) -> Any:

@@ -12,6 +12,7 @@ import orjson
 from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlInternalError, ReqlOpFailedError, ReqlQueryLogicError
 from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.services import ScriptSession
 from rewinddb.reql.runtime.values import NativeFunc, as_datum, as_number, as_string, check_array_size
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import NEVER, term
@@ -89,7 +90,7 @@ def result_datum(env: Env, result: list[Any], source: str, timeout_ms: int) -> A
     raise ReqlInternalError(f"Javascript query `{source}` caused a crash in a worker process.")
 
 
-def _session(env: Env) -> Any:
+def _session(env: Env) -> ScriptSession:
     if env.javascript is None:
         if env.world.javascript is None:
             raise ReqlOpFailedError("`r.js` is switched off on this server (setting `reql.js_enabled`).")

@@ -17,7 +17,7 @@ from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.escaping import escape_line
 from rewinddb.model.text_files import read_text
 from rewinddb.model.user_paths import expand_home
-from rewinddb.reql.terms.http_interface import HttpFailure, HttpRequest
+from rewinddb.reql.context.http_interface import HttpFailure, HttpRequest
 from rewinddb.server.alerts.documents import AlertTarget, Notification
 from rewinddb.server.alerts.messages import MAIL, PAGERDUTY, AlertSource, build_email, web_messages
 

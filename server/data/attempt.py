@@ -110,9 +110,16 @@ class AttemptData:
     def newest_soft(self) -> tuple[int, int]:
         self.reject()
 
+    @property
+    def admin(self) -> NoReturn:
+        self.reject()
+
+    @property
+    def retained(self) -> NoReturn:
+        self.reject()
+
     # The compiler refuses the terms that need these.
-    finish_unique = verifying_schema = log_first_index = note = reject
-    change_catalog = read_log = replaced = require_feature = run_atomically = sync = view = reject
+    change_catalog = require_feature = run_atomically = sync = view = reject
 
 
 class Attempt(AttemptData):

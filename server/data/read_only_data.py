@@ -5,6 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from typing import Any, Final, NoReturn
 
+from rewinddb.reql.context.env import RetainedLog
 from rewinddb.server.data.ports import LiveRows, SnapshotRows
 
 
@@ -41,5 +42,12 @@ class ReadOnlyData(ABC):
     def reject(self, *args: Any, **kwargs: Any) -> NoReturn:
         raise self.unsupported_error()
 
-    read_log = replaced = writing = write_row = change_catalog = note = reject
-    finish_unique = verifying_schema = require_feature = run_atomically = reject
+    @property
+    def admin(self) -> NoReturn:
+        self.reject()
+
+    @property
+    def retained(self) -> RetainedLog:
+        self.reject()
+
+    writing = write_row = change_catalog = require_feature = run_atomically = reject

@@ -217,6 +217,7 @@ class Replica:
         )
         self.unique_builds = UniqueBuilds(self, fibers)
         self.finish_unique = self.unique_builds.finish
+        self.admin = self.retained = self
         self._bind(log, rows, pending, gate)
 
     def _bind(self, log: ReplicatedLog, rows: LiveRows, pending: PendingRows, gate: CommitGate) -> None:

@@ -135,7 +135,7 @@ class Schemas:
 
     @contextmanager
     def verifying(self, table_id: int, text: str) -> Iterator[Callable[[], list[Effect]]]:
-        """See `Data.verifying_schema`."""
+        """See `Administration.verifying_schema`."""
         candidate, candidates = _Candidate(compile_schema(text)), self.candidates.setdefault(table_id, [])
         candidates.append(candidate)
         try:

@@ -52,7 +52,7 @@ class UniqueBuilds:
     def finish(
         self, table_id: int, index_id: int, query: WritingQuery, pause: Callable[[float], None], may_read: bool
     ) -> None:
-        """See `Data.finish_unique`."""
+        """See `Administration.finish_unique`."""
         data = self._data
         self._running[index_id] += 1
         try:

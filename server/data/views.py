@@ -53,6 +53,12 @@ class ViewData(ReadOnlyData):
         """The log index of the snapshot."""
         return self._rows.applied_index
 
+    @property
+    def retained(self) -> ViewData:
+        return self
+
+    read_log = replaced = ReadOnlyData.reject
+
     def log_first_index(self) -> int:
         """The entry after the snapshot, since a view has no log."""
         return self._rows.applied_index + 1

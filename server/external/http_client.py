@@ -20,8 +20,8 @@ import pycurl
 from rewinddb.model.errors import ReqlError
 from rewinddb.proxy.user_slots import UserSlots
 from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.http_interface import HttpFailure, HttpRequest, HttpResponse
 from rewinddb.reql.context.responses import WaitTimeout
-from rewinddb.reql.terms.http_interface import HttpFailure, HttpRequest, HttpResponse
 from rewinddb.server.host.work_threads import CallFromThread, UserThreads
 
 log = logging.getLogger("rewinddb.server")

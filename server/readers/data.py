@@ -135,7 +135,7 @@ class ReaderData(ReadOnlyData):
     def unsupported_error(self) -> NotLeader:
         return forward_to_server()
 
-    log_first_index = get_pending = get_pending_many = confirm = hold = sync = ReadOnlyData.reject
+    get_pending = get_pending_many = confirm = hold = sync = ReadOnlyData.reject
 
 
 class ServerOnlyComponent:

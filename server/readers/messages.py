@@ -33,7 +33,7 @@ class ReaderSetup(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         settings: The server's settings, as nested mappings.
         server_info: The server's identity.
-        lineage: The ID of the history that its log belongs to.
+        cluster_id: The ID of the history that its log belongs to.
         rows: The directory of the initial checkpoint.
         log: The directory of the server's WAL.
         memory_bytes: The limit for all `processes` together.
@@ -43,7 +43,7 @@ class ReaderSetup(msgspec.Struct, frozen=True, kw_only=True):
 
     settings: dict[str, Any]
     server_info: ServerInfo
-    lineage: str
+    cluster_id: str
     login_secret: str
     rows: str
     log: str

@@ -80,7 +80,7 @@ class ReaderSetupFactory:
         return ReaderSetup(
             settings=self._settings,
             server_info=self._site(),
-            lineage=identity.cluster_id,
+            cluster_id=identity.cluster_id,
             login_secret=identity.login_secret,
             rows=str(rows),
             log=str(self._data_directory.log),

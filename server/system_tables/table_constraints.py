@@ -81,7 +81,7 @@ def _schema_effects(change: RowChange, table: Table, text: str | None) -> list[E
     if env.permissions is not None:  # the outcome reveals something about the rows
         env.permissions.require("read", table.database, table.uuid)
     env.data.require_feature(SCHEMAS)
-    return change.prepare((table.table_id, text), partial(env.data.verifying_schema, table.table_id, text))()
+    return change.prepare((table.table_id, text), partial(env.data.admin.verifying_schema, table.table_id, text))()
 
 
 def _expiry(row: fields.FieldReader, table: Table | None) -> Expiry:

@@ -92,7 +92,7 @@ class SystemTableWriter:
     def _audit(self, change: str, name: Any) -> None:
         """Records the change in the log. A failure is only logged, since the change is already done."""
         try:
-            self._env.data.note(self._env.query, (change, self._source.name, str(name)))
+            self._env.data.admin.note(self._env.query, (change, self._source.name, str(name)))
         except (ReqlError, RewindError) as error:
             log.warning("could not record in the log who changed `%s` in `%s`: %s", name, self._source.name, error)
 

@@ -460,7 +460,7 @@ def http_headers(directory):
 
 @target
 def http_responses(directory):
-    from rewinddb.reql.terms.http_interface import HttpResponse
+    from rewinddb.reql.context.http_interface import HttpResponse
     from rewinddb.reql.terms.http_parsing import BadResponse, parse_body, parse_headers
 
     def response(data):

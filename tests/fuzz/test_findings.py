@@ -23,8 +23,8 @@ from rewinddb.model.rethinkdb.pretty_query import function_text
 from rewinddb.model.rethinkdb.protobuf_terms import read_term
 from rewinddb.model.rethinkdb.serialization import string_bytes
 from rewinddb.proxy.frames import error_frame
+from rewinddb.reql.context.http_interface import HttpResponse
 from rewinddb.reql.syntax.ids import Term
-from rewinddb.reql.terms.http_interface import HttpResponse
 from rewinddb.reql.terms.http_parsing import parse_headers
 from tests.backup.vault_kit import OfflineVault
 

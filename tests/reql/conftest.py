@@ -128,7 +128,7 @@ class SmallWorld:
         self.system.add(views_table(Views(self.machine.store.view, self.now_s, self.now_s)))
         self.traffic = TrafficTotals(self.now_s, lambda: (0, 0)).traffic
         self.server_name, self.server_uuid = server_info.name, server_info.server_id
-        self.lineage = "00"
+        self.cluster_id = "00"
         self.array_limit, self.durability = 100_000, "hard"
         self.permissions = PermissionsCache(self)
         self.query_stats = QueryStats(1 << 20, lambda: self.data.catalog)

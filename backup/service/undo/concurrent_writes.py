@@ -16,6 +16,7 @@ import msgspec
 from rewinddb.model.effect import payload_row_changes
 from rewinddb.model.errors import RewindError
 from rewinddb.model.undo_rules import LATEST, RowHistory, RowText, WriteRun
+from rewinddb.reql.context.env import RetainedLog
 
 READ_BYTES: Final = 128 << 10  # bytes of log read between two yields
 
@@ -34,8 +35,8 @@ class RecentLog(Protocol):
 
     @property
     def applied_index(self) -> int: ...
-    def log_first_index(self) -> int: ...
-    def read_log(self, low: int, high: int, max_bytes: int) -> list[tuple[int, bytes]]: ...
+    @property
+    def retained(self) -> RetainedLog: ...
     def unapplied_entries(self) -> list[tuple[int, bytes]]: ...
 
 
@@ -55,9 +56,9 @@ class ConcurrentWrites:
         """
         log = self._log
         while self._log_index < log.applied_index:
-            if log.log_first_index() > self._log_index + 1:
+            if log.retained.log_first_index() > self._log_index + 1:
                 raise LogReleased("The log was written faster than the undo could read it.")
-            self._add(log.read_log(self._log_index + 1, log.applied_index, READ_BYTES), pending_keys)
+            self._add(log.retained.read_log(self._log_index + 1, log.applied_index, READ_BYTES), pending_keys)
             if self._log_index < log.applied_index:
                 maybe_yield()
         self._add([entry for entry in log.unapplied_entries() if entry[0] > self._log_index], pending_keys)

@@ -2,7 +2,7 @@
 
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.branches.diff.ancestry import Position, spans_between
-from rewinddb.branches.lineage import SERVER, new_lineage
+from rewinddb.branches.provenance import SERVER, new_provenance
 
 
 def at(log_index, raft_term=1):
@@ -10,13 +10,13 @@ def at(log_index, raft_term=1):
 
 
 def copy(log_index, parent=None, is_masked=False, raft_term=1):
-    return new_lineage(at(log_index, raft_term), at(log_index, raft_term), parent, is_masked)
+    return new_provenance(at(log_index, raft_term), at(log_index, raft_term), parent, is_masked)
 
 
 def spans(one, other, *ancestors):
     """Returns (history ID, first index, last index) between two branches that have both reached entry 99."""
-    lineages = {lineage.history_id: lineage for lineage in (one, other, *ancestors)}
-    found = spans_between(Position(one.history_id, at(99)), Position(other.history_id, at(99)), lineages)
+    provenances = {provenance.history_id: provenance for provenance in (one, other, *ancestors)}
+    found = spans_between(Position(one.history_id, at(99)), Position(other.history_id, at(99)), provenances)
     return found and {(span.history_id, span.start.log_index, span.end.log_index) for span in found}
 
 

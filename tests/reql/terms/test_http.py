@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from rethinkdb import r
 
-from rewinddb.reql.terms.http_interface import HttpCredentials, HttpFailure, HttpResponse
+from rewinddb.reql.context.http_interface import HttpCredentials, HttpFailure, HttpResponse
 
 URL = "http://example.org/x"
 JSON = "application/json"

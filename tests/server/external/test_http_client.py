@@ -14,8 +14,8 @@ from twisted.internet import reactor
 from twisted.internet.defer import Deferred
 
 from rewinddb.proxy.fibers import FiberPool
+from rewinddb.reql.context.http_interface import HttpCredentials, HttpFailure, HttpRequest
 from rewinddb.reql.context.responses import Interrupted
-from rewinddb.reql.terms.http_interface import HttpCredentials, HttpFailure, HttpRequest
 from rewinddb.server.external.http_client import HttpClient, is_public
 
 

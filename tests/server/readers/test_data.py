@@ -148,7 +148,7 @@ def test_unsupported_operations_are_forwarded():
         lambda: data.prepare_read("majority"),
         lambda: data.writing(1, None),
         lambda: data.get_pending(1, b"k"),
-        lambda: data.read_log(1, 2, 3),
+        lambda: data.retained.read_log(1, 2, 3),
         lambda: ServerOnlyComponent().anything,
     ):
         with pytest.raises(NotLeader):

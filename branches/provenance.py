@@ -18,12 +18,12 @@ from rewinddb.model.errors import Corrupt
 from rewinddb.os_calls import sync_path, write_atomically
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
-LINEAGE_FILE: Final = "lineage.json"
+PROVENANCE_FILE: Final = "lineage.json"
 SERVER: Final = ""  # the ID of the server's own history
 
 
-class Lineage(msgspec.Struct, frozen=True, kw_only=True):
-    """The origin of a branch's data. A reset starts a new history, with a new lineage.
+class Provenance(msgspec.Struct, frozen=True, kw_only=True):
+    """The origin of a branch's data. A reset starts a new history, with a new provenance.
 
     Attributes:
         history_id: identifies the branch's log.
@@ -45,10 +45,10 @@ class Lineage(msgspec.Struct, frozen=True, kw_only=True):
         return self.masking_id != self.history_id
 
 
-def new_lineage(start: Checkpoint, source: Checkpoint, parent: Lineage | None, may_be_masked: bool) -> Lineage:
-    """Returns the lineage of a copy of the branch `parent`, or of the server if that is None."""
+def new_provenance(start: Checkpoint, source: Checkpoint, parent: Provenance | None, may_be_masked: bool) -> Provenance:
+    """Returns the provenance of a copy of the branch `parent`, or of the server if that is None."""
     history_id = secrets.token_hex(8)
-    return Lineage(
+    return Provenance(
         history_id=history_id,
         start=start,
         source_id=SERVER if parent is None else parent.history_id,
@@ -57,19 +57,19 @@ def new_lineage(start: Checkpoint, source: Checkpoint, parent: Lineage | None, m
     )
 
 
-def write_lineage(folder: Path, lineage: Lineage) -> None:
+def write_provenance(folder: Path, provenance: Provenance) -> None:
     """Raises OSError."""
-    write_atomically(folder / LINEAGE_FILE, msgspec.json.encode(lineage), mode=0o600)
+    write_atomically(folder / PROVENANCE_FILE, msgspec.json.encode(provenance), mode=0o600)
 
 
-def read_lineage(folder: Path) -> Lineage | None:
+def read_provenance(folder: Path) -> Provenance | None:
     """Returns None for a branch that an earlier release created. Raises Corrupt."""
     try:
-        return msgspec.json.decode((folder / LINEAGE_FILE).read_bytes(), type=Lineage)
+        return msgspec.json.decode((folder / PROVENANCE_FILE).read_bytes(), type=Provenance)
     except FileNotFoundError:
         return None
     except (OSError, msgspec.MsgspecError) as error:
-        raise Corrupt(f"{folder / LINEAGE_FILE} cannot be read: {error}.", "Reset the branch.") from error
+        raise Corrupt(f"{folder / PROVENANCE_FILE} cannot be read: {error}.", "Reset the branch.") from error
 
 
 def create_first_checkpoint(rows: Path, raft_term: int, now_ms: int) -> Checkpoint:
