@@ -5,13 +5,13 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from itertools import islice
+from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
 from rewinddb.backup.vaults.format.manifest import ImageBlock, TableImage
+from rewinddb.backup.vaults.format.prefetch import map_ahead
 from rewinddb.backup.vaults.format.sealing import content_hash, decompress, open_sealed
 from rewinddb.backup.vaults.format.vault import Vault, reading
 from rewinddb.model.errors import Corrupt, UnfitArchive
@@ -65,13 +65,8 @@ def read_ahead(
 ) -> Generator[ResultT, None, None]:
     """Yields `read(vault, block)` for each block in order, prefetching in threads."""
     with ThreadPoolExecutor(ahead, thread_name_prefix="vault") as pool:
-        in_flight = deque(pool.submit(read, vault, block) for block in blocks[:ahead])
-        remaining = iter(blocks[ahead:])
         try:
-            while in_flight:
-                part = in_flight.popleft().result()
-                in_flight.extend(pool.submit(read, vault, block) for block in islice(remaining, 1))
-                yield part
+            yield from map_ahead(pool, partial(read, vault), blocks, ahead)
         finally:
             pool.shutdown(cancel_futures=True)
 

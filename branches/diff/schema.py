@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from typing import Any, Final, TypeVar
 
-from rewinddb.backup.recovery.reading.query_scan import table_name
+from rewinddb.backup.vaults.planning.recovery_target import table_name
 from rewinddb.branches.diff.report import HookChange, IndexChange, Renaming, SettingChange, TableChanges
 from rewinddb.model.catalog import Catalog, Database, Index, Table
 from rewinddb.model.rethinkdb.function_blob import from_func_term, normalized

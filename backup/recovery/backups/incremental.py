@@ -32,9 +32,7 @@ from rewinddb.backup.vaults.format.sealing import UnknownKey, key_for
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault
 from rewinddb.backup.vaults.format.vault_contents import VaultContents, list_contents, manifest_name
 from rewinddb.backup.vaults.format.writable import WritableVault
-from rewinddb.backup.vaults.planning.restorable import (
-    NotRestorable,
-)
+from rewinddb.backup.vaults.planning.restorable import NotRestorable
 from rewinddb.model.errors import Corrupt, UnfitArchive
 from rewinddb.model.formatting import plural
 from rewinddb.storage.checkpoint_reader import CheckpointReader

@@ -18,9 +18,7 @@ from rewinddb.backup.vaults.format.manifest import CaptureRequest, ImageManifest
 from rewinddb.backup.vaults.format.vault_contents import list_contents, noting_start
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.planning.history_choice import select_history
-from rewinddb.backup.vaults.planning.restorable import (
-    survey,
-)
+from rewinddb.backup.vaults.planning.restorable import survey
 from rewinddb.model.errors import RewindError
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 

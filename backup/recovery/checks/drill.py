@@ -30,10 +30,7 @@ from rewinddb.backup.vaults.format.plan import LogEndsEarly, LogGap, ReplayPlan,
 from rewinddb.backup.vaults.format.vault_contents import VaultContents, list_contents
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.planning.history_choice import select_history
-from rewinddb.backup.vaults.planning.restorable import (
-    skipped_images,
-    survey,
-)
+from rewinddb.backup.vaults.planning.restorable import skipped_images, survey
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 log = logging.getLogger("rewinddb.backup")

@@ -35,7 +35,6 @@ from rewinddb.backup.vaults.format.erasure_list import read_erasures
 from rewinddb.backup.vaults.format.manifest import ImageBlock, ImageManifest, SliceName, TableImage, parse_segment_name
 from rewinddb.backup.vaults.format.plan import ReplayPlan, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.sealing import UnknownKey, content_hash
-from rewinddb.backup.vaults.format.segment_ranges import covered_segments
 from rewinddb.backup.vaults.format.segment_reader import SegmentReader
 from rewinddb.backup.vaults.format.vault import DamagedLabel, NotInVault, Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import (
@@ -349,12 +348,10 @@ def _read_slice(vault: Vault, reader: SegmentReader, segment: SliceName, erasure
 def _check_rows(vault: Vault, contents: VaultContents, report: VerifyReport, progress: Progress, scratch: Path) -> None:
     """Rebuilds every whole-server backup, from the previous one and the log where possible."""
     full = [image for image in contents.images if image.is_whole_server]
-    inside = covered_segments(contents.segments)
-    segments = [segment for segment in contents.segments if segment.name not in inside]
     for at, image in enumerate(full):
         base = full[at - 1] if at else image
         try:
-            plan = plan_restore([base], segments, StopPoint(index=image.log_index))
+            plan = plan_restore([base], contents.segments, StopPoint(index=image.log_index))
         except RewindError:
             plan = plan_restore([image], [], StopPoint(index=image.log_index))  # a gap, already reported
         try:

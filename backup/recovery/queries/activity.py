@@ -20,9 +20,7 @@ from rewinddb.backup.recovery.queries.large_writes import LargeWriteDetector, La
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.reading.query_scan import (
-    QueryScan,
-)
+from rewinddb.backup.recovery.reading.query_scan import QueryScan
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.vaults.format.base_state import BareState, BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry

@@ -23,7 +23,6 @@ from rewinddb.backup.recovery.reading.history import History
 from rewinddb.backup.recovery.reading.image_rows import RowReducer
 from rewinddb.backup.recovery.reading.key_sorter import KeySorter, RowWrite
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.reading.restore_plan import TargetState
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.reading.spill import SpilledBytes, check_result_size
 from rewinddb.backup.recovery.reading.target_scan import TargetScan, scan_to_target, select_tables
@@ -180,8 +179,8 @@ class DiffResult:
         not_in_step: replication gaps; see `gap_report`.
     """
 
-    first: TargetState
-    second: TargetState
+    first: LogWalk
+    second: LogWalk
     tables: tuple[TableDiff, ...]
     older_tables: int
     not_in_step: Sequence[GapReport]
@@ -196,7 +195,7 @@ class DiffResult:
         )
 
 
-def _position(state: TargetState) -> TargetPosition:
+def _position(state: LogWalk) -> TargetPosition:
     return TargetPosition(state.log_index, format_time(state.time_ms) if state.time_ms else None)
 
 

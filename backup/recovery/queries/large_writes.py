@@ -13,13 +13,8 @@ from typing import Final
 
 import msgspec
 
-from rewinddb.backup.recovery.reading.query_scan import (
-    CHANGED,
-    DELETED,
-    count_rows,
-    table_name,
-    total_rows,
-)
+from rewinddb.backup.recovery.reading.query_scan import CHANGED, DELETED, count_rows, total_rows
+from rewinddb.backup.vaults.planning.recovery_target import table_name
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect_types import SingleRowEffect
 from rewinddb.model.formatting import format_time

@@ -48,12 +48,7 @@ from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.log import TransformedLog
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint
-from rewinddb.backup.vaults.planning.recovery_target import (
-    MAX_TIME_MS,
-    LogWalk,
-    parse_recovery_target,
-    resolve_stop,
-)
+from rewinddb.backup.vaults.planning.recovery_target import MAX_TIME_MS, LogWalk, parse_recovery_target, resolve_stop
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport, ReplicationGap, extend_gaps
 from rewinddb.model.catalog import Table
 from rewinddb.model.clock_steps import corrected_ms

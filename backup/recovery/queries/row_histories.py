@@ -31,9 +31,7 @@ from rewinddb.backup.recovery.reading.history import History
 from rewinddb.backup.recovery.reading.history_source import HistoryRequest
 from rewinddb.backup.recovery.reading.key_sorter import ITEM_BYTES, KeySorter, RowWrite
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.reading.query_scan import (
-    PROGRESS_EVERY,
-)
+from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY
 from rewinddb.backup.recovery.reading.restore_plan import reporting_damaged_images
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.spill import SpilledBytes

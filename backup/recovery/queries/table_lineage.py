@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
-from rewinddb.backup.recovery.reading.query_scan import (
-    ScannedEntry,
-)
+from rewinddb.backup.recovery.reading.query_scan import ScannedEntry
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect_types import AlterTable, CreateTable, PutSystem, named
 from rewinddb.model.scratch_databases import is_scratch

@@ -18,16 +18,12 @@ from msgspec import Struct
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.queries.table_lineage import TableLineage
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.reading.query_scan import (
-    PROGRESS_EVERY,
-    QueryScan,
-    ScannedEntry,
-    table_name,
-)
+from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY, QueryScan, ScannedEntry
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.spill import SpilledNumbers
 from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.row_filter import MAX_HASHES, RowFilter
+from rewinddb.backup.vaults.planning.recovery_target import table_name
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.clock_steps import SkewedRange
 from rewinddb.model.effect_types import PutRows, SingleRowEffect

@@ -21,12 +21,12 @@ from rewinddb.backup.recovery.reading.query_scan import (
     QueryScan,
     ScannedEntry,
     count_rows,
-    table_name,
     total_rows,
 )
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint
+from rewinddb.backup.vaults.planning.recovery_target import table_name
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE, CatalogChange
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms

@@ -20,12 +20,7 @@ from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.log import Log, TransformedLog
 from rewinddb.backup.vaults.format.manifest import TableImage
 from rewinddb.model.catalog import Table
-from rewinddb.model.effect import (
-    Effect,
-    decode_stored,
-    encode,
-    packed_contents,
-)
+from rewinddb.model.effect import Effect, decode_stored, encode, packed_contents
 from rewinddb.model.effect_types import DeleteRow, PutRows, PutSystem, SingleRowEffect, named
 from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, Erasure, ErasureList
 from rewinddb.model.errors import Corrupt, UnfitArchive
@@ -91,7 +86,7 @@ def count_visible(rows: ImageRows, table: TableImage) -> int:
     return sum(1 for _ in rows.keys(table)) if is_affected else table.rows
 
 
-class ErasedRows:
+class ErasedRows(ImageRows):
     """The rows of a base state at `log_index`, without those that were erased later."""
 
     def __init__(self, rows: ImageRows, erased: ErasureList, log_index: int) -> None:

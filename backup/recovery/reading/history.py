@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 from rewinddb.backup.recovery.reading.erased_rows import hide_in_log, hide_in_rows
-from rewinddb.backup.recovery.reading.image_rows import EmptyRows, ImageRows, VaultRows
+from rewinddb.backup.recovery.reading.image_rows import ImageRows, VaultRows
 from rewinddb.backup.recovery.reading.joined_log import JoinedLog
 from rewinddb.backup.recovery.reading.local_log import CheckpointState, LocalLog, LocalLogInfo
 from rewinddb.backup.recovery.reading.log_entries import VaultLog
@@ -65,10 +65,11 @@ class History:
         return skewed_ranges(self.contents.clock_steps)
 
     def open_rows(self, base: BaseState) -> ImageRows:
-        rows: ImageRows = EmptyRows(base)
         if isinstance(base, ImageManifest):
-            rows = VaultRows(self.vaults[base.cluster_id], base)
-        return hide_in_rows(self.erased, base, base.locked_rows if isinstance(base, CheckpointState) else rows)
+            return hide_in_rows(self.erased, base, VaultRows(self.vaults[base.cluster_id], base))
+        return hide_in_rows(
+            self.erased, base, base.locked_rows if isinstance(base, CheckpointState) else ImageRows(base)
+        )
 
     def plan(self, stop: StopPoint, names: Collection[str] = ()) -> ReplayPlan:
         """Returns the shortest plan that reaches `stop`. Raises the errors of `plan_restore`."""

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from itertools import starmap
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final
 from weakref import finalize
 
 from rewinddb.backup.images.block_writer import spare_worker_count
@@ -42,32 +42,42 @@ RowReducer = Callable[[bytes], bytes]
 """Reduces a row to what the caller needs, such as a digest, so that the rows are not all in memory at once."""
 
 
-class ImageRows(Protocol):
-    """The rows of one base backup or checkpoint."""
+class ImageRows:
+    """The rows of one base state. This class itself has none, as a `BareState`."""
+
+    def __init__(self, image: BaseState) -> None:
+        self._image = image
 
     def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
         """Fills `folder` with the catalog and at least the rows of `tables`, or of all tables if None.
 
         `workers` is the number of processes to use when loading everything.
         """
+        BulkLoad(folder, SCRATCH_SETTINGS).finish(image_catalog(self._image), self._image.log_index)
 
     def prefetching(self, tables: Iterable[TableImage]) -> AbstractContextManager[ImageRows]:
         """Returns these rows for reading the `blocks` of these tables, in this order."""
+        return nullcontext(self)
 
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
         """Returns a table's rows as blocks, or None if the rows are not stored as blocks."""
+        return None
 
     def find(self, table: TableImage, keys: Collection[bytes], keep: RowReducer = bytes) -> dict[bytes, bytes]:
         """Returns the existing rows for `keys`, each reduced by `keep`."""
+        return {}
 
     def keys(self, table: TableImage) -> Iterator[bytes]:
         """All primary keys of a table."""
+        return iter(())
 
     def entries(self, table: TableImage, index_id: int) -> Iterator[bytes] | None:
         """Returns the encoded `storage/entry_blocks` of an index, or None if it has none."""
+        return None
 
     def changed_keys(self, table: TableImage) -> Iterable[Collection[bytes]]:
         """Yields, in batches, the primary keys of the rows for which `entries` are outdated."""
+        return ()
 
 
 def image_catalog(image: BaseState) -> Catalog:
@@ -79,12 +89,12 @@ def image_catalog(image: BaseState) -> Catalog:
     return catalog
 
 
-class VaultRows:
+class VaultRows(ImageRows):
     """The rows of a full or incremental base backup in a vault. Blocks are verified as they are read."""
 
     def __init__(self, vault: Vault, image: BaseState) -> None:
+        super().__init__(image)
         self._vault = vault
-        self._image = image
 
     def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
         images, settings, is_packed = self._image.tables, DEFAULT_SETTINGS, True
@@ -124,7 +134,7 @@ class VaultRows:
             yield from (keys for keys, _ in read_ahead(read_block, vault, blocks))
 
 
-class CheckpointRows:
+class CheckpointRows(ImageRows):
     """The rows of a local checkpoint, which stays locked for the lifetime of this object."""
 
     def __init__(self, folder: Path) -> None:
@@ -135,12 +145,6 @@ class CheckpointRows:
 
     def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
         link_storage(self.folder, folder)
-
-    def prefetching(self, tables: Iterable[TableImage]) -> AbstractContextManager[ImageRows]:
-        return nullcontext(self)
-
-    def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
-        return None
 
     def find(self, table: TableImage, keys: Collection[bytes], keep: RowReducer = bytes) -> dict[bytes, bytes]:
         reader = self._reader = self._reader or RocksReader(self.folder, SCRATCH_SETTINGS)
@@ -164,9 +168,6 @@ class CheckpointRows:
                 return starmap(encode_rows, entry_blocks(reader, index_id))
         return None
 
-    def changed_keys(self, table: TableImage) -> Iterable[Collection[bytes]]:
-        return ()
-
 
 def link_storage(source: Path, folder: Path) -> None:
     """Creates `folder` as a writable copy of a storage directory that is not being written, sharing its data files."""
@@ -186,31 +187,3 @@ def link_or_copy(path: Path, to: Path) -> None:
         os.link(path, to)
     except OSError:
         shutil.copyfile(path, to)
-
-
-class EmptyRows:
-    """The empty or unknown state before the first entry of a log."""
-
-    def __init__(self, image: BaseState) -> None:
-        self._image = image
-
-    def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
-        BulkLoad(folder, SCRATCH_SETTINGS).finish(image_catalog(self._image), self._image.log_index)
-
-    def prefetching(self, tables: Iterable[TableImage]) -> AbstractContextManager[ImageRows]:
-        return nullcontext(self)
-
-    def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
-        return None
-
-    def find(self, table: TableImage, keys: Collection[bytes], keep: RowReducer = bytes) -> dict[bytes, bytes]:
-        return {}
-
-    def keys(self, table: TableImage) -> Iterator[bytes]:
-        return iter(())
-
-    def entries(self, table: TableImage, index_id: int) -> Iterator[bytes] | None:
-        return None
-
-    def changed_keys(self, table: TableImage) -> Iterable[Collection[bytes]]:
-        return ()

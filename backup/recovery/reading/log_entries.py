@@ -6,20 +6,18 @@ Entries that pass their checksums but are invalid, as in a crafted vault, raise 
 from __future__ import annotations
 
 import struct
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import Executor, ThreadPoolExecutor
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.key_filters import decode_filter, filter_name
 from rewinddb.backup.vaults.format.log import Entries, Log
 from rewinddb.backup.vaults.format.manifest import SliceName
-from rewinddb.backup.vaults.format.prefetch import prefetching
+from rewinddb.backup.vaults.format.prefetch import map_ahead, prefetching
 from rewinddb.backup.vaults.format.row_filter import EntryRun, RowFilter, skip_runs
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.format.segment_reader import SegmentReader
@@ -29,9 +27,6 @@ from rewinddb.model.effect import time_of
 from rewinddb.model.errors import UnfitArchive
 
 READ_AHEAD: Final = 4  # segments fetched and decompressed while one is being applied
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 
 @contextmanager
@@ -61,9 +56,13 @@ class VaultLog(Log):
             rejecting_malformed_effects(),
             prefetching(self._vault, (run.location for run in runs if not only)) as vault,
         ):
-            needed = runs if only is None else skip_runs(_prefetch(pool, self._with_filter, runs), only, until_ms)
+            needed = (
+                runs
+                if only is None
+                else skip_runs(map_ahead(pool, self._with_filter, runs, READ_AHEAD), only, until_ms)
+            )
             try:
-                for entries in _prefetch(pool, partial(self._fetch, SegmentReader(vault)), needed):
+                for entries in map_ahead(pool, partial(self._fetch, SegmentReader(vault)), needed, READ_AHEAD):
                     yield from entries
             finally:
                 # Do not wait: the garbage collector may close this generator on one of the pool's own threads.
@@ -87,13 +86,3 @@ class VaultLog(Log):
             else LogEntry(index, term, 0, b"")
             for index, term, kind, data in part.entries[run.first_index - first : run.last_index + 1 - first]
         )
-
-
-def _prefetch(pool: Executor, fetch: Callable[[T], R], items: Iterable[T]) -> Iterator[R]:
-    """Yields `fetch(item)` in order, with READ_AHEAD calls in flight."""
-    remaining = iter(items)
-    in_flight = deque(pool.submit(fetch, item) for item in islice(remaining, READ_AHEAD))
-    while in_flight:
-        result = in_flight.popleft().result()
-        in_flight.extend(pool.submit(fetch, item) for item in islice(remaining, 1))
-        yield result

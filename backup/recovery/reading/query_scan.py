@@ -7,12 +7,12 @@ from typing import Final, NamedTuple, cast
 
 from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.planning.recovery_target import LogWalk
-from rewinddb.model.catalog import Catalog, Table
+from rewinddb.backup.vaults.planning.recovery_target import LogWalk, dropped_by, table_name
+from rewinddb.model.catalog import Table
 from rewinddb.model.catalog_changes import CatalogChange, ChangeDescriber
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, packed_contents
-from rewinddb.model.effect_types import DropDatabase, DropTable, RawEffect, RowEffect
+from rewinddb.model.effect_types import RawEffect, RowEffect
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.origin import OriginReader, QueryEffects
 from rewinddb.model.scratch_databases import is_scratch
@@ -90,19 +90,9 @@ class QueryScan:
         catalog = self.catalog
         if self._describe_changes:
             self._describer.add(catalog, effect)
-        if drop := DropTable.of(effect):
-            tables = [catalog.tables[drop.table_id]]
-        elif database_drop := DropDatabase.of(effect):
-            tables = list(catalog.databases_by_uuid[database_drop.uuid].tables.values())
-        else:
-            return
-        for table in tables:
+        for table in dropped_by(catalog, effect):
             was_scratch = is_scratch(catalog.databases_by_uuid[table.database])
             self._dropped.append((table, table_name(catalog, table), was_scratch))
-
-
-def table_name(catalog: Catalog, table: Table) -> TableName:
-    return TableName(catalog.databases_by_uuid[table.database].name, table.name)
 
 
 def count_rows(query: QueryEffects, includes: Callable[[int], bool], key: bytes | None = None) -> dict[int, list[int]]:

@@ -5,7 +5,7 @@ Restores and time-travel queries share this planning, so that a recovery target 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol, TypeVar
@@ -25,18 +25,12 @@ from rewinddb.backup.vaults.format.vault_contents import (
 )
 from rewinddb.backup.vaults.planning.history_choice import history_at
 from rewinddb.backup.vaults.planning.recovery_target import (
-    LogWalk,
     RecoveryTarget,
     describe_target,
     find_image,
     plan_recovery,
 )
-from rewinddb.backup.vaults.planning.replication_gaps import ReplicationGaps
-from rewinddb.backup.vaults.planning.restorable import (
-    older_base,
-    skipped_images,
-)
-from rewinddb.model.catalog import Catalog
+from rewinddb.backup.vaults.planning.restorable import older_base, skipped_images
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.formatting import format_time
 
@@ -154,14 +148,18 @@ def plan_from_vault(
         without: base backups that are known to be damaged.
         own_log, may_differ: see `History.with_local_log`.
     """
-    contents = history_at(list_contents(vault), target, base, history)
-    if base is not None:
-        chosen = find_image(contents, base)
-        contents = replace(contents, images=tuple(image for image in contents.images if image is chosen))
-    else:
-        contents = (contents if target.image else without_wrong_rows(contents)).without(without)
-    known = vault_history(vault, contents)
+    known = history_for(vault, target, base, history, without)
     return plan_from_history(known if own_log is None else known.with_local_log(own_log, may_differ), target, names)
+
+
+def history_for(
+    vault: Vault, target: RecoveryTarget, base: str | None, history: str | None, without: Collection[str]
+) -> History:
+    contents = history_at(list_contents(vault), target, base, history)
+    if base is None:
+        return vault_history(vault, (contents if target.image else without_wrong_rows(contents)).without(without))
+    chosen = find_image(contents, base)
+    return vault_history(vault, replace(contents, images=tuple(one for one in contents.images if one is chosen)))
 
 
 def plan_from_history(history: History, target: RecoveryTarget, names: Collection[str] = ()) -> RestorePlan:
@@ -252,26 +250,3 @@ def reporting_damaged_images() -> Iterator[None]:
         if damaged := image_of(error.object_name):
             raise _image_error(error, error.hint, damaged) from error
         raise
-
-
-@dataclass(frozen=True, slots=True)
-class TargetState:
-    """The catalog and log position at a recovery target."""
-
-    catalog: Catalog
-    log_index: int
-    raft_term: int
-    time_ms: int
-    replication_gaps: ReplicationGaps
-
-
-def final_state(walk: LogWalk) -> TargetState:
-    """Finishes a walk and returns its final state."""
-    exhaust(walk)
-    return TargetState(walk.catalog, walk.log_index, walk.raft_term, walk.time_ms, walk.replication_gaps)
-
-
-def exhaust(steps: Iterable[object]) -> None:
-    """Consumes an iterator for its side effects."""
-    for _ in steps:
-        continue

@@ -13,13 +13,11 @@ from msgspec import Struct, ValidationError
 
 from rewinddb.backup.recovery.reading.image_rows import RowReducer
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.reading.query_scan import table_name
-from rewinddb.backup.recovery.reading.restore_plan import TargetState, final_state
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.row_filter import RowFilter, rows_of
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
-from rewinddb.backup.vaults.planning.recovery_target import LogWalk
+from rewinddb.backup.vaults.planning.recovery_target import LogWalk, table_name
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import payload_row_changes, written_tables
 from rewinddb.model.effect_types import DropTable
@@ -49,13 +47,14 @@ class TargetScan:
     """What one pass over the log shows about a recovery target, without rows.
 
     Attributes:
+        state: the finished walk, with the catalog and the position at the target.
         touched: table_id -> buckets of entries that may change its rows; at least one does.
         dropped: tables dropped on the way, including those that the base backup does not have.
         catalog_buckets: buckets of entries that change the catalog.
         last_written: table_id -> the last entry that changed its rows, for tables written since the base backup.
     """
 
-    state: TargetState
+    state: LogWalk
     touched: dict[int, set[int]]
     dropped: set[int] = field(default_factory=set)
     catalog_buckets: set[int] = field(default_factory=set)
@@ -121,7 +120,7 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
                 dropped.add(drop.table_id)
         for table_id, log_index in skipped_writes.items():
             last_written[table_id] = max(last_written.get(table_id, 0), log_index)
-        return TargetScan(final_state(walk), touched, dropped, catalog_buckets, last_written)
+        return TargetScan(walk, touched, dropped, catalog_buckets, last_written)
 
 
 def select_tables(scan: TargetScan, requested: Collection[TableName]) -> list[Table]:

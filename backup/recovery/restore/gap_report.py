@@ -10,10 +10,10 @@ from collections.abc import Mapping
 from contextlib import closing
 from typing import Final
 
-from rewinddb.backup.recovery.reading.restore_plan import TargetState
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult
 from rewinddb.backup.vaults.format.log import Log
+from rewinddb.backup.vaults.planning.recovery_target import LogWalk
 from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES, GapReport, ReplicationGap, ReplicationGaps
 from rewinddb.model.effect import decode_stored
 from rewinddb.model.errors import RewindError
@@ -43,7 +43,7 @@ def scan_ahead_for_gaps(gaps: ReplicationGaps, later: Log, log_index: int, time_
         log.warning("replication gaps are known only up to log entry %s: %s", log_index, error)
 
 
-def resolve_target_time(source: RestoreSource, reached: TargetState) -> int:
+def resolve_target_time(source: RestoreSource, reached: LogWalk) -> int:
     """Completes the gaps of a reached target from the later log, and returns the target's time."""
     scan_ahead_for_gaps(reached.replication_gaps, source.log, reached.log_index, reached.time_ms)
     return reached.time_ms if source.plan.until_ms is None else source.plan.until_ms

@@ -14,14 +14,16 @@ from pathlib import Path
 from typing import Any
 
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.reading.history import vault_history
-from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_vault, suggesting_workarounds
+from rewinddb.backup.recovery.reading.restore_plan import (
+    RestorePlan,
+    history_for,
+    plan_from_vault,
+    suggesting_workarounds,
+)
 from rewinddb.backup.recovery.reading.target_scan import TargetScan, scan_to_target, select_tables
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult, TableSubset, rebuild
 from rewinddb.backup.vaults.format.plan import NoBaseImage
 from rewinddb.backup.vaults.format.vault import Vault
-from rewinddb.backup.vaults.format.vault_contents import list_contents, without_wrong_rows
-from rewinddb.backup.vaults.planning.history_choice import history_at
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, plan_recovery
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect
@@ -97,12 +99,11 @@ def plan_partial_restore(
     vault: Vault, target: RecoveryTarget, history: str | None = None, without: Collection[str] = ()
 ) -> PartialRestorePlan | None:
     """Plans one restore per selection. Returns None if no backup precedes the target. Raises as `plan_restore`."""
-    contents = without_wrong_rows(history_at(list_contents(vault), target, None, history)).without(without)
-    known = vault_history(vault, contents)
+    known = history_for(vault, target, None, history, without)
     found: dict[str, RestorePlan] = {}
-    for selection in dict.fromkeys(image.selection for image in contents.images):
+    for selection in dict.fromkeys(image.selection for image in known.contents.images):
         with suppress(NoBaseImage):  # taken after the target
-            plan = plan_recovery(contents, target, known.log, selection)
+            plan = plan_recovery(known.contents, target, known.log, selection)
             found.setdefault(plan.image.image, RestorePlan(target, known, plan))
     newest_first = sorted(found.values(), key=lambda planned: -planned.plan.image.log_index)
     return PartialRestorePlan(tuple(newest_first)) if newest_first else None

@@ -15,14 +15,14 @@ from msgspec import Struct
 
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
-from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY, table_name
+from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.service.restore.request import RESTORES, RestoreJob, find_table, rename_tables
 from rewinddb.backup.service.undo.request import UNDOS, UndoJob
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.row_filter import NO_ROWS
-from rewinddb.backup.vaults.planning.recovery_target import DecodedEntry, LogWalk
+from rewinddb.backup.vaults.planning.recovery_target import DecodedEntry, LogWalk, table_name
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.model.effect import Effect, has_row_effects

@@ -9,17 +9,21 @@ not announced, or is needed early, is read directly.
 from __future__ import annotations
 
 import threading
-from collections import OrderedDict
-from collections.abc import Iterable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import contextmanager
-from typing import Final, NamedTuple, Protocol
+from itertools import islice
+from typing import Final, NamedTuple, Protocol, TypeVar
 
 from rewinddb.backup.vaults.format.vault import Vault
 
 MAX_REQUESTS: Final = 16
 MAX_OBJECTS: Final = 64  # requested or waiting; a reader that stops early has paid for them
 MAX_BYTES: Final = 16 << 20  # likewise; a larger object is not prefetched
+
+T = TypeVar("T")
+R = TypeVar("R")
 
 
 class StoredObject(Protocol):
@@ -45,6 +49,16 @@ def prefetching(vault: Vault, objects: Iterable[StoredObject]) -> Iterator[Vault
         yield ahead
     finally:
         ahead.close()
+
+
+def map_ahead(pool: Executor, fetch: Callable[[T], R], items: Iterable[T], ahead: int) -> Iterator[R]:
+    """Yields `fetch(item)` in order, with `ahead` calls in flight."""
+    remaining = iter(items)
+    in_flight = deque(pool.submit(fetch, item) for item in islice(remaining, ahead))
+    while in_flight:
+        result = in_flight.popleft().result()
+        in_flight.extend(pool.submit(fetch, item) for item in islice(remaining, 1))
+        yield result
 
 
 class _PrefetchingVault(Vault):

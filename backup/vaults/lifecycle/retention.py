@@ -13,6 +13,7 @@ from typing import Any, Final
 from rewinddb.backup.vaults.format.chains import dependants
 from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
 from rewinddb.backup.vaults.format.plan import IdleMark
+from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.model.errors import BadSetting, RewindError
 
 DAY_MS: Final = 86_400_000
@@ -136,15 +137,8 @@ def missing_entries(
     full = [image.log_index for image in images if image.is_whole_server]
     if not full:
         return []
-    position = min(full)
-    found = []
-    for segment in sorted(segments, key=lambda segment: (segment.first_index, -segment.last_index)):
-        if segment.last_index > position:
-            found.append((max(position, expired_index) + 1, segment.first_index - 1))
-            position = segment.last_index
-    newest = max((mark.index for mark in marks), default=0)
-    found.append((max(position, *full) + 1, newest))
-    return [(first, last) for first, last in found if first <= last]
+    held, newest = IndexRanges.of(segments), max((mark.index for mark in marks), default=0)
+    return held.gaps(max(min(full), expired_index) + 1, held.last) + held.gaps(max(held.last, *full) + 1, newest)
 
 
 def qualifying_images(images: Sequence[ImageManifest], policy: RetentionPolicy, now_ms: int) -> list[ImageManifest]:

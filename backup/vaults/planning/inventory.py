@@ -14,9 +14,7 @@ from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.format.manifest import ImageSummary, summarize_image
 from rewinddb.backup.vaults.format.plan import RestorableRange
 from rewinddb.backup.vaults.format.vault import DamagedLabel, Vault
-from rewinddb.backup.vaults.planning.restorable import (
-    survey,
-)
+from rewinddb.backup.vaults.planning.restorable import survey
 from rewinddb.server.host.disks import disks_of
 
 

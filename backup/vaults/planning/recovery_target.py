@@ -21,10 +21,8 @@ from rewinddb.backup.vaults.format.plan import LATEST, LogGap, ReplayPlan, StopP
 from rewinddb.backup.vaults.format.vault_contents import HistoryListing
 from rewinddb.backup.vaults.planning.clock_jumps import resolve_time
 from rewinddb.backup.vaults.planning.replication_gaps import ReplicationGaps
-from rewinddb.backup.vaults.planning.restorable import (
-    plan_target,
-)
-from rewinddb.model.catalog import Catalog
+from rewinddb.backup.vaults.planning.restorable import plan_target
+from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.digits import parse_digits
 from rewinddb.model.effect import Effect, decode, decode_stored, written_tables
 from rewinddb.model.effect_types import (
@@ -298,6 +296,17 @@ class DropEntry:
         return next((drop for drop in self.tables if name in (drop.name, TableName(drop.name.database))), None)
 
 
+def table_name(catalog: Catalog, table: Table) -> TableName:
+    return TableName(catalog.databases_by_uuid[table.database].name, table.name)
+
+
+def dropped_by(catalog: Catalog, effect: Effect) -> list[Table]:
+    if drop := DropTable.of(effect):
+        return [catalog.tables[drop.table_id]]
+    whole = DropDatabase.of(effect)
+    return list(catalog.databases_by_uuid[whole.uuid].tables.values()) if whole else []
+
+
 def find_drops(walk: LogWalk) -> Iterator[DropEntry]:
     """Yields the entries that drop something, in log order. Dropping a database also drops its tables."""
     found: list[DroppedTable] = []
@@ -305,17 +314,10 @@ def find_drops(walk: LogWalk) -> Iterator[DropEntry]:
     written: set[str] = set()
 
     def before(log_index: int, effect: Effect) -> None:
-        effect, catalog = named(effect), walk.catalog
-        if isinstance(effect, DropTable):
-            dropped = [catalog.tables[effect.table_id]]
-        elif isinstance(effect, DropDatabase):
-            dropped = list(catalog.databases_by_uuid[effect.uuid].tables.values())
-            databases.append(catalog.databases_by_uuid[effect.uuid].name)
-        else:
-            return
-        for table in dropped:
-            name = TableName(catalog.databases_by_uuid[table.database].name, table.name)
-            found.append(DroppedTable(log_index, table.table_id, table.uuid, name))
+        if drop := DropDatabase.of(effect):
+            databases.append(walk.catalog.databases_by_uuid[drop.uuid].name)
+        for table in dropped_by(walk.catalog, effect):
+            found.append(DroppedTable(log_index, table.table_id, table.uuid, table_name(walk.catalog, table)))
 
     walk.before = before
     for step in walk:

@@ -24,6 +24,7 @@ from rewinddb.backup.vaults.format.plan import (
     plan_restore,
     restorable_ranges,
 )
+from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import (
     HistoryListing,
@@ -130,15 +131,8 @@ class Restorable:
 
     def lacking_in(self, other: Restorable, since_index: int = 0) -> Iterator[tuple[int, int]]:
         """Yields the (first, last) log indexes from `since_index` on that are restorable here, but not in `other`."""
-        others = sorted(other.ranges(), key=lambda found: found.first_index)
-        for own in self.ranges():
-            first = max(own.first_index, since_index)
-            for found in others:
-                if first < found.first_index and first <= own.last_index:
-                    yield first, min(found.first_index - 1, own.last_index)
-                first = max(first, found.last_index + 1)
-            if first <= own.last_index:
-                yield first, own.last_index
+        others = IndexRanges((found.first_index, found.last_index) for found in other.ranges())
+        return (gap for own in self.ranges() for gap in others.gaps(max(own.first_index, since_index), own.last_index))
 
     def _intact(self, images: Iterable[ImageManifest]) -> list[ImageManifest]:
         return [] if self.refusal else [image for image in images if image.image not in self.contents.damage]

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from rewinddb.backup.recovery.reading.checkpoints import rename_for_deletion
-from rewinddb.backup.recovery.reading.image_rows import CheckpointRows, EmptyRows, VaultRows
+from rewinddb.backup.recovery.reading.image_rows import CheckpointRows, ImageRows, VaultRows
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -78,7 +78,7 @@ def test_checkpoint_links_only_immutable_files(past: ScriptedHistory, tmp_path: 
 
 def test_empty_state_has_catalog_but_no_rows(past: ScriptedHistory, tmp_path: Path) -> None:
     image = past.image(2)
-    rows = EmptyRows(image)
+    rows = ImageRows(image)
     assert rows.blocks(image.tables[0]) is None
     assert rows.find(image.tables[0], [primary_key_bytes(2)]) == {}
     rows.load_into(tmp_path / "rows", None, 0, ignore_progress)
