@@ -91,6 +91,7 @@ class ScriptedHistory:
         self.vault = OfflineVault(f"memory://{self.folder}")
         self.log: list[tuple[int, int, int, bytes]] = []
         self.times = [0]  # by log index; an entry without a timestamp has its predecessor's
+        self.cluster_id = CLUSTER
         self.raft_term = 1
         self.later_ms = 0
         self.marks = WindowedMarks()
@@ -159,7 +160,9 @@ class ScriptedHistory:
             size = sum(block.row_bytes for block in blocks)
             tables.append(TableImage(table_id, table.uuid, database, table.name, len(items), size, "", tuple(blocks)))
         made = (selection, tuple(creation_effects(catalog)), tuple(tables))
-        image = ImageManifest(name, CLUSTER, index, self.log[index - 1][1], self.times[index], 0, 0, "test", *made)
+        image = ImageManifest(
+            name, self.cluster_id, index, self.log[index - 1][1], self.times[index], 0, 0, "test", *made
+        )
         return self.store(image, next_id=catalog.next_id, left_out=tuple(left_out))
 
     def block(self, name: str, rows: Rows) -> ImageBlock:
@@ -180,7 +183,7 @@ class ScriptedHistory:
         names = []
         for first, last in parts or [(1, self.last_index)]:
             names.append(SliceName(first, last, self.times[first], self.times[last]).name)
-            self.vault.put(names[-1], encode_segment(ArchivedSegment(CLUSTER, self.log[first - 1 : last])))
+            self.vault.put(names[-1], encode_segment(ArchivedSegment(self.cluster_id, self.log[first - 1 : last])))
         return names
 
     def damage(self, name: str) -> None:
@@ -226,7 +229,7 @@ class ScriptedHistory:
             "last_index": last,
             "databases": [(uuid, one.name) for uuid, one in self.state(last)[0].databases_by_uuid.items()],
             "now_ms": self.times[last] + 500,
-            "cluster_id": CLUSTER,
+            "cluster_id": self.cluster_id,
             "checkpoints": {"folder": str(self.folder / "checkpoints"), "names": names},
         }
 

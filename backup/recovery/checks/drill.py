@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import shutil
 import time
+from contextlib import nullcontext
 from pathlib import Path
 
 from msgspec import UNSET
@@ -29,7 +30,9 @@ from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.plan import LogEndsEarly, LogGap, ReplayPlan, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.vault_contents import VaultContents, list_contents
 from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.planning.forks import with_predecessors
 from rewinddb.backup.vaults.planning.history_choice import select_history
+from rewinddb.backup.vaults.planning.recovery_target import LATEST_TARGET
 from rewinddb.backup.vaults.planning.restorable import skipped_images, survey
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
@@ -39,17 +42,19 @@ log = logging.getLogger("rewinddb.backup")
 def drill(vault: WritableVault, scratch: Path, progress: Progress) -> DrillReport:
     """Raises the errors of a restore. A damaged base backup is marked in the vault."""
     began_s = time.monotonic()
-    contents = select_history(list_contents(vault))
+    own = select_history(list_contents(vault))
+    contents = with_predecessors(vault, own, LATEST_TARGET)
     plan = survey(vault, contents).plan_latest()
     source = vault_history(vault, contents).source(plan)  # as in a restore, this needs the erasure list
+    holder = contents.holder(plan.image, vault)
     check_free_space(scratch, plan.image.row_bytes)
     scratch.parent.mkdir(parents=True, exist_ok=True)
     report = VerifyReport("rows")
     for name, reason in skipped_images(contents, plan).items():
         report.add(f"the base backup {name} was skipped as damaged: {reason}")
     try:
-        with recording_damage(vault, plan.image):
-            rebuilt, indexes = RawSource(vault, plan).rebuild_with_indexes(scratch, progress)
+        with recording_damage(vault, plan.image) if holder is vault else nullcontext():
+            rebuilt, indexes = RawSource(vault, plan, contents).rebuild_with_indexes(scratch, progress)
         for warning in indexes.warnings:
             log.warning("restore drill: %s", warning)
         restore_s = time.monotonic() - began_s
@@ -59,10 +64,10 @@ def drill(vault: WritableVault, scratch: Path, progress: Progress) -> DrillRepor
                 if counted[table_id] != count:
                     report.add(f"table number {table_id} has {counted[table_id]} rows, but counts {count}")
             if found.applied_index == plan.image.log_index:
-                report.problems += compare_with_manifest(found, plan.image, vault)
+                report.problems += compare_with_manifest(found, plan.image, holder)
     finally:
         shutil.rmtree(scratch, ignore_errors=True)
-    steps = _plan_from_previous_image(contents, plan.image)
+    steps = _plan_from_previous_image(own, plan.image)
     if steps is not None:
         rebuild_and_compare(vault, steps, plan.image, scratch, progress, report)
     return DrillReport(

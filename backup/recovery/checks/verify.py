@@ -15,7 +15,7 @@ import hashlib
 import shutil
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain, islice, zip_longest
 from pathlib import Path
@@ -53,7 +53,10 @@ from rewinddb.backup.vaults.format.vault_contents import (
 )
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.lifecycle.retention import missing_entries
+from rewinddb.backup.vaults.planning.forks import with_predecessors
 from rewinddb.backup.vaults.planning.history_choice import describe_fork, select_history
+from rewinddb.backup.vaults.planning.recovery_target import LATEST_TARGET
+from rewinddb.backup.vaults.planning.successors import ID_DIGITS, base_url
 from rewinddb.model.effect import Effect, decode_stored
 from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.erasure import ERASURE_LIST
@@ -243,7 +246,19 @@ def _check_listing(vault: Vault, contents: VaultContents, report: VerifyReport) 
     foreign = [name for name in vault.files(LOG) if PARTIAL_MARKER not in name and parse_segment_name(name) is None]
     report.notes += [f"{name} is not an archived segment" for name in foreign]
     report.notes += filter(None, [vault.permissions_warning()])
-    _check_chain(contents, report)
+    _check_chain(contents if contents.images else _with_inherited_backup(vault, contents, report), report)
+
+
+def _with_inherited_backup(vault: Vault, contents: VaultContents, report: VerifyReport) -> VaultContents:
+    """Adds the base backup from which a successor is restored until it has one, and the log after it."""
+    joined = with_predecessors(vault, contents, LATEST_TARGET)
+    newest = tuple(image for image in joined.images if image.is_whole_server)[-1:]
+    for image in newest:
+        report.notes.append(
+            f"restores start from the predecessor's base backup {image.image}, which was not checked: "
+            f"verify {base_url(vault.url)}/cluster={image.cluster_id[:ID_DIGITS]} too"
+        )
+    return replace(joined, images=newest)
 
 
 def _check_chain(contents: VaultContents, report: VerifyReport) -> None:

@@ -153,7 +153,7 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
             else _documents(source, scan, tables, request.keys, request.source.make_scratch())
         )
         read = TablesRead(log_index=state.log_index, time_ms=state.time_ms, not_in_step=gaps, documents=documents)
-        is_foreign = _is_foreign(request, planned.plan.image)
+        is_foreign = _is_foreign(request, planned.known)
         if request.keys is not None or request.scratch is None or (request.is_dry_run and not is_foreign):
             return read
         staging = EntryStaging(source)
@@ -179,10 +179,10 @@ def _reuses_entries(request: ReadTables, source: RestoreSource, max_entries: int
     return is_own and minimum is not None and max_entries >= minimum
 
 
-def _is_foreign(request: ReadTables, image: BaseState) -> bool:
+def _is_foreign(request: ReadTables, history: History) -> bool:
     """Whether the user has named a vault that another cluster wrote."""
     source = request.source
-    return source.is_chosen and source.log is not None and image.cluster_id != source.log.cluster_id
+    return source.is_chosen and source.log is not None and source.log.cluster_id not in history.cluster_ids[-1:]
 
 
 @contextmanager

@@ -5,15 +5,16 @@ Invariant: no erased row leaves a `History`.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 from rewinddb.backup.recovery.reading.erased_rows import hide_in_log, hide_in_rows
+from rewinddb.backup.recovery.reading.foreign_erasures import hiding_all_versions, inherited_erasures
 from rewinddb.backup.recovery.reading.image_rows import ImageRows, VaultRows
 from rewinddb.backup.recovery.reading.joined_log import JoinedLog
 from rewinddb.backup.recovery.reading.local_log import CheckpointState, LocalLog, LocalLogInfo
-from rewinddb.backup.recovery.reading.log_entries import VaultLog
+from rewinddb.backup.recovery.reading.log_entries import ForkedLog, VaultLog
 from rewinddb.backup.recovery.reading.sources import HistorySpan, RestoreSource
 from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
@@ -22,6 +23,7 @@ from rewinddb.backup.vaults.format.manifest import ImageManifest
 from rewinddb.backup.vaults.format.plan import IdleMark, ReplayPlan, StopPoint
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import HistoryListing, VaultContents, list_contents
+from rewinddb.backup.vaults.planning.forks import with_predecessors
 from rewinddb.backup.vaults.planning.restorable import plan_target
 from rewinddb.backup.vaults.planning.vault_time import corrected_times
 from rewinddb.model.clock_steps import SkewedRange, skewed_ranges
@@ -35,7 +37,8 @@ class History:
     """Created by `vault_history` or `local_history`.
 
     Attributes:
-        cluster_ids: the clusters that wrote the archived log.
+        cluster_ids: the clusters that wrote the archived log, oldest first.
+        erasing_ids: the other clusters whose erasures hide all versions of a row here.
         vaults: where the base backups are, by cluster ID.
         local: the part that needs no vault, if this history has both.
     """
@@ -43,8 +46,9 @@ class History:
     contents: HistoryListing
     _log: Log
     _erasures: tuple[Erasure, ...]
-    cluster_ids: Collection[str] = ()
+    cluster_ids: Sequence[str] = ()
     vaults: Mapping[str, Vault] = field(default_factory=dict)
+    erasing_ids: Collection[str] = ()
     local: History | None = None
 
     @cached_property
@@ -113,9 +117,11 @@ class History:
 
         The vault of another cluster gets only those of the server's erasures that concern it.
         """
-        if info.cluster_id not in self.cluster_ids:
-            inherited = (erasure for erasure in info.erasures if erasure.cluster_id in self.cluster_ids)
-            return replace(self, _erasures=(*self._erasures, *inherited))
+        if info.cluster_id not in (owner := self.cluster_ids[-1:]):
+            history = replace(
+                self, _erasures=(*self._erasures, *(one for one in info.erasures if one.cluster_id in owner))
+            )
+            return history.with_later_erasures(info.erasures) if info.cluster_id in self.erasing_ids else history
         local, contents = LocalLog(info), self.contents
         first = max(local.first_index, min(state.log_index for state in contents.images) + 1)
         contents = replace(
@@ -137,6 +143,12 @@ class History:
         contents = replace(self.contents, images=states, clock_steps=local.contents.clock_steps)
         return replace(self, contents=contents, _log=log, _erasures=self._erasures + local._erasures, local=local)
 
+    def with_later_erasures(self, erasures: Iterable[Erasure]) -> History:
+        """Applies the list of one of `erasing_ids`. The erasures that this history has too keep their meaning."""
+        known = {erasure.id for erasure in self._erasures}
+        later = hiding_all_versions([one for one in erasures if one.id not in known], self.backups, self._log)
+        return replace(self, _erasures=(*self._erasures, *later))
+
     def _whole_states(self) -> list[BaseState]:
         states = (state for state in self.contents.images if state.is_whole_server)
         return sorted(states, key=lambda state: (state.log_index, not state.knows_tables))
@@ -150,13 +162,22 @@ class History:
 
 
 def vault_history(vault: Vault, contents: VaultContents | None = None) -> History:
-    """Returns a vault's history. Pass `contents` to reuse a listing."""
-    contents = contents or list_contents(vault)
-    vaults = dict.fromkeys((image.cluster_id for image in reversed(contents.images)), vault)
-    label = vault.label() if len(vaults) > 1 else None  # someone has copied a base backup into it
-    owner = label["cluster_id"] if label else next(iter(vaults), "")
-    log = VaultLog(vault, owner, contents.segments if vaults else (), contents.images)
-    return History(contents, log, tuple(read_erasures(vault)), {owner} & vaults.keys(), vaults)
+    """Returns the history of a vault's cluster. `contents` from `list_contents` alone limit it to that location."""
+    contents = contents or with_predecessors(vault, list_contents(vault))
+    vaults = {image.cluster_id: contents.holder(image, vault) for image in reversed(contents.images)}
+    log: Log
+    if contents.inherited:
+        log, owners = (
+            ForkedLog(vault, contents),
+            [*(part.cluster_id for part in contents.inherited), contents.cluster_id],
+        )
+    else:
+        label = vault.label() if len(vaults) > 1 else None  # someone has copied a base backup into it
+        owners = [label["cluster_id"]] if label else list(vaults)[:1]
+        log = VaultLog(vault, "".join(owners), contents.segments if vaults else (), contents.images)
+    erasures = (*read_erasures(vault), *inherited_erasures(contents.inherited))
+    history = History(contents, log, erasures, owners if vaults else (), vaults, contents.erasing.keys())
+    return history.with_later_erasures(one for other in contents.erasing.values() for one in read_erasures(other))
 
 
 def local_history(info: LocalLogInfo, without: Collection[str] = ()) -> History:

@@ -16,6 +16,7 @@ from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from
 from rewinddb.backup.vaults.format.access import UnusableAccess, VaultRef
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint
 from rewinddb.backup.vaults.format.vault_contents import is_stored_as, list_contents, without_wrong_rows
+from rewinddb.backup.vaults.planning.forks import with_predecessors
 from rewinddb.backup.vaults.planning.history_choice import common_prefix
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, parse_recovery_target
 from rewinddb.backup.vaults.planning.url_resolution import resolve_url
@@ -68,7 +69,9 @@ class HistorySource(Struct, frozen=True, kw_only=True):
         """Of a forked log only the common part is used; the rest is in the local log. Raises NoBaseImage."""
         assert self.vault is not None
         vault = self.vault.open()
-        contents = without_wrong_rows(common_prefix(list_contents(vault))).without(self.without)
+        contents = without_wrong_rows(with_predecessors(vault, common_prefix(list_contents(vault)))).without(
+            self.without
+        )
         if self.without and not contents.images:
             raise NoBaseImage("All base backups in the vault are damaged.")
         return vault_history(vault, contents)
@@ -91,7 +94,8 @@ class HistorySource(Struct, frozen=True, kw_only=True):
             error.hint = " ".join([error.hint, *notes]).strip()
             raise
         own, base = self.own_images, planned.plan.image
-        is_own = all(one.image in own and is_stored_as(vault, one, own[one.image]) for one in (*base.ancestors, base))
+        holder = planned.known.vaults[base.cluster_id]
+        is_own = all(one.image in own and is_stored_as(holder, one, own[one.image]) for one in (*base.ancestors, base))
         return replace(planned, is_own=is_own, notes=notes)
 
     def _plan_locally(self, target: RecoveryTarget, names: Sequence[str]) -> RestorePlan:

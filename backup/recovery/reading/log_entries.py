@@ -22,6 +22,7 @@ from rewinddb.backup.vaults.format.row_filter import EntryRun, RowFilter, skip_r
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.format.segment_reader import SegmentReader
 from rewinddb.backup.vaults.format.vault import Vault, VaultUnavailable, reading
+from rewinddb.backup.vaults.format.vault_contents import InheritedLog, VaultContents
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.model.effect import time_of
 from rewinddb.model.errors import UnfitArchive
@@ -86,3 +87,18 @@ class VaultLog(Log):
             else LogEntry(index, term, 0, b"")
             for index, term, kind, data in part.entries[run.first_index - first : run.last_index + 1 - first]
         )
+
+
+class ForkedLog(Log):
+    """A successor's log, after those of its predecessors up to each fork. `contents` is from `with_predecessors`."""
+
+    def __init__(self, vault: Vault, contents: VaultContents) -> None:
+        super().__init__(contents.segments, {image.log_index: image.raft_term for image in contents.images})
+        own = tuple(one for one in contents.segments if one.last_index > contents.inherited[-1].last_index)
+        self._parts = (*contents.inherited, InheritedLog(vault, contents.cluster_id, own, self.ranges.last))
+
+    def scan(self, requested: IndexRanges, only: RowFilter | None, until_ms: int | None) -> Entries:
+        first = 0
+        for vault, cluster_id, segments, last in self._parts:
+            yield from VaultLog(vault, cluster_id, segments).scan(requested.between(first, last), only, until_ms)
+            first = last + 1

@@ -23,6 +23,7 @@ from rewinddb.backup.vaults.format.vault_contents import (
     manifest_name,
     without_wrong_rows,
 )
+from rewinddb.backup.vaults.planning.forks import with_predecessors
 from rewinddb.backup.vaults.planning.history_choice import history_at
 from rewinddb.backup.vaults.planning.recovery_target import (
     RecoveryTarget,
@@ -155,7 +156,8 @@ def plan_from_vault(
 def history_for(
     vault: Vault, target: RecoveryTarget, base: str | None, history: str | None, without: Collection[str]
 ) -> History:
-    contents = history_at(list_contents(vault), target, base, history)
+    needed = None if without else target if base is None else RecoveryTarget(base, image=base)
+    contents = with_predecessors(vault, history_at(list_contents(vault), target, base, history), needed)
     if base is None:
         return vault_history(vault, (contents if target.image else without_wrong_rows(contents)).without(without))
     chosen = find_image(contents, base)

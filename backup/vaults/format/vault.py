@@ -116,6 +116,10 @@ class Vault:
     def __setstate__(self, state: Mapping[str, Any]) -> None:
         vars(self).update(state, _open_lock=threading.Lock(), _store=None)
 
+    def at(self, url: str) -> Vault:
+        """Opens another location for reading, with the same keys and credentials."""
+        return Vault(url, self._options, self.keyring, self.level, self._retry_delays_s, self._connect)
+
     # -- objects
 
     def read_back(self, name: str, stored: bytes) -> None:

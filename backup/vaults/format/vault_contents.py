@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Self
+from typing import NamedTuple, Self
 
 from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.chains import dependants, link_chains
@@ -68,6 +68,15 @@ class HistoryListing:
         return replace(self, images=tuple(image for image in self.images if not image.needs(images)))
 
 
+class InheritedLog(NamedTuple):
+    """A predecessor's location. Its entries up to `last_index` are also those of its successor."""
+
+    vault: Vault
+    cluster_id: str
+    segments: tuple[SliceName, ...]
+    last_index: int
+
+
 @dataclass(frozen=True, slots=True)
 class VaultContents(HistoryListing):
     """One listing of a vault. `restorable` says what it promises.
@@ -78,6 +87,7 @@ class VaultContents(HistoryListing):
         truncated: segments whose objects are too small to be valid.
         sizes: object name -> size, for all blocks and manifests.
         expired_index: retention has deleted the log after held backups up to this index.
+        cluster_id, inherited, erasing: see `planning/forks`.
     """
 
     images: tuple[ImageManifest, ...]
@@ -87,6 +97,13 @@ class VaultContents(HistoryListing):
     expired_index: int = 0
     histories: tuple[LogHistory, ...] = ()  # empty unless the log has forked
     orphans: tuple[ImageManifest, ...] = ()
+    cluster_id: str = ""
+    inherited: tuple[InheritedLog, ...] = ()
+    erasing: Mapping[str, Vault] = field(default_factory=dict)
+
+    def holder(self, image: BaseState, own: Vault) -> Vault:
+        """Returns the location of a base backup."""
+        return next((part.vault for part in self.inherited if part.cluster_id == image.cluster_id), own)
 
 
 def list_contents(vault: Vault) -> VaultContents:

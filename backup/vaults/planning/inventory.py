@@ -6,6 +6,7 @@ System tables and `--json` show these structs, so their field names are public. 
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from msgspec import Struct, structs
@@ -13,7 +14,9 @@ from msgspec import Struct, structs
 from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.format.manifest import ImageSummary, summarize_image
 from rewinddb.backup.vaults.format.plan import RestorableRange
+from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import DamagedLabel, Vault
+from rewinddb.backup.vaults.planning.forks import with_predecessors
 from rewinddb.backup.vaults.planning.restorable import survey
 from rewinddb.server.host.disks import disks_of
 
@@ -82,7 +85,10 @@ def list_vault(vault: Vault) -> VaultListing:
         min((segment.first_index for segment in contents.segments), default=None),
         max((segment.last_index for segment in contents.segments), default=None),
     )
-    directory = local_directory(vault.url)
+    directory, joined = local_directory(vault.url), restorable
+    if label is not None and "fork_index" in label:
+        with suppress(UnknownKey):
+            joined = replace(restorable, contents=with_predecessors(vault, contents))
     return VaultListing(
         url=vault.url,
         cluster_id=None if label is None else label["cluster_id"],
@@ -105,10 +111,8 @@ def list_vault(vault: Vault) -> VaultListing:
             )
             for image in contents.images
         ],
-        ranges=restorable.ranges(),
-        reaches=[
-            SelectionWindow(list(selection), since_ms) for selection, since_ms in restorable.oldest_times().items()
-        ],
+        ranges=joined.ranges(),
+        reaches=[SelectionWindow(list(selection), since_ms) for selection, since_ms in joined.oldest_times().items()],
         log=log,
         stored_bytes=log.bytes + sum(image.stored_bytes for image in contents.images),
         damaged=[DamagedManifest(name, reason) for name, reason in restorable.unreadable_objects()],

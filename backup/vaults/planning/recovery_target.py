@@ -77,11 +77,14 @@ class RecoveryTarget:
         return self.text if self.time_ms is None else format_time(self.time_ms)
 
 
+LATEST_TARGET: Final = RecoveryTarget(LATEST, newest=True)
+
+
 def parse_recovery_target(text: str, now_ms: int) -> RecoveryTarget:
     """Parses a recovery target. Relative times count back from `now_ms`. Raises BadSetting."""
     text = text.strip()
     if text in (LATEST, "now", "newest"):
-        return RecoveryTarget(LATEST, newest=True)
+        return LATEST_TARGET
     kind, colon, rest = text.partition(":")
     if colon and kind == "index":
         index = parse_digits(rest)
