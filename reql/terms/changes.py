@@ -394,7 +394,7 @@ def _subscribe(env: Env, source: StoredTable, options: FeedOptions, selector: Se
 
 def _require_current_cluster(env: Env) -> None:
     """On a demoted or replaced cluster, a feed would stay silent while its successor takes the writes."""
-    if reason := succession_of(env.data.catalog, env.world.lineage).refusal():
+    if reason := succession_of(env.data.catalog, env.world.cluster_id).refusal():
         raise ReqlOpFailedError(reason)
 
 
