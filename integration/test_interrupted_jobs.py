@@ -140,7 +140,9 @@ def restore_of_keys_into_another_table(world, name):
 
 def undo(world, name, **options):
     world.fill("old")
-    is_successful, text = yield "undos", {"queries": [str(world.fill("new", **options))]}
+    world.fill("new", **options)  # it may take several log entries, and the first one gives the query its ID
+    query = SYSTEM.table("history").get(["test", "t", 0])["versions"][-1]["query"].run(world.conn)
+    is_successful, text = yield "undos", {"queries": [query]}
     reverted = world.count("old")
     assert reverted == ROWS if is_successful else (f"already reverted: {reverted}." in text) == (reverted > 0)
     assert is_successful or "cancelled" in text, "an undo resumes after a crash"

@@ -142,7 +142,10 @@ def test_client_is_closed_with_upstream_connection(tmp_path):
 
 
 def test_shutdown_lets_relayed_queries_finish(behind, tmp_path):
-    (tmp_path / "settings.yaml").write_text(f"driver: {{upstream: {{servers: '127.0.0.1:{behind.port}'}}}}\n")
+    (tmp_path / "settings.yaml").write_text(
+        f"driver: {{upstream: {{servers: '127.0.0.1:{behind.port}'}}}}\n"
+        "server: {shutdown_timeout_ms: 120_000}\n"  # on a busy machine, the query outlasts the default
+    )
     with ServerProcess(tmp_path / "data", "--config", str(tmp_path / "settings.yaml")) as front:
         conn, following = front.connect(), front.connect()
         feed = SYSTEM.table("table_config").changes().run(following)

@@ -9,9 +9,15 @@ from collections import Counter
 from integration import ROOT
 from integration.forking.client import fork_from, intercept_starts
 
-ALTERED_SERVER = "integration.altered_server"
-FORKABLE_MODES = ("by-readers", "impatient", "jumping", "killing")
-"""The modes of `altered_server` that also work after all modules have been imported."""
+FORKABLE_PROGRAMS = (
+    ("rewinddb", "serve"),
+    ("integration.altered_server", "by-readers"),
+    ("integration.altered_server", "impatient"),
+    ("integration.altered_server", "jumping"),
+    ("integration.altered_server", "killing"),
+    ("integration.pausing_server",),
+)
+"""What follows `python -m`. These also work if all modules have been imported before them."""
 FORKABLE_PATCHES = {"fast_aging", "fast_compaction", "fast_standby", "patient_supervisor", "small_caches"}
 """The patches that do the same in every process: on import, they read no arguments and set no signal handlers."""
 STARTUP_VARIABLES = ("PYTHON", "SERVER_PATCHES", "LANG", "LC_", "TZ", "MALLOC_", "OPENSSL_", "SSL_", "HOME", "TMPDIR")
@@ -69,12 +75,10 @@ class ForkedServers:
 
 
 def _is_forkable(request):
-    _, kind, program, *arguments = request.command
-    variables = request.environment
+    words, variables = tuple(request.command[1:]), request.environment
     return (
-        kind == "-m"
-        and "serve" in arguments[:3]
-        and (program, arguments[0]) in {("rewinddb", "serve"), *((ALTERED_SERVER, mode) for mode in FORKABLE_MODES)}
+        any(words[: len(program) + 1] == ("-m", *program) for program in FORKABLE_PROGRAMS)
+        and "serve" in words[:5]
         and len(request.descriptors) == 3
         and not variables.keys() & {"LD_PRELOAD", "PYTHONSAFEPATH"}
         and FORKABLE_PATCHES.issuperset(variables.get("SERVER_PATCHES", "").split())
