@@ -23,8 +23,6 @@ from rewinddb.cli.admin_client import times_to_iso
 from rewinddb.cli.output import format_table, terminal_width
 from rewinddb.cli.query_session import is_feed
 from rewinddb.cli.terminal_output import fits_width, format_records, page
-from rewinddb.dump.exports import encode_rows
-from rewinddb.dump.projection import Projection
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.escaping import escape_line
 from rewinddb.model.formatting import plural
@@ -102,6 +100,9 @@ def _format_array(rows: Iterator[Any]) -> Iterator[str]:
 
 def _format_csv(rows: Iterator[Any], for_spreadsheet: bool) -> Iterator[bytes]:
     """The header needs the fields of all rows, so the rows wait in a temporary file."""
+    from rewinddb.dump.exports import encode_rows  # slow, and no other format needs it
+    from rewinddb.dump.projection import Projection
+
     with tempfile.TemporaryFile() as spool:
         fields: dict[str, None] = {}
         for row in map(_as_object, rows):

@@ -39,6 +39,7 @@ SLOW = ("cronsim", "logging.config", "pycurl", "rethinkdb", "yaml", "zoneinfo")
         ("server.process.assemble", SLOW),
         ("server.commands.main", ("asyncio", "msgspec", "twisted", *SLOW)),
         ("server.commands.backup", ("asyncio", "cryptography", "twisted", "yaml")),
+        ("cli.query", ("asyncio", "rewinddb.backup", "rewinddb.dump.exports", "twisted", "yaml")),
     ],
 )
 def test_startup_avoids_slow_optional_imports(module, unwanted):
