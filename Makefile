@@ -22,7 +22,7 @@ SEED ?= 1
 ARGS ?=
 TESTS := tests -q -rfEs --cpu-report 20 -n $(CORES) --dist worksteal $(ARGS)
 # Integration tests need no reactor and mostly wait for servers, so they get more workers than there are cores.
-REAL := -q -rfEs -p no:twisted -o addopts=--import-mode=importlib -n $$((3 * $(CORES))) --maxprocesses 24 \
+REAL := -q -rfEs -p no:twisted -o addopts=--import-mode=importlib -n $$((4 * $(CORES))) --maxprocesses 24 \
 	--dist loadfile --no-loadscope-reorder --durations 15 --cpu-report 200
 ALONE := $(BIN)/pytest integration -q -p no:twisted -o addopts=--import-mode=importlib -m alone
 # Without cached bytecode, every process that a test starts would compile the source again.
@@ -30,10 +30,10 @@ unexport PYTHONDONTWRITEBYTECODE
 
 FOLDERS := app backup branches cli conf consensus dump migration model proxy reql server storage wal src/rewinddb
 
-.PHONY: demo serve cluster test test-slow lint check test-all format integration integration-core \
+.PHONY: demo serve cluster test test-core test-slow lint check test-all format integration integration-core \
 	integration-extended conformance conformance-readers explore crash starts soak sim fuzz mutants console console-check \
 	pictures docs site clean conformance-upstream upgrades dist bench constraints test-newest
-# Most targets use all cores. Only test-all runs some side by side.
+# Most targets use all cores. Only test-all and .ci/run run some side by side.
 ifndef SIDE_BY_SIDE
 .NOTPARALLEL:
 endif
@@ -50,6 +50,9 @@ cluster: $(VENV)/.compiled  ## three servers on this machine, until Ctrl-C (docs
 test: $(VENV)/.tools $(VENV)/.compiled  ## the unit tests, with a fifth of the random examples and seeds
 	HYPOTHESIS_PROFILE=quick $(BIN)/pytest $(TESTS) -m "not slow"
 
+test-core: $(VENV)/.tools $(VENV)/.compiled  ## the slow unit tests, with one seed and a fifth of the random examples
+	HYPOTHESIS_PROFILE=core $(BIN)/pytest $(TESTS) -m "slow and not repeated"
+
 test-slow: $(VENV)/.tools $(VENV)/.compiled  ## the slow unit tests, and all random examples and seeds
 	HYPOTHESIS_PROFILE=ci $(BIN)/pytest $(TESTS) -m "slow or hypothesis"
 
@@ -62,9 +65,15 @@ lint: $(VENV)/.tools  ## format, lint, types and import layers
 check: lint test test-slow
 
 test-all: $(VENV)/.tools $(VENV)/.extra-site $(VENV)/.compiled  ## every test that needs only this clone
-	$(MAKE) SIDE_BY_SIDE=1 -j $(CORES) -O lint console-check site
-	$(MAKE) test test-slow integration-core integration-extended upgrades dist
-	$(MAKE) SIDE_BY_SIDE=1 -j 3 -O conformance conformance-readers sim START=13 SEEDS=48
+	$(MAKE) SIDE_BY_SIDE=1 -j $(CORES) -Orecurse $(addprefix timed-,lint console-check site)
+	$(MAKE) $(addprefix timed-,test test-slow integration-core integration-extended upgrades dist)
+	$(MAKE) SIDE_BY_SIDE=1 -j 3 -Orecurse $(addprefix timed-,conformance conformance-readers sim) START=13 SEEDS=48
+
+timed-%: $(VENV)/.tools $(VENV)/.compiled  ## any target, followed by its duration and CPU time: make timed-lint
+	@$(BIN)/python .ci/timed.py $* $(MAKE) --no-print-directory $*
+
+# A server reads the console's files when it starts, so it must not start while they are being built.
+timed-conformance timed-conformance-upstream: | $(filter timed-console-check,$(MAKECMDGOALS))
 
 test-newest:  ## tests with the newest versions of all libraries, in an environment of their own
 	rm -rf build/newest
@@ -175,7 +184,7 @@ $(VENV)/.installed: pyproject.toml $(CONSTRAINTS) | $(VENV)/bin/python
 
 # Without this, each start would compile all of it where PYTHONDONTWRITEBYTECODE is set, which takes longer than the start.
 $(VENV)/.compiled: $(VENV)/.installed $(shell find $(FOLDERS) -name '*.py')
-	@$(BIN)/python -m compileall -q $(FOLDERS)
+	@$(BIN)/python -m compileall -q -j $(CORES) $(FOLDERS)
 	@touch $@
 
 $(VENV)/.tools: pyproject.toml $(CONSTRAINTS) | $(VENV)/bin/python

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from rethinkdb import r
+from xdist.scheduler import LoadFileScheduling
 
 from integration import DEADLINE_S
 from integration.aging import OLD_ROWS, OLD_TABLE, AgingCluster
@@ -44,6 +45,18 @@ def pytest_runtest_setup(item):
     item.config.stash[FORKED_SERVERS].is_enabled = not (
         item.config.getoption("--real-starts") or needs_real_starts(item)
     )
+
+
+class FileScheduling(LoadFileScheduling):
+    """Keeps a file's tests on one worker, since they may share servers. The long stateful tests share none."""
+
+    def _split_scope(self, nodeid):
+        return nodeid if nodeid.startswith("integration/stateful/") else super()._split_scope(nodeid)
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_make_scheduler(config, log):
+    return FileScheduling(config, log) if config.getvalue("dist") == "loadfile" else None
 
 
 def pytest_configure(config):

@@ -16,12 +16,14 @@ EXTENDED = (
     "test_beside_rethinkdb.py*",
     "test_branches.py::test_hundred_branches*",
     "test_buckets.py*azure]",
+    "test_chaos.py::*new]",  # CI runs the aged cluster
     "test_console*",
     "test_cutover_apps.py*",
     "test_cutover_command.py::*-follow]",
+    "test_cutover_faults.py::*later seeds]",
     "test_drivers_js.py*",
     "test_guides.py*",
-    "test_histories.py::test_server_agrees_with_model?[2-9]]",  # CI runs a new and an aged seed, and every rule
+    "test_histories.py::test_server_agrees_with_model?[02-9]]",  # CI runs one seed on a new server, and every rule
     "test_histories.py::*aged *]",
     "test_install.py*",
     "test_load_generator.py*",
@@ -65,10 +67,14 @@ REAL_STARTS = (
     "test_chaos.py*",
     "test_cluster.py*",
     "test_crash.py*",
+    "test_cutover_crashes.py*",
     "test_cutover_faults.py*",
     "test_disk.py*",
     "test_load_failover.py*",
+    "test_lost_disk.py*",
+    "test_replaced_members.py*",
     "test_replication_stress.py*",
+    "test_runbooks.py*",
 )
 """The tests whose servers start as new interpreters. The others fork them: see `forking/`."""
 

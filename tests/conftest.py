@@ -3,13 +3,15 @@
 | profile | used by | examples |
 | --- | --- | --- |
 | quick | `make test` | a fifth, the same in every run |
+| core | `make test-core` | as quick, but the files are on a real disk |
 | ci | `make test-slow` | all, the same in every run |
 | random | pytest alone | all, new in every run |
 | explore | `make explore` | five times as many, new in every run |
 | mutants | `make mutants` | as quick, without shrinking |
 
 A test with a parameter named `seed` runs its first seeds in `make test`; the others are marked as slow. Likewise,
-a test with the marker `sampled` runs a fixed fifth of its cases.
+a test with the marker `sampled` runs a fixed fifth of its cases. A slow case that differs from another one only in its
+seed is also marked as `repeated`, and `make test-core` leaves it out.
 """
 
 import gc
@@ -33,6 +35,7 @@ MEMORY_DISK_BYTES = 2 << 30
 
 for name, options in {
     "quick": {"max_examples": QUICK_EXAMPLES, "derandomize": True},
+    "core": {"max_examples": QUICK_EXAMPLES, "derandomize": True},
     "ci": {"max_examples": FULL_EXAMPLES, "derandomize": True},
     "random": {"max_examples": FULL_EXAMPLES},
     "explore": {"max_examples": 5 * FULL_EXAMPLES},
@@ -83,6 +86,20 @@ def pytest_collection():
 def pytest_collection_modifyitems(items):
     _mark_later_seeds(items)
     _mark_unsampled_cases(items)
+    _mark_repeated_cases(items)
+
+
+def _mark_repeated_cases(items):
+    """Each combination of the other parameters keeps a quick case, or else its first slow one."""
+    cases = defaultdict(list)
+    for item in items:
+        if hasattr(item, "callspec") and "seed" in item.callspec.params:
+            others = tuple(id(value) for name, value in item.callspec.params.items() if name != "seed")
+            cases[item.function, others].append(item)
+    for group in cases.values():
+        slow = [item for item in group if item.get_closest_marker("slow")]
+        for item in slow[1:] if len(slow) == len(group) else slow:
+            item.add_marker(pytest.mark.repeated)
 
 
 def _mark_unsampled_cases(items):
