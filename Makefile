@@ -112,6 +112,7 @@ conformance-upstream: $(VENV)/.tools $(VENV)/.compiled  ## the suites of RETHINK
 
 upgrades: $(VENV)/.tools $(VENV)/.compiled  ## opens what each release stores, and upgrades a cluster of each
 	$(BIN)/pytest integration/test_released_data.py integration/test_rolling_upgrade.py integration/test_public_surface.py \
+		integration/test_failover_upgrade.py \
 		$(REAL) -n $(CORES) --dist worksteal $(ARGS)
 
 dist: $(VENV)/.tools $(VENV)/.extra-release  ## an sdist and a wheel in dist/, each checked by a backup and a restore

@@ -70,6 +70,9 @@ AFFIXES: Final = ("db_prefix", "db_suffix", "table_prefix", "table_suffix")
 @click.option("--key", "keys", multiple=True, metavar="KEY", help="Only this document of one table; JSON or a string.")
 @click.option("--replace", is_flag=True, help="Replace existing tables.")
 @click.option("--into", "into_url", metavar="URL", help="Write into this server, such as rethinkdb://admin@db1:28015.")
+@click.option(
+    "--since", metavar="TARGET", help="With --into: only writes after this, to rows that are unchanged there."
+)
 @click.option("--into-password-file", type=FILE, help="With --into: file whose first line is the password.")
 @click.option("--into-tls-ca", type=FILE, help="With --into: connect with TLS, and trust the CA in this PEM file.")
 @click.option("--dry-run", is_flag=True, help="Only show what would be done.")
@@ -85,6 +88,8 @@ def restore_point_in_time(
     output, vault_args = Output(flags), VaultArguments.pop_from(flags)
     with output.errors():
         server = pop_connection_params(flags)
+        if flags["since"] is not None and into_url is None:
+            raise BadSetting("--since needs --into.")
         if data_dir is not None:
             if into_url or any(flags[name] for name in ("selected", "renames", "keys", "replace", *AFFIXES)):
                 raise BadSetting("--data-dir restores everything; -i, --as, --key and --replace need a server (-c).")
@@ -102,9 +107,12 @@ def restore_point_in_time(
         if into_url is not None:
             if image or history:
                 raise BadSetting("--image and --history cannot be combined with --into.")
-            from rewinddb.cli.restore_into import RemoteServer, restore_into_remote
+            from rewinddb.cli.restore_into import RemoteServer, rescue_into_remote, restore_into_remote
 
             remote = RemoteServer(into_url, flags["into_password_file"] or "", flags["into_tls_ca"] or "")
+            if flags["since"] is not None:
+                parse_recovery_target(flags["since"], now_ms())
+                rescue_into_remote(output, vault_args, server, request, remote, flags["since"])
             restore_into_remote(output, vault_args, server, request, remote)
         if flags["into_password_file"] or flags["into_tls_ca"]:
             raise BadSetting("--into-password-file and --into-tls-ca need --into.")

@@ -1,14 +1,16 @@
 """`rewinddb restore --to TARGET --into URL`: writes a past state into another server, such as a RethinkDB cluster.
 
-The differences are counted first. Rows there are changed or deleted only with --replace.
+The differences are counted first. Rows there are changed or deleted only with --replace. With --since, only
+the writes between two targets are applied, and only to rows that the other server has not changed.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
-from typing import NoReturn
+from typing import Final, NoReturn
 
 from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault, retry_with_older_image
 from rewinddb.backup.service.restore.request import Affixes, rename_tables
@@ -19,13 +21,17 @@ from rewinddb.cli.output import Output, RestoreProgressBar, format_missing_keys
 from rewinddb.cli.vault_arguments import VaultArguments, now_ms, parse_target_in_vault
 from rewinddb.dump.driver_client import ConnectionParams, r
 from rewinddb.migration.replication.worker.connect import find_reachable_server
+from rewinddb.migration.restore_into.rescue import Rescue, TableRescue
 from rewinddb.migration.restore_into.restore import RemoteRestore, TablePlan
 from rewinddb.migration.restore_into.target_tables import TableAtTarget, tables_at
 from rewinddb.migration.restore_into.vault_tables import rebuilt_tables
+from rewinddb.model.datum import json_text
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_time, plural
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.keys import key_from_bytes, primary_key_bytes
 from rewinddb.model.selection import Selection
+
+MAX_LISTED_CONFLICTS: Final = 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +58,47 @@ def restore_into_remote(
         names = rename_tables([table.name for table in tables], request["as"], affixes)
         with closing(RemoteRestore(destination, list(zip(tables, names, strict=True)), keys)) as writer:
             _write(output, writer, remote.url, tables, request)
+
+
+def rescue_into_remote(
+    output: Output, vault_args: VaultArguments, server: ConnectionParams, request: Row, remote: RemoteServer, since: str
+) -> NoReturn:
+    """Like `restore_into_remote`, for the writes after `since`."""
+    if request["replace"] or "keys" in request:
+        raise BadSetting("--since cannot be combined with --replace or --key: it overwrites no row that has changed.")
+    destination = find_reachable_server(remote.url, remote.password_file, remote.tls_ca_file)
+    with (
+        _open_past_tables(output, vault_args, server, request) as later,
+        _open_past_tables(output, vault_args, server, {**request, "to": since}) as earlier,
+    ):
+        affixes = Affixes(*(request.get(name, "") for name in Affixes._fields))
+        names = rename_tables([table.name for table in later], request["as"], affixes)
+        follows_renames = not request["as"] and not any(affixes)
+        with closing(Rescue(destination, earlier, list(zip(later, names, strict=True)), follows_renames)) as rescue:
+            try:
+                tables = rescue.run(request["dry_run"], output.warn)
+            except KeyboardInterrupt:
+                raise ToolFailed("Interrupted.", "Run the same command again to write the rest.") from None
+    _report_rescue(output, tables, remote.url, request["dry_run"])
+
+
+def _report_rescue(output: Output, tables: Sequence[TableRescue], url: str, is_dry: bool) -> NoReturn:
+    tables = sorted(tables, key=lambda one: str(one.counts.name))
+    conflicts = [(str(one.counts.name), key_from_bytes(key)) for one in tables for key in sorted(one.conflicts)]
+    lines = [_format_plan(one.counts, "would be " if is_dry else "") for one in tables]
+    if skipped := sum(one.skipped for one in tables):
+        lines.append(f"{plural(skipped, 'row')} skipped, because the destination has erased them")
+    if conflicts:
+        lines.append(f"{plural(len(conflicts), 'conflict')}, which the destination has changed or refuses:")
+        lines += [f"  {table} {json_text(key)}" for table, key in conflicts[:MAX_LISTED_CONFLICTS]]
+        lines += ["  --json lists all of them"] if conflicts[MAX_LISTED_CONFLICTS:] else []
+    document = {
+        "into": url,
+        "state": "planned" if is_dry else "successful",
+        "tables": [one.counts.as_plain() for one in tables],
+        "conflicts": [{"table": table, "key": json.loads(json_text(key))} for table, key in conflicts],
+    }
+    output.done([*lines, *([] if is_dry else ["restore successful"])], document)
 
 
 @contextmanager

@@ -10,7 +10,7 @@ import pytest
 from integration import ROOT
 from integration.install_kit import CONSTRAINTS, install, run
 
-RELEASES = ("e96282c", "9f16153", "827bca5c", "1fa7f29b", "9378c4fd")
+RELEASES = ("e96282c", "9f16153", "827bca5c", "1fa7f29b", "9378c4fd", "9e141138")
 """Oldest first. Every later build opens what they stored, and runs in a cluster with them."""
 
 OTHER_BUILD = os.environ.get("REWINDDB_PREVIOUS")

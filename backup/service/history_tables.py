@@ -80,12 +80,16 @@ def history_tables(reader: HistoryReader) -> list[SystemTable]:
 
     def writes(env: Env, key: Any) -> object:
         writes_filter, catalog = parse_writes_key(key, reader.now_ms()), env.data.catalog
+        ends = list(map(time_to_text, key[:2]))
+        since, until = (end if at is None else "" for end, at in zip(ends, _times(ends, reader.now_ms()), strict=True))
         writes_filter = dataclasses.replace(
             writes_filter,
             readable=None if env.permissions is None else readable_uuids(catalog, env.user),
             table_uuids=frozenset(uuids_named(catalog, writes_filter.tables)),
         )
-        work = reader.run(FindWrites(filter=writes_filter), format_time(writes_filter.from_ms))
+        work = reader.run(
+            FindWrites(filter=writes_filter, since=since, until=until), since or format_time(writes_filter.from_ms)
+        )
         report: WritesReport = env.fibers.wait(work)
         rows = [replace(row, changes=list(map(_with_restore_command, row.changes))) for row in report.writes]
         unknown = _unknown_names(catalog, writes_filter, report)
@@ -189,9 +193,11 @@ def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:
     options = key[2] if len(key) == 3 else {}
     if not isinstance(options, dict):
         raise ReqlOpFailedError(WRITES_USAGE)
-    from_ms, to_ms = _times(ends, now_ms)
-    if from_ms is None or to_ms is None or from_ms > to_ms:
-        raise ReqlOpFailedError("The range of `writes` must be two times, the earlier one first.")
+    since_ms, until_ms = _times(ends, now_ms)
+    from_ms, to_ms = since_ms or 0, now_ms if until_ms is None else until_ms  # the worker resolves other targets
+    first, last = (parse_recovery_target(end, now_ms).index for end in ends)
+    if from_ms > to_ms or (first is not None and last is not None and first > last):
+        raise ReqlOpFailedError("The range of `writes` must be two recovery targets, the earlier one first.")
     fields = RowParser("writes", options)
     document = fields.any("key")
     found = WritesFilter(

@@ -106,8 +106,8 @@ class Drill:
             self._demote(old)
         result = self._promote(standby)
         assert result is None or result["lossless"], result
-        assert standby.rows == old.stored_rows()
-        self._check_rows(standby.rows, old)
+        assert standby.written == old.stored_rows()
+        self._check_rows(standby.written, old)
         self._replace(old, standby)
 
     def demote_and_reverse(self):
@@ -124,7 +124,7 @@ class Drill:
         old, standby = self.current, self._standby()
         archived = self._crash(old)
         self._promote(standby)
-        assert archived <= standby.rows <= old.rows | old.doubtful
+        assert archived <= standby.written <= old.written | old.doubtful
         self._replace(old, standby)
 
     def compete(self):
@@ -208,7 +208,7 @@ class Drill:
 
     def _crash(self, site):
         """Kills a busy cluster, and returns the rows that its vault is known to have."""
-        archived = set(site.rows)
+        archived = set(site.written)
         with self._writing(site):
             time.sleep(self.rng.uniform(0, 1.5))
             site.kill_all()
@@ -293,7 +293,10 @@ class Drill:
         self._check_refuses_first_write(site)
 
     def _check_rows(self, rows, site):
-        assert site.rows <= rows <= site.rows | site.doubtful, (site.rows - rows, rows - site.rows - site.doubtful)
+        assert site.written <= rows <= site.written | site.doubtful, (
+            site.written - rows,
+            rows - site.written - site.doubtful,
+        )
 
     def _check_restore(self):
         directory = self._folder / "restored"

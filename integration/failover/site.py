@@ -17,7 +17,7 @@ MEMBERS = 3
 
 
 class Site(AgingCluster):
-    """`rows` has the keys of the acknowledged writes, and `doubtful` those of writes with an unknown outcome."""
+    """`written` has the keys of the acknowledged writes, and `doubtful` those of writes with an unknown outcome."""
 
     def __init__(self, folder, flaw):
         self.stall_file = folder / "stall"
@@ -25,7 +25,7 @@ class Site(AgingCluster):
         super().__init__(folder, patches=("fast_standby", "promotion_steps"), is_proxied=False)
         [patched] = {tuple(next(self.commands))}
         self.commands = iter(lambda: [*command[:3], *patched], None)
-        self.rows, self.doubtful = set(), set()
+        self.written, self.doubtful = set(), set()
         self._standby_flags = ()
 
     def run(self, query):
@@ -48,7 +48,7 @@ class Site(AgingCluster):
         except (errors.ReqlError, OSError) as raised:
             error = str(raised)
         if error is None:
-            self.rows.add(key)
+            self.written.add(key)
             return "written"
         if "read-only" in error and "earlier writes" not in error:
             self.doubtful.discard(key)
@@ -118,7 +118,7 @@ class Site(AgingCluster):
         [member] = self.members
         member.process.wait_until_promoted()
         member.id = wait_until(lambda: self.row_of(member.name), "the member's row")["id"]
-        self.rows = self.stored_rows()
+        self.written = self.stored_rows()
 
 
 def start_command(*words):

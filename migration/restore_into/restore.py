@@ -134,7 +134,7 @@ class RemoteRestore:
 
     def write(self, plans: Sequence[TablePlan], bar: ProgressBar, warn: Callable[[str], None]) -> None:
         """Applies the plans. On ToolFailed, what has been written stays."""
-        tables = self._create_tables(plans, warn)
+        tables = self.create_tables(plans, warn)
         bar.measure_by_rows(sum(plan.inserted + plan.changed for plan in plans))
         loader = RowLoader(LoadOptions(target=self._target, clients=CLIENTS, force=True), bar)
         try:
@@ -151,7 +151,7 @@ class RemoteRestore:
         for plan in plans:
             self._session.run(f"sync {plan.name}", r.db(plan.name.database).table(plan.name.table).sync())
 
-    def _create_tables(self, plans: Sequence[TablePlan], warn: Callable[[str], None]) -> dict[TableName, LoadedTable]:
+    def create_tables(self, plans: Sequence[TablePlan], warn: Callable[[str], None]) -> dict[TableName, LoadedTable]:
         """Creates missing tables with the definitions that they had."""
         planned = {plan.name: TableLoadPlan(plan.past.name, plan.name, plan.past.info) for plan in plans}
         _, version = server_version(self._session)

@@ -21,6 +21,7 @@ class TableAtTarget:
     """A table at the recovery target. `gap` is set if it was out of sync with its replication source."""
 
     name: TableName
+    uuid: str
     info: TableInfo
     rows: int
     side: RowSource
@@ -49,6 +50,7 @@ def tables_at(server: ConnectionParams, moment: str, selection: Selection) -> li
         tables.append(
             TableAtTarget(
                 name,
+                info["id"],
                 described,
                 session.run(f"count {name}", table.count()),
                 RemoteTable(session, name, info["primary_key"]),

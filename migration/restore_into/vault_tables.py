@@ -77,6 +77,7 @@ def rebuilt_tables(
             yield [
                 TableAtTarget(
                     table.name,
+                    table.table.uuid,
                     parse_info(encode_table_info(reached.catalog, table), table.name),
                     table.rows,
                     RebuiltRows(image, table.table.table_id),

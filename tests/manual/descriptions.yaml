@@ -19,6 +19,7 @@ system_tables:
   differences: "[Differences](time-travel-queries.md#compare-two-points-in-time) between two times. Read with `get`"
   history: "[Versions of a document](time-travel-queries.md#document-history). Read with `get`"
   invitations: "[Join tokens](cluster.md#manage-members)"
+  erasure_list: "The [erasure list](erasure.md#the-erasure-list), with hashes in place of keys. Only for `admin`"
   erasures: "[Erasure jobs](erasure.md#from-a-driver)"
   jobs: Running queries and index builds. Users see their own
   logs: Recent lines of the server log

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -26,7 +27,7 @@ from rewinddb.backup.recovery.reading.query_scan import (
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint
-from rewinddb.backup.vaults.planning.recovery_target import table_name
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target, resolve_stop, table_name
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE, CatalogChange
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
@@ -62,6 +63,7 @@ class WritesFilter:
     """A request to `rethinkdb.writes`.
 
     Attributes:
+        after_index, last_index: the range of entries, for ends that are not given as times.
         tables: table and database names; empty for all.
         table_uuids: tables that are selected whatever their name was at the time.
         readable: UUIDs of the tables that may be shown. None allows all, and catalog changes too.
@@ -82,6 +84,8 @@ class WritesFilter:
     largest: bool = False
     limit: int = 1000
     only_drops: bool = False
+    after_index: int = 0
+    last_index: int = sys.maxsize
 
     def has_table(self, name: TableName) -> bool:
         return not self.tables or name in self.tables or TableName(name.database) in self.tables
@@ -128,14 +132,26 @@ class WritesReport(Struct, frozen=True):
 
 
 class FindWrites(SimpleHistoryRequest[WritesReport], tag="find_writes", frozen=True, kw_only=True):
-    """Lists the queries that wrote in a time range. Fails with NoBaseImage if a table may predate the history."""
+    """Lists the queries that wrote in a time range. Fails with NoBaseImage if a table may predate the history.
+
+    `since` and `until` are the ends that only the history can resolve, such as `index:N`, or "".
+    """
 
     filter: WritesFilter
+    since: str = ""
+    until: str = ""
 
 
 def find_writes(request: FindWrites, pipe: SimplePipe) -> WritesReport:
     writes_filter, history = request.filter, request.source.open()
-    spans = history.spans(StopPoint(time_ms=writes_filter.from_ms))
+    start = StopPoint(time_ms=writes_filter.from_ms)
+    if request.since:
+        start = resolve_stop(history.contents, parse_recovery_target(request.since, 0), history.log)
+        writes_filter = replace(writes_filter, after_index=start.index or 0)
+    if request.until:
+        end = resolve_stop(history.contents, parse_recovery_target(request.until, 0), history.log)
+        writes_filter = replace(writes_filter, last_index=end.index or 0)
+    spans = history.spans(start)
     if first := spans[0].base.log_index:
         spans = history.spans_with_origins(first)
     found = WriteSearch(writes_filter, history.corrections)
@@ -181,7 +197,8 @@ class WriteSearch:
             self._record_names(image_catalog(span.base))
         is_over, ended = False, Catalog()
         for span in spans:
-            if not span.is_contiguous and not is_over:
+            is_needed = span.base.log_index > self._filter.after_index or not self._filter.after_index
+            if not span.is_contiguous and not is_over and is_needed:
                 self._complete_since_ms = span.base.time_ms
             span = span.with_known_tables(ended)
             entries = self._skip_old_rows(span.entries())
@@ -192,7 +209,7 @@ class WriteSearch:
                 for entry in scanned:
                     if entry.catalog_effects:
                         self._record_names(scan.catalog, _renamed_by(entry.catalog_effects, scan.catalog))
-                    if entry.time_ms > self._filter.to_ms:
+                    if entry.time_ms > self._filter.to_ms or entry.log_index > self._filter.last_index:
                         if not is_over:
                             self._read_ahead(chain((entry,), scanned), last)
                         is_over = True
@@ -251,6 +268,7 @@ class WriteSearch:
             size += len(entry.payload)
             if (
                 corrected_ms(self._corrections, entry.log_index, entry.time_ms) >= self._filter.from_ms
+                and entry.log_index > self._filter.after_index
                 and entry.payload
             ):
                 break
@@ -277,7 +295,7 @@ class WriteSearch:
             self._listed_tables.pop(table_id, None)
 
     def _process_entry(self, entry: ScannedEntry) -> None:
-        is_within = entry.time_ms >= self._filter.from_ms
+        is_within = entry.time_ms >= self._filter.from_ms and entry.log_index > self._filter.after_index
         if is_within and not self._since_index:
             self._since_index = entry.log_index
         for part in entry.queries:

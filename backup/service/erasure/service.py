@@ -10,9 +10,10 @@ from rewinddb.backup.service.erasure.member import Branches, MemberErasures
 from rewinddb.backup.service.erasure.request import ERASURES, erasures_table
 from rewinddb.backup.service.erasure.runner import ErasureRunner, describe_erasure
 from rewinddb.backup.service.service import BackupService
-from rewinddb.model.erasure import Erasure
+from rewinddb.model.erasure import ERASURE_LIST, Erasure
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.queue import JobQueue
+from rewinddb.server.system_tables import SystemTable
 
 
 class ErasureService:
@@ -33,7 +34,10 @@ class ErasureService:
         queue = JobQueue(
             ERASURES, server.documents, seconds=server.launcher.seconds, work=runner.run, describe=describe_erasure
         )
-        server.system_tables.add(erasures_table(queue, runner.keys))
+        listed = SystemTable(
+            ERASURE_LIST.name, lambda env, _: env.data.catalog.documents(ERASURE_LIST.name).values(), admin_only=True
+        )
+        server.system_tables.add(erasures_table(queue, runner.keys), listed)
         backups.issue_sources.append(runner.delivery.issues)
 
     def tick(self) -> None:

@@ -39,6 +39,19 @@ def test_range_accepts_reql_times(written):
     assert answer["writes"] == writes(written)
 
 
+def test_range_accepts_log_indexes_and_drops(written):
+    def between(since, until):
+        return [row["text"] for row in written.ask(SYSTEM.table("writes").get([since, until]))["writes"]]
+
+    newest, second = writes(written)[:2]
+    index = int(newest["query"].partition(".")[0])
+    assert between(f"index:{index - 1}", "latest") == [newest["text"]]
+    assert between(f"index:{index - 2}", f"index:{index - 1}") == [second["text"]]
+    assert between(f"index:{index}", "latest") == []
+    written.ask(r.table_drop("u"))
+    assert between("before-drop:test.u", "latest") == ['r.table_drop("u")']
+
+
 def test_writes_and_catalog_changes_are_listed(written):
     newest, second, *others = writes(written)
     assert (newest["user"], newest["text"], newest["inserted"]) == ("admin", 'r.table("u").insert({...})', 1)
@@ -131,7 +144,7 @@ def test_filter_by_user_table_and_key(written):
         (["-1h", "latest", {"tables": ["test"], "key": 1}], "`key`"),
         (["-1h", "latest", {"tables": ["te.s.t"]}], "Invalid db or db"),
         (["latest", "-1h"], "the earlier one first"),
-        (["index:5", "latest"], "two times"),
+        (["index:5", "index:4"], "the earlier one first"),
         (["soon", "latest"], "is not a recovery target"),
     ],
 )
@@ -156,7 +169,7 @@ def test_fields_and_defaults():
         (["-1s", "latest", {}, 1], "get"),
         (["-1s", "latest", {"table": "a.b", "key": {}}], "Primary keys must be"),
         (["-1s", "latest", {"tables": ["a.b", "a.c"], "key": 1}], "`key`"),
-        (["-1s", "index:5"], "two times"),
+        (["-1s", "-2s"], "the earlier one first"),
     ],
 )
 def test_invalid_key_is_rejected_before_job_starts(key, why):

@@ -1,0 +1,202 @@
+"""Applies the writes between two recovery targets to a server whose rows have since gone their own way.
+
+    earlier   later   destination
+    A         B       A             B is written
+    A         B       B             nothing to do
+    A         B       anything else a conflict, and the row is left alone
+
+Invariant: a row is written only if the destination has the earlier version, which the write itself checks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import msgspec
+
+from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r, server_version
+from rewinddb.migration.restore_into.remote_table import RemoteTable
+from rewinddb.migration.restore_into.restore import RemoteRestore, TablePlan
+from rewinddb.migration.restore_into.table_diff import RowSource, diff_ranges
+from rewinddb.migration.restore_into.target_tables import TableAtTarget
+from rewinddb.model import datum as d
+from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
+from rewinddb.model.errors import ToolFailed
+from rewinddb.model.keys import key_from_bytes, primary_key_bytes
+from rewinddb.model.selection import SYSTEM_DATABASE, TableName
+
+BATCH_ROWS: Final = 200
+BATCH_BYTES: Final = 4 << 20
+
+
+class NoRows:
+    """A table that does not exist. Implements `RowSource`."""
+
+    def versions(self, after: bytes | None, upto: bytes | None, limit: int) -> list[tuple[bytes, bytes]]:
+        return []
+
+    def digests_of(self, keys: Sequence[bytes]) -> list[tuple[bytes, bytes]]:
+        return []
+
+    def rows(self, keys: Sequence[bytes]) -> list[bytes]:
+        return []
+
+
+@dataclass(slots=True)
+class TableRescue:
+    """One table. `counts` has its name at the destination, and the rows that were written or would be.
+
+    Attributes:
+        exists: the destination has it. If not, and it is not new, it was dropped there.
+        erased: the keys that the destination has erased in it. `skipped` counts those that were met.
+    """
+
+    counts: TablePlan
+    earlier: RowSource
+    exists: bool
+    erased: list[KeyDigests]
+    conflicts: list[bytes] = field(default_factory=list)
+    skipped: int = 0
+
+
+class Rescue:
+    """`tables` pairs each table at the later target with its name at the destination. Methods raise ToolFailed.
+
+    With `follows_renames`, a table that the destination has renamed is found by its ID.
+    """
+
+    def __init__(
+        self,
+        target: ConnectionParams,
+        earlier: Sequence[TableAtTarget],
+        tables: Sequence[tuple[TableAtTarget, TableName]],
+        follows_renames: bool,
+    ) -> None:
+        self._target = target
+        self._session = DriverSession(target)
+        self._earlier = earlier
+        self._tables = tables
+        self._follows_renames = follows_renames
+
+    def run(self, is_dry: bool, warn: Callable[[str], None]) -> list[TableRescue]:
+        """A dry run cannot tell which rows a constraint of the destination would refuse."""
+        rescues = list(self._match(warn))
+        if not is_dry and (new := [one for one in rescues if one.counts.is_new]):
+            creator = RemoteRestore(self._target, [], None)
+            try:
+                creator.create_tables([one.counts for one in new], warn)
+            finally:
+                creator.close()
+            for one in new:
+                one.exists = True
+        for one in rescues:
+            self._rescue(one, is_dry)
+        return rescues
+
+    def close(self) -> None:
+        self._session.close()
+
+    def _match(self, warn: Callable[[str], None]) -> Iterator[TableRescue]:
+        listed = r.db(SYSTEM_DATABASE).table("table_config").pluck("id", "db", "name", "primary_key")
+        configs = {TableName(one["db"], one["name"]): one for one in self._session.run("list tables", listed)}
+        names = {config["id"]: name for name, config in configs.items()} if self._follows_renames else {}
+        erasures, dropped = self._erasures(), list(self._earlier)
+        for later, name in self._tables:
+            same = [one for one in dropped if one.uuid == later.uuid] or [
+                one for one in dropped if one.name == later.name
+            ]
+            earlier = same[0] if same else None
+            dropped = [one for one in dropped if one is not earlier]
+            name = names.get((earlier or later).uuid, name)
+            config = configs.get(name)
+            if config is not None and config["primary_key"] != later.primary_key:
+                raise ToolFailed(
+                    f"{name} has the primary key `{config['primary_key']}` there, and not `{later.primary_key}`.",
+                    "Leave it out with -i, or rescue it under another name with --as.",
+                )
+            uuids = {later.uuid, (earlier or later).uuid, config and config["id"]}
+            yield TableRescue(
+                TablePlan(later, name, is_new=config is None and earlier is None),
+                NoRows() if earlier is None else earlier.side,
+                exists=config is not None,
+                erased=[one.keys for one in erasures if any(uuid in uuids for _, uuid in one.tables)],
+            )
+        for table in dropped:
+            warn(f"{table.name} was dropped between the two targets. It is not dropped at the destination.")
+
+    def _erasures(self) -> list[Erasure]:
+        if "RewindDB" not in server_version(self._session)[0]:
+            return []
+        query = r.db(SYSTEM_DATABASE).table(ERASURE_LIST.name)
+        return msgspec.convert(self._session.run("read the erasure list", query), list[Erasure])
+
+    def _rescue(self, table: TableRescue, is_dry: bool) -> None:
+        later = table.counts.past.side
+        destination = RemoteTable(self._session, table.counts.name, table.counts.past.primary_key)
+        refused: list[bytes] = []
+        for change in diff_ranges(later, table.earlier):
+            differing = [*change.deleted, *change.changed, *change.inserted]
+            keys = [key for key in differing if not any(key in erased for erased in table.erased)]
+            table.skipped += len(differing) - len(keys)
+            refused += self._apply(table, destination, keys, is_dry)
+        while refused:  # a row may need a unique key that a later one has given up
+            before, refused = refused, self._apply(table, destination, refused, is_dry)
+            if len(refused) == len(before):
+                table.conflicts += refused
+                return
+
+    def _apply(self, table: TableRescue, destination: RemoteTable, keys: list[bytes], is_dry: bool) -> list[bytes]:
+        """Writes or counts these rows. Returns those that the destination has refused or has just changed."""
+        counts, refused = table.counts, []
+        for at in range(0, len(keys), BATCH_ROWS):
+            batch = keys[at : at + BATCH_ROWS]
+            old, new = dict(table.earlier.digests_of(batch)), dict(counts.past.side.digests_of(batch))
+            present = dict(destination.digests_of(batch)) if table.exists else {}
+            can_write = table.exists or counts.is_new
+            pending = [key for key in batch if present.get(key) != new.get(key)]
+            ready = [key for key in pending if can_write and present.get(key) == old.get(key)]
+            table.conflicts += [key for key in pending if not can_write or present.get(key) != old.get(key)]
+            written = set(ready) if is_dry or not ready else self._write(table, ready)
+            refused += [key for key in ready if key not in written]
+            counts.inserted += sum(key not in old for key in written)
+            counts.deleted += sum(key not in new for key in written)
+            counts.changed += sum(key in old and key in new for key in written)
+        return refused
+
+    def _write(self, table: TableRescue, keys: list[bytes]) -> set[bytes]:
+        """Replaces each row that is still the earlier version, and returns the keys of those that it has replaced."""
+        name, primary_key = table.counts.name, table.counts.past.primary_key
+        stored = r.db(name.database).table(name.table)
+        old, new = (_by_key(side.rows(keys), primary_key) for side in (table.earlier, table.counts.past.side))
+        has_hook = self._session.run(f"write hook of {name}", stored.get_write_hook().ne(None))
+        options = {"durability": "hard", "return_changes": True} | ({"ignore_write_hook": True} if has_hook else {})
+
+        def replace(item: Any) -> Any:
+            return stored.get(item[0]).replace(
+                lambda row: r.branch(row.eq(r.json(item[1])), r.json(item[2]), row), **options
+            )
+
+        written: set[bytes] = set()
+        for items in _batches([key_from_bytes(key), old.get(key, "null"), new.get(key, "null")] for key in keys):
+            changes = r.expr(items).for_each(replace)["changes"].default([])
+            query = changes.map(lambda change: change["new_val"].default(change["old_val"])[primary_key])
+            replaced = self._session.run(f"write to {name}", query, **RAW_FORMATS)
+            written.update(primary_key_bytes(d.canonical(key)) for key in replaced)
+        return written
+
+
+def _by_key(rows: Iterable[bytes], primary_key: str) -> dict[bytes, str]:
+    return {primary_key_bytes(d.loads(row)[primary_key]): row.decode() for row in rows}
+
+
+def _batches(items: Iterable[list[Any]]) -> Iterator[list[list[Any]]]:
+    batch, size = [], 0
+    for item in items:
+        batch.append(item)
+        if (size := size + len(item[1]) + len(item[2])) >= BATCH_BYTES:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch
