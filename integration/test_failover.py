@@ -212,8 +212,14 @@ def test_diverged_writes_are_rescued_where_the_successor_has_not_changed_the_row
     assert rescue("-c", f"127.0.0.1:{old.port}") == ([0, 0, 0], conflicts)  # which has not heard of the erasure
     authors = {row["id"]: row.get("by") for row in TABLE.run(conn)}
     assert authors == {
-        "same": "base", "theirs": "new", "both": "new", "holder": None, "a takes": None,
-        "changed": "old", "inserted": "old", "z frees": "old",
+        "same": "base",
+        "theirs": "new",
+        "both": "new",
+        "holder": None,
+        "a takes": None,
+        "changed": "old",
+        "inserted": "old",
+        "z frees": "old",
     }
     assert TABLE.get("a takes")["at"].eq(when).run(conn) and r.table("new").count().run(conn) == 1
     assert (
