@@ -11,6 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from rewinddb.model.datum import PTYPE_KEY
+from rewinddb.model.schema_hints import outdated_form_hint
 from rewinddb.model.schema_outline import (
     TYPE_REFERENCES,
     TYPE_SCHEMAS,
@@ -51,7 +52,8 @@ class RowSchema:
             cause = shorten(error.message)
             if '"regex"' in error.message:
                 cause = "the pattern is invalid or too large, or has a lookaround or a backreference"
-            raise invalid_schema(f"#{pointer(error.instance_path)}", cause) from None
+            hint = outdated_form_hint(str(error.instance_path[-1]), error.instance) if error.instance_path else ""
+            raise invalid_schema(f"#{pointer(error.instance_path)}", cause, hint) from None
         except (ValueError, jsonschema_rs.ReferencingError) as error:
             raise invalid_schema("#", shorten(str(error))) from None
         self._is_valid = self._validator.is_valid

@@ -10,7 +10,7 @@ import orjson
 
 from rewinddb.model.datum import PTYPE_KEY
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.schema_hints import keyword_hint, outdated_form_hint
+from rewinddb.model.schema_hints import keyword_hint
 
 MAX_BYTES: Final = 256 << 10
 MAX_VALUES: Final = 10_000  # after references are expanded
@@ -114,8 +114,6 @@ class Outline:
             if keyword not in _KEYWORDS and not keyword.startswith("x-"):
                 hint = keyword_hint(keyword, value, _KEYWORDS)
                 raise invalid_schema(place, f"`{shorten(keyword)}` is not a supported keyword", hint)
-            if hint := outdated_form_hint(keyword, value):
-                raise invalid_schema(f"{place}/{keyword}", "this is the form of an earlier draft", hint)
             parts = list(self._parts(keyword, value, f"{place}/{keyword}"))
             if keyword in ("pattern", "patternProperties"):
                 self.patterns.update(dict(parts) or [place])

@@ -45,6 +45,7 @@ _MESSAGES: Final = {  # of the keywords that have no subschemas
     "minProperties": "the value has less than {} field{s}",
     "maxProperties": "the value has more than {} field{s}",
 }
+_NO_VALUE: Final = "the schema allows no value here"
 _FORMAT_HINTS: Final = {
     "date-time": "It needs a time zone, as in 2030-01-31T09:30:00Z",
     "time": "It needs a time zone, as in 09:30:00Z",
@@ -99,7 +100,7 @@ class Subschema:
     def _violations(self, value: Any, size: int) -> Iterator[Violation | None]:
         rules = self._rules
         if self._is_false:
-            yield Violation((), pointer(self._place), "the schema allows no value here")
+            yield Violation((), pointer(self._place), _NO_VALUE)
         for keyword in self._plain_keywords:
             if not self._passes(keyword, value):
                 yield self._violation(keyword, _message(keyword, rules[keyword], value), value)
@@ -162,7 +163,7 @@ class Subschema:
         for at, element in enumerate(value[:first]):
             if found := self._part("prefixItems", at)._check(element, size):
                 yield found.below(at)
-        if "items" in rules:
+        if isinstance(rules.get("items"), (dict, bool)):  # below an `x-` keyword, the library also accepts a list
             items, rest = self._part("items"), range(first, len(value))
             for at, item_size in _suspects(
                 value, rest, size, lambda ats: items._are_valid(value[ats[0] : ats[-1] + 1])
@@ -349,9 +350,11 @@ def _suspects(
 
 
 def _message(keyword: str, rule: Any, value: Any) -> str:
+    if rule == []:
+        return _NO_VALUE
     template, shown = _MESSAGES[keyword], _text(rule)
     if keyword in ("type", "enum") and isinstance(rule, list):
-        *first, last = [*dict.fromkeys(map(_text, rule))] or ["nothing"]
+        *first, last = dict.fromkeys(map(_text, rule))
         if len(first) >= MAX_SHOWN_CHOICES:
             first, last = first[: MAX_SHOWN_CHOICES - 1], f"{len(first) + 2 - MAX_SHOWN_CHOICES} others"
         shown = f"{', '.join(first)} or {last}" if first else last
