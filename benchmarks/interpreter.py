@@ -14,8 +14,8 @@ import sys
 import time
 from pathlib import Path
 
-NAMES = ("python3.11", "python3.12", "python3.13", "python3")
-MIN_VERSION = (3, 11)
+NAMES = ("python3.11", "python3.12", "python3.13", "python3.14", "python3")
+MIN_VERSION, MAX_VERSION = (3, 11), (3, 14)  # as `requires-python`
 STEPS = 100_000
 ATTEMPTS = 2
 ROUNDS = 6  # interleaved, because a machine can be slow for seconds at a time
@@ -51,13 +51,13 @@ def step_ns() -> float:
 
 
 def is_usable() -> bool:
-    """Whether this Python is recent enough and has `venv`, which some distributions package separately."""
+    """Whether this Python is supported and has `venv`, which some distributions package separately."""
     try:
         import ensurepip  # noqa: F401
         import venv  # noqa: F401
     except ImportError:
         return False
-    return sys.version_info >= MIN_VERSION
+    return MIN_VERSION <= sys.version_info[:2] <= MAX_VERSION
 
 
 def find_pythons() -> list[tuple[float, str, str]]:

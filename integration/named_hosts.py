@@ -5,7 +5,10 @@ namespace that ends with the process that holds it, and has no route to the outs
 """
 
 import functools
+import shutil
 import subprocess
+
+import pytest
 
 from integration import ROOT
 
@@ -16,17 +19,20 @@ NET = "10.77.0"
 def can_be_made():
     """Whether this machine permits creating network namespaces."""
     script = "ip link add name probe type bridge && mount --bind /etc/hosts /etc/hosts"
-    return not subprocess.run(["unshare", "-rnm", "sh", "-c", script], check=False, capture_output=True).returncode
+    probe = ["unshare", "-rnm", "sh", "-c", script]
+    return bool(shutil.which("unshare")) and not subprocess.run(probe, check=False, capture_output=True).returncode
 
 
 class Namespace:
-    """A process in new namespaces, which exist until it exits."""
+    """A process in new namespaces, which exist until it exits. Skips the test where that is not permitted."""
 
     def __init__(self, *how):
+        if not can_be_made():
+            pytest.skip("the test needs ip, and permission to create network namespaces with `unshare`")
         self._holder = subprocess.Popen(
             [*how, "sh", "-c", "echo made && exec cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
-        assert self._holder.stdout.readline() == "made\n", "this machine lets nobody make a network"
+        assert self._holder.stdout.readline() == "made\n"
         self.pid = str(self._holder.pid)
         self.inside = ("nsenter", "-t", self.pid, "-U", "-n", "-m", "--preserve-credentials", f"--wd={ROOT}", "--")
 

@@ -6,8 +6,11 @@ permission to create a namespace, which some containers deny.
 
 import functools
 import json
+import shutil
 import subprocess
 import sys
+
+import pytest
 
 from integration import ROOT
 from rewinddb.app.server_process import COMMAND
@@ -18,13 +21,16 @@ FREE = "import os, sys; s = os.statvfs(sys.argv[1]); print(s.f_bavail * s.f_frsi
 @functools.cache
 def is_supported():
     """Whether this machine allows mounting a private file system."""
-    return not subprocess.run(["unshare", "-rm", "mount", "-t", "tmpfs", "none", "/mnt"], check=False).returncode
+    probe = ["unshare", "-rm", "mount", "-t", "tmpfs", "none", "/mnt"]
+    return bool(shutil.which("unshare")) and not subprocess.run(probe, check=False, capture_output=True).returncode
 
 
 class SmallDisk:
-    """Mounted at a directory until `close`. The size is in MiB."""
+    """Mounted at a directory until `close`. The size is in MiB. Skips the test where that is not permitted."""
 
     def __init__(self, directory, megabytes):
+        if not is_supported():
+            pytest.skip("the test needs permission to mount a file system with `unshare`")
         directory.mkdir(parents=True)
         self.folder = directory
         script = 'mount -t tmpfs -o size="$1" none "$2" && echo mounted && exec cat'
@@ -34,7 +40,7 @@ class SmallDisk:
             stdout=subprocess.PIPE,
             text=True,
         )
-        assert self._holder.stdout.readline() == "mounted\n", "this machine lets nobody mount a file system"
+        assert self._holder.stdout.readline() == "mounted\n"
         pid = str(self._holder.pid)
         self.inside = ("nsenter", "-t", pid, "-U", "-m", "--preserve-credentials", f"--wd={ROOT}", "--")
         self.server = (*self.inside, *COMMAND)

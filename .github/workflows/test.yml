@@ -42,6 +42,7 @@ jobs:
         include:
           - {python: "3.12", target: demo test}
           - {python: "3.13", target: demo test}
+          - {python: "3.14", target: demo}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -61,6 +62,10 @@ jobs:
         run: |
           sudo apt-get update
           sudo apt-get install -y --no-install-recommends caddy jq nginx prometheus prometheus-alertmanager
+      - name: Permit `unshare`, which gives tests their own disks and networks
+        run: |
+          sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+          unshare -rnm true
       - run: make ${{ matrix.target }}
       - if: matrix.target == 'dist'
         uses: actions/upload-artifact@v4
