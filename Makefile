@@ -1,6 +1,6 @@
 # What a newcomer types. Everything runs inside .venv, which the first target makes.
 # The fastest of the machine's Pythons, whose builds differ by a quarter; looked for once, and only if it is needed.
-PYTHON ?= $(eval PYTHON := $(shell for p in python3 python3.11 python3.12 python3.13; do \
+PYTHON ?= $(eval PYTHON := $(shell for p in python3 python3.11 python3.12 python3.13 python3.14; do \
 	$$p benchmarks/interpreter.py --fastest 2>/dev/null && break; done))$(PYTHON)
 VENV := .venv
 BIN := $(VENV)/bin
@@ -174,7 +174,7 @@ clean:
 	rm -rf $(VENV) build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache *.egg-info
 
 $(VENV)/bin/python:
-	@test -n "$(PYTHON)" || { echo "RewindDB needs Python 3.11 or newer; none was found."; exit 1; }
+	@test -n "$(PYTHON)" || { echo "RewindDB needs Python 3.11 to 3.14; none was found."; exit 1; }
 	@echo "Making the environment in $(VENV) with $(PYTHON) ..."
 	@$(PYTHON) -m venv $(VENV)
 

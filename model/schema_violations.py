@@ -257,8 +257,8 @@ class Subschema:
             union = [one._tags for one in self._list(keyword) if "object" in one._types]
             for name in (name for name in (union[0] if union else ()) if all(name in one for one in union)):
                 tags[name] = [constant for one in union for constant in one[name]]
-        if (name := self._rules.get("$ref")) in TYPE_SCHEMAS:
-            tags[PTYPE_KEY] = [TYPE_SCHEMAS[name]["properties"][PTYPE_KEY]["const"]]
+        if (reference := self._rules.get("$ref", "")) in TYPE_SCHEMAS:
+            tags[PTYPE_KEY] = [TYPE_SCHEMAS[reference]["properties"][PTYPE_KEY]["const"]]
         for name in self._rules.get("properties", ()):
             if (constants := self._part("properties", name)._constants) is not None:
                 tags[name] = constants

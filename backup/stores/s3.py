@@ -90,6 +90,7 @@ class S3Store(BucketStore):
 def _may_refuse_checksum(error: OSError) -> bool:
     """Stores report the unknown headers or encoding with many codes, most of which do not mention checksums."""
     response = getattr(error.__cause__, "response", None) or {}
-    status, code = response.get("ResponseMetadata", {}).get("HTTPStatusCode"), response.get("Error", {}).get("Code", "")
+    status = response.get("ResponseMetadata", {}).get("HTTPStatusCode")
+    code: str = response.get("Error", {}).get("Code", "")
     is_malformed = status in (HTTPStatus.BAD_REQUEST, HTTPStatus.LENGTH_REQUIRED, HTTPStatus.NOT_IMPLEMENTED)
     return (is_malformed and "Token" not in code and code != "RequestTimeout") or code == "SignatureDoesNotMatch"
