@@ -1,13 +1,16 @@
-"""A standby of the server with indexes: its replay rate and memory, and its promotion. Kills that server."""
+"""A standby of the server with indexes: its replay rate and memory, a failover and a switchover. Kills that server."""
 
 from __future__ import annotations
 
 import random
+import threading
 import time
+from contextlib import suppress
 from typing import Final
 
 import click
 import psutil
+from rethinkdb.errors import ReqlOpFailedError
 
 from benchmarks import app_user
 from benchmarks.closed_loop import cpu_seconds, encode
@@ -40,6 +43,38 @@ def measure(loaded: LoadedServer) -> None:
             loaded.report("from `promote` to the first write", f"{time.monotonic() - start_s:.2f} s")
             loaded.report("CPU time of the promotion", f"{timing.cpu_s:.2f} s")
             assert ROWS.get_all(-1, index="owner").count().run(conn) == 1 and ROWS.count().run(conn) == loaded.rows + 1
+        _measure_switchover(loaded, standby, leader.vault_uri)
+
+
+def _measure_switchover(loaded: LoadedServer, old: ServerProcess, url: str) -> None:
+    """One client writes without a pause, and moves to the standby when it is refused."""
+    with old.connect() as conn:
+        while SYSTEM.table("backups").filter({"state": "successful"}).is_empty().run(conn):
+            time.sleep(0.1)
+        archived_index = SYSTEM.table("vaults").nth(0)["shipped_index"].run(conn)
+    directory, written_s = loaded.work_dir / "second standby", []
+
+    def write() -> None:
+        with old.connect() as conn, suppress(ReqlOpFailedError):
+            while True:
+                ROWS.get(-1).update({"n": len(written_s) + 1}).run(conn)
+                written_s.append(time.monotonic())
+
+    with ServerProcess(directory, "--bootstrap-vault", url, "--standby") as standby:
+        _wait_for(standby, archived_index)
+        (writer := threading.Thread(target=write)).start()
+        time.sleep(2)
+        start_s = time.monotonic()
+        rewinddb(old, "demote")
+        _, result = rewinddb(standby, "standby", "promote", "--data-dir", str(directory), remote=False)
+        standby.wait_until_promoted()
+        with standby.connect() as conn:
+            assert ROWS.insert({"id": -2, "owner": -2}).run(conn)["inserted"] == 1
+            end_s = time.monotonic()
+            writer.join()
+            assert result["lossless"] and ROWS.get(-1)["n"].run(conn) == len(written_s)
+    loaded.report("switchover, from `demote` to the first write", f"{end_s - start_s:.2f} s")
+    loaded.report("of that, without writes", f"{end_s - written_s[-1]:.2f} s")
 
 
 def _measure_replay(loaded: LoadedServer, leader: LoadedServer, standby: ServerProcess) -> None:
