@@ -144,8 +144,27 @@ def test_successor_is_followed_and_restorable_without_a_backup_of_its_own(primar
     [backups] = (tmp_path / "vault/clusters").glob("*/images")
     backups.rename(tmp_path / "lost")
     assert [row["id"] for row in restored_rows(tmp_path / "vault", tmp_path / "restored")] == ["after", "before"]
-    result, conn = promote(second)
+    third = follow("third")
+    third.wait_for(second.status().log_index)
+    result, conn = promote(third)
     assert not result["lossless"] and STATE["claim"].run(conn) == 2 and TABLE.count().run(conn) == 2
+
+
+def test_first_backup_is_repeated_until_it_succeeds(start, follow, tmp_path, url):
+    key, own_key, config = tmp_path / "key", tmp_path / "own key", tmp_path / "standby.yaml"
+    run_cli("vault", "key", key)
+    config.write_text(f"bootstrap: {{key_file: {own_key}}}")
+    primary = start("--readers", "0")
+    with primary.connect() as conn:
+        add_vault(conn, url, key_file=str(key))
+        done(conn)
+    primary.kill()
+    key.rename(own_key)
+    _, conn = promote(follow("standby", "--config", str(config)))
+    states = SYSTEM.table("backups")["state"]
+    wait_until(lambda: states.contains("failed").run(conn), "the first attempt")
+    own_key.rename(key)
+    wait_until(lambda: states.contains("successful").run(conn), "a later attempt")
 
 
 def test_nothing_but_a_valid_claim_fences(primary, start, tmp_path, url):

@@ -5,6 +5,7 @@ To the restore planner, the standby is a base state at its position.
 
 from __future__ import annotations
 
+import dataclasses
 import sys
 from collections import deque
 from collections.abc import Callable
@@ -24,6 +25,7 @@ from rewinddb.backup.vaults.format.plan import LogGap, NoBaseImage, StopPoint, p
 from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import NotInVault
 from rewinddb.backup.vaults.format.vault_contents import HistoryListing, list_contents
+from rewinddb.backup.vaults.planning.forks import with_predecessors
 from rewinddb.backup.vaults.planning.history_choice import select_history
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, resolve_stop
 from rewinddb.model.clocks import MonotonicClock, WallClock
@@ -104,7 +106,7 @@ class Follower:
 
     def resolve(self, target: RecoveryTarget) -> int | None:
         """Returns the log index of a target, or None if the standby has passed it."""
-        position, history = self._rows.position, self._history()
+        position, history = self._rows.position, self._history(target)
         contents, log = history.contents, history.log
         stop, images = resolve_stop(contents, target, log), _usable(contents)
         if position is not None and self._watch.part is not None:
@@ -246,8 +248,11 @@ class Follower:
         finally:
             self.is_restoring = False
 
-    def _history(self) -> History:
-        return vault_history(self._watch.vault, select_history(list_contents(self._watch.vault)))
+    def _history(self, target: RecoveryTarget | None = None) -> History:
+        """Ignores the erasures of successors, since a failover test must not remove rows from a standby."""
+        vault = self._watch.vault
+        contents = with_predecessors(vault, select_history(list_contents(vault)), target)
+        return vault_history(vault, dataclasses.replace(contents, erasing={}))
 
     def _due_ms(self) -> int:
         return int(1000 * self._now_s()) - self._delay_ms
