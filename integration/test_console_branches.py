@@ -93,8 +93,13 @@ def test_branch_is_browsed_and_queried(server, conn, people, page):
         browser.click("nav a[title=Explore]")
         paste(browser, "r.table('people').delete()('deleted')")
         browser.press("\ue009", "Enter")
+        browser.click(".dialog .danger")
         browser.until(".grid .line", "^30$")
         assert people.count().run(conn) == 30
+        browser.click(".written button")
+        browser.click(".undo-summary button:enabled")
+        browser.until("#main", "Done: 30 rows")
+        browser.click("#main header a")
         paste(browser, "r.table('people').changes()")
         browser.press("\ue009", "Enter")
         browser.until("text=Waiting for changes")

@@ -114,7 +114,7 @@ def test_schema_is_set_and_removed_and_blocks_an_undo(conn, people, page):
     browser.click("text=Add a schema")
     browser.fill(".dialog textarea", '{"required": ["email"]}')
     browser.click(SUBMIT)
-    browser.until(".dialog [role=alert]", "email")
+    browser.until(".dialog .violations", "email")
     capture(browser, "schema-refused")
     browser.fill(".dialog textarea", '{"properties": {"age": {"maximum": 47}}}')
     browser.click(SUBMIT)

@@ -9,7 +9,7 @@ import { Search } from './components/search';
 import { useRovingFocus } from './components/roving_focus';
 import { TimeBar } from './components/timebar';
 import { Login } from './pages/login';
-import { go, href, page } from './state/route';
+import { go, href, page, path } from './state/route';
 import { openBranch } from './state/branch';
 import { canOpen } from './state/permissions';
 import { issues } from './state/server';
@@ -46,7 +46,8 @@ function CurrentPage({ name }: { name: string }) {
       isCurrent = false;
     };
   }, [name]);
-  if (PAGES[name] === undefined || (openBranch !== null && !canOpen(name)))
+  const isUndo = name === 'time' && path.value.length > 1; // Explore links to it, also in a branch
+  if (PAGES[name] === undefined || (openBranch !== null && !canOpen(name) && !isUndo))
     return (
       <div class="page">
         <h1>Page not found</h1>

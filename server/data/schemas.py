@@ -22,14 +22,13 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.row_schema import RowSchema, compile_schema
 from rewinddb.reql.context.env import RowReader
 from rewinddb.reql.context.row_check import ConstraintViolation, Refusals, shown_key
+from rewinddb.reql.context.table_scan import scan_table
 from rewinddb.server.data.attempt import Attempt
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
 from rewinddb.server.data.transactions import Leader, Transactions
 
 MAX_EXAMPLES: Final = 5
 MAX_NOTED: Final = 1000  # rows that did not match a candidate when they were written; with more, it fails
-SCAN_ROWS: Final = 64
-SCAN_BYTES: Final = 256 << 10
 
 Mismatches = dict[bytes, str]
 """`RowSchema.problem` by primary key."""
@@ -163,16 +162,13 @@ class Schemas:
 def find_mismatches(rows: RowReader, table_id: int, schema: RowSchema, maybe_yield: Callable[[], object]) -> Mismatches:
     """Returns the first few rows of a table that do not match."""
     found: Mismatches = {}
-    low, limit = b"", 1
-    while True:
-        chunk, last = rows.scan_rows(table_id, low, None, limit)
-        for row in chunk:
-            if (problem := schema.problem(row)) is not None:
-                found[primary_key_bytes(d.loads(row)[rows.catalog.tables[table_id].primary_key])] = problem
-            maybe_yield()
-        if not last or len(found) >= MAX_EXAMPLES:
-            return found
-        low, limit = last + b"\0", max(1, min(SCAN_ROWS, SCAN_BYTES // max(map(len, chunk))))
+    for row in scan_table(rows, table_id):
+        if (problem := schema.problem(row)) is not None:
+            found[primary_key_bytes(d.loads(row)[rows.catalog.tables[table_id].primary_key])] = problem
+        maybe_yield()
+        if len(found) >= MAX_EXAMPLES:
+            break
+    return found
 
 
 def mismatches_text(found: Mismatches) -> str:

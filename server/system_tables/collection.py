@@ -18,6 +18,7 @@ from rewinddb.reql.tables.row_writer import stored_text
 from rewinddb.reql.terms.layouts import TaggedServer
 from rewinddb.server.system_tables.db_config import db_config_table
 from rewinddb.server.system_tables.permissions import permissions_table
+from rewinddb.server.system_tables.schema_violations import schema_violations_table
 from rewinddb.server.system_tables.server_info import (
     ClusterServer,
     ListServers,
@@ -54,6 +55,7 @@ class SystemTables:
             credentials_table(),
             db_config_table(),
             permissions_table(self._names.get),
+            schema_violations_table(),
             scratch_table(),
             server_config_table(registry),
             server_status_table(registry),

@@ -12,6 +12,7 @@ from rewinddb.backup.service.documents import BackupJob, ScheduleDocument, TaskJ
 from rewinddb.backup.service.erasure.request import ErasureJob
 from rewinddb.backup.service.restore.request import RestoreJob
 from rewinddb.backup.service.scheduler import ScheduleStatus
+from rewinddb.backup.service.succession.service import SuccessionRow
 from rewinddb.backup.service.undo.conflict_files import ConflictPage
 from rewinddb.backup.service.undo.request import UndoJob
 from rewinddb.backup.service.vault_inventory import VaultStatus
@@ -36,6 +37,7 @@ from rewinddb.server.monitoring.query_stats_table import QueryStatsRow
 from rewinddb.server.monitoring.recent_log import LogRow
 from rewinddb.server.monitoring.stats import ClusterStatsRow, RateHistoryRow, TableStatsRow
 from rewinddb.server.system_tables.permissions import PermissionRow
+from rewinddb.server.system_tables.schema_violations import SchemaViolations
 from rewinddb.server.system_tables.servers import ServerStatusRow
 from rewinddb.server.system_tables.table_config import TableConfigRow
 from rewinddb.server.system_tables.users import UserRow
@@ -71,9 +73,11 @@ STRUCTS = (
     RestoreJob,
     ScheduleDocument,
     ScheduleStatus,
+    SchemaViolations,
     ServerStatusRow,
     SessionState,
     SourceStatus,
+    SuccessionRow,
     TableConfigRow,
     TableInfoRow,
     TableStatsRow,

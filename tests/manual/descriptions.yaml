@@ -31,6 +31,7 @@ system_tables:
   restorable: "The [earliest restorable time](point-in-time-recovery.md#without-a-vault)"
   restores: "[Restore jobs](point-in-time-recovery.md#from-a-driver)"
   role_changes: "[Demotions and promotions](standby.md#from-a-driver) of this cluster"
+  schema_violations: "The [rows that do not match a schema](schemas.md#find-the-rows-that-do-not-match). Read with `get`"
   server_config: Server names and tags
   server_status: Addresses and process details of each server
   sources: "[Live replication](live-replication.md) and its status"

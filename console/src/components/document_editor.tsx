@@ -2,6 +2,7 @@
 import { useLayoutEffect, useRef } from 'preact/hooks';
 import { base64Of, bytes, isoOf, localOffset } from '../format';
 import { notify, notifyError } from './controls';
+import { JsonArea } from './json_area';
 
 const MAX_FILE_BYTES = 4_000_000;
 
@@ -27,15 +28,7 @@ export function DocumentEditor({ text, onChange }: { text: string; onChange: (te
   };
   return (
     <>
-      <textarea
-        class="code"
-        aria-label="Document as JSON"
-        autoFocus
-        spellcheck={false}
-        ref={field}
-        value={text}
-        onInput={event => onChange(event.currentTarget.value)}
-      />
+      <JsonArea label="Document as JSON" text={text} allowsLiterals onChange={onChange} field={field} />
       <div class="row wrap">
         <button type="button" class="button" onClick={insertNow}>
           Insert date

@@ -5,7 +5,8 @@ import type { DocumentHistory } from '../reql/rows';
 import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { ConcurrentChange, type DocumentRef, type Row, replaceIfUnchanged, termOf } from '../state/documents';
-import { formatDocument, parseDocument } from '../state/document_text';
+import { formatDocument } from '../state/document_text';
+import { parseEdited } from '../state/syntax_error';
 import { useFeed } from '../state/feed';
 import { viewedTime } from '../state/route';
 import { usePermissions } from '../state/permissions';
@@ -99,7 +100,7 @@ export function Drawer({
     const seen = failure instanceof ConcurrentChange ? failure.now : draft!.seen;
     setFailure(undefined);
     try {
-      await replaceIfUnchanged(docRef, seen, parseDocument(draft!.text) as Row);
+      await replaceIfUnchanged(docRef, seen, parseEdited(draft!.text, true) as Row);
       changed();
     } catch (error) {
       setFailure(error as Error);

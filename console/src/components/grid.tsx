@@ -2,42 +2,11 @@
 import type { ComponentChildren, RefObject } from 'preact';
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 import { formatLine } from '../format';
+import { type Column, PADDING, SAMPLED, cellOf, columnsOf, fitColumns, idOf } from './columns';
 import { Icon } from './icons';
 
 const LINE = 33,
-  PADDING = 26,
-  OVERSCAN = 12,
-  MAX_COLUMNS = 60,
-  SAMPLED = 100;
-const isRecord = (row: unknown): row is Record<string, unknown> =>
-  row !== null && typeof row === 'object' && !Array.isArray(row) && !('$reql_type$' in row);
-
-/** letters: the width in characters. */
-interface Column {
-  name: string;
-  letters: number;
-  isNumber: boolean;
-}
-
-/** Derives columns and widths from a sample of rows, with the primary key first. Columns in `before` keep their
- *  order. */
-function columnsOf(rows: unknown[], key = 'id', before: Column[] = []): Column[] {
-  const sample = rows.slice(0, SAMPLED);
-  const names = new Set<string>(before.map(column => column.name));
-  for (const row of sample) for (const name of isRecord(row) ? Object.keys(row) : ['value']) names.add(name);
-  const sorted = [...names].sort((a, b) => Number(b === key) - Number(a === key)).slice(0, MAX_COLUMNS);
-  return sorted.map(name => {
-    const cells = sample.map(row => cellOf(row, name)).filter(cell => cell !== undefined);
-    const letters = Math.min(
-      Math.max(name.length + 3, 4, ...cells.map(cell => formatLine(cell).length * 1.06)),
-      name === key ? 120 : 36,
-    ); // keys are not truncated
-    return { name, letters, isNumber: cells.length > 0 && cells.every(cell => typeof cell === 'number') };
-  });
-}
-
-const cellOf = (row: unknown, name: string): unknown =>
-  isRecord(row) ? row[name] : name === 'value' ? row : undefined;
+  OVERSCAN = 12;
 
 const widthOf = (columns: Column[]): string =>
   `calc(${columns.reduce((sum, column) => sum + column.letters, 0).toFixed(1)}ch + ${columns.length * PADDING}px)`;
@@ -113,21 +82,40 @@ interface GridProps {
   isStale?: boolean;
 }
 
-export function Grid({ label, rows, primaryKey, onOpen, onEnd, editing, sorting, isStale }: GridProps) {
+export function Grid({ label, rows, primaryKey = 'id', onOpen, onEnd, editing, sorting, isStale }: GridProps) {
   const container = useRef<HTMLDivElement>(null);
   const [viewport, setViewport] = useState({ first: 0, last: 40 });
   const [chosen, setChosen] = useState<Cell>({ row: -1, column: -1 });
   const [writing, setWriting] = useState<Cell & { key: string }>();
   const isFew = rows.length < SAMPLED;
   const before = useRef<Column[]>([]);
-  const columns = useMemo(
-    () => columnsOf(rows, primaryKey, (editing ?? sorting) && before.current),
-    [isFew ? rows : rows[0], isFew, primaryKey],
+  const [expanded, setExpanded] = useState(new Map<string, boolean>());
+  const [widthPx, setWidthPx] = useState(0);
+  const natural = useMemo(
+    () => columnsOf(rows, primaryKey, (editing ?? sorting) ? before.current : [], expanded),
+    [isFew ? rows : rows[0], isFew, primaryKey, expanded],
   );
-  before.current = columns;
+  const columns = (before.current = fitColumns(natural, primaryKey, widthPx));
+  const toggle = (path: string[], isExpanded: boolean) => (
+    <button
+      class="expander"
+      aria-label={`${isExpanded ? 'Collapse' : 'Expand'} ${path.join('.')}`}
+      title={isExpanded ? `Show ${path.join('.')} as one column` : `Show the fields of ${path.join('.')} as columns`}
+      onClick={() => {
+        setWriting(undefined);
+        setExpanded(new Map(expanded).set(idOf(path), !isExpanded));
+        container.current!.focus({ preventScroll: true });
+      }}
+    >
+      {isExpanded ? '◂' : '▸'}
+    </button>
+  );
+  const canEdit = (row: unknown, column: Column | undefined): boolean =>
+    row !== undefined && column?.path.length === 1 && Boolean(editing?.canEdit(row, column.name));
   const updateViewport = (): void => {
     const grid = container.current;
     if (!grid) return;
+    setWidthPx(grid.clientWidth);
     const first = Math.max(0, Math.floor(grid.scrollTop / LINE) - OVERSCAN);
     const last = Math.ceil((grid.scrollTop + grid.clientHeight) / LINE) + OVERSCAN;
     setViewport(old => (old.first === first && old.last === last ? old : { first, last }));
@@ -139,12 +127,11 @@ export function Grid({ label, rows, primaryKey, onOpen, onEnd, editing, sorting,
     observer.observe(container.current!);
     return () => observer.disconnect();
   }, [rows]);
-  const keyAt = (row: number): string => JSON.stringify(cellOf(rows[row], primaryKey ?? 'id')) ?? '';
+  const keyAt = (row: number): string => JSON.stringify(cellOf(rows[row], [primaryKey])) ?? '';
   // Editing ends if another row moves to this position.
   const edited = writing && keyAt(writing.row) === writing.key ? writing : undefined;
   const edit = (cell: Cell): void => {
-    const name = columns[cell.column]?.name;
-    if (name === undefined || rows[cell.row] === undefined || !editing?.canEdit(rows[cell.row], name)) return;
+    if (!canEdit(rows[cell.row], columns[cell.column])) return;
     setChosen(cell);
     setWriting({ ...cell, key: keyAt(cell.row) });
   };
@@ -205,10 +192,11 @@ export function Grid({ label, rows, primaryKey, onOpen, onEnd, editing, sorting,
               class={`cell ${column.isNumber ? 'number' : ''}`}
               role="columnheader"
               aria-sort={sorting?.column !== column.name ? undefined : sorting.isDown ? 'descending' : 'ascending'}
-              key={column.name}
+              key={column.id}
               style={{ width: widthOf([column]) }}
             >
-              {sorting ? (
+              {column.parent && toggle(column.parent, true)}
+              {sorting && column.path.length === 1 ? (
                 <button
                   title={`Sort by ${column.name}`}
                   onClick={() => {
@@ -219,8 +207,9 @@ export function Grid({ label, rows, primaryKey, onOpen, onEnd, editing, sorting,
                   <b>{column.name}</b>
                 </button>
               ) : (
-                <b>{column.name}</b>
+                <b title={column.name}>{column.name}</b>
               )}
+              {column.canExpand && toggle(column.path, false)}
             </div>
           ))}
         </div>
@@ -241,21 +230,23 @@ export function Grid({ label, rows, primaryKey, onOpen, onEnd, editing, sorting,
               }}
             >
               {columns.map((column, at) => {
-                const value = cellOf(row, column.name);
+                const value = cellOf(row, column.path);
+                const text = formatLine(value);
                 const isEdited = edited?.row === number && edited.column === at;
-                const fits = editing?.canEdit(row, column.name);
+                const fits = canEdit(row, column);
                 const isChosen = chosen.row === number && chosen.column === at;
                 return (
                   <div
                     class={`cell ${column.isNumber ? 'number' : ''} ${value === null ? 'none' : ''} ${fits ? 'fits' : ''} ${isChosen ? 'chosen' : ''} ${isEdited ? 'writing' : ''}`}
                     role="gridcell"
-                    key={column.name}
+                    key={column.id}
+                    title={!isEdited && text.length > column.letters ? text : undefined}
                     id={`cell-${number}-${at}`}
                     data-row={number}
                     data-column={at}
                     style={{ width: widthOf([column]) }}
                   >
-                    {isEdited ? editing!.editor(row, column.name, stopEditing) : formatLine(value)}
+                    {isEdited ? editing!.editor(row, column.name, stopEditing) : text}
                   </div>
                 );
               })}

@@ -8,7 +8,7 @@ import { Marks } from './marks';
 
 const DAY_MS = 86_400_000,
   FULL_BAR_CHANGES = 100; // the fewest changes that give a bar its full height
-const EDGE_PX = 70; // kept free for the first and last label
+const LETTER_PX = 6.5; // of a label
 const TICKS = [
   ...[5, 10, 15, 30].map(seconds => seconds * 1000),
   ...[1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720, 1440, 2880, 7 * 1440, 30 * 1440, 90 * 1440, 365 * 1440].map(
@@ -99,6 +99,10 @@ export function Strip({ span: shown, view = shown, chosen, onChoose, label, unti
   const marks = ticks(low, high, Math.max(2, width / 110));
   const step = marks.length > 1 ? marks[1]! - marks[0]! : high - low;
   const short = (ms: number): string => (step >= DAY_MS ? day(ms) : formatTime(ms, step < 60_000));
+  const firstLabel = width > 500 ? short(low) : '',
+    lastLabel = endsNow ? 'now' : width > 500 ? short(high) : '';
+  /** The distance that the middle of a label keeps from an edge with another label. */
+  const marginPx = (label: string, atEdge: string): number => (label.length / 2 + atEdge.length + 2) * LETTER_PX;
   return (
     <div class="strips">
       <div
@@ -172,17 +176,17 @@ export function Strip({ span: shown, view = shown, chosen, onChoose, label, unti
         ))}
         {marks.map(ms => {
           const x = (width * (ms - low)) / (high - low);
-          return x > EDGE_PX && x < width - EDGE_PX ? (
+          return x > marginPx(short(ms), firstLabel) && x < width - marginPx(short(ms), lastLabel) ? (
             <span class="label" key={ms} style={{ left: percent(ms) }}>
               {short(ms)}
             </span>
           ) : null;
         })}
         <span class="label first" style={{ left: '0' }}>
-          {width > 500 ? short(low) : ''}
+          {firstLabel}
         </span>
         <span class="label last" style={{ left: '100%' }}>
-          {endsNow ? 'now' : width > 500 ? short(high) : ''}
+          {lastLabel}
         </span>
         {pointed !== null && (
           <div class={`hover ${(pointed - low) / (high - low) > 0.8 ? 'near' : ''}`} style={{ left: percent(pointed) }}>

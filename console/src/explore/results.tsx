@@ -1,6 +1,6 @@
 // Shows a query's result as a table, a tree, JSON or a profile.
 import { useMemo, useState } from 'preact/hooks';
-import { count, plural, plain, seconds, formatTime } from '../format';
+import { count, decodePseudoType, plural, plain, seconds, formatTime } from '../format';
 import { type FileFormat, jsonChunks } from '../files';
 import { downloadResult } from '../components/download';
 import { Choice, Empty, copy, notify, notifyError } from '../components/controls';
@@ -41,15 +41,21 @@ const PRINTED = 500;
 /** A one-line summary of a result. */
 export function summaryOf(result: Result): string {
   const list = listOf(result);
-  if (result.isLive && result.rows.length)
-    return `${list ? plural(list.length, 'row') : 'one value'}, ${result.isOpen ? 'live' : 'no longer updated'}`;
+  const size = list ? plural(list.length, isGrouped(result) ? 'group' : 'row') : 'one value';
+  if (result.isLive && result.rows.length) return `${size}, ${result.isOpen ? 'live' : 'no longer updated'}`;
   return result.isFeed
     ? `${plural(result.total, 'change')}${result.isOpen ? ', waiting for more' : ''}`
-    : `${list ? plural(list.length, 'row') : 'one value'}${result.isOpen || result.isTruncated ? ', and more,' : ''} in ${seconds(result.tookMs / 1000)}`;
+    : `${size}${result.isOpen || result.isTruncated ? ', and more,' : ''} in ${seconds(result.tookMs / 1000)}`;
 }
 
-const listOf = ({ rows, isValue }: Result): unknown[] | null =>
-  isValue ? (Array.isArray(rows[0]) ? (rows[0] as unknown[]) : null) : rows;
+const isGrouped = ({ rows, isValue }: Result): boolean =>
+  isValue && (rows[0] as { $reql_type$?: string } | null)?.$reql_type$ === 'GROUPED_DATA';
+
+/** The rows or groups of a result; null if it is a single value. */
+function listOf({ rows, isValue }: Result): unknown[] | null {
+  const value = isValue ? decodePseudoType(rows[0]) : rows;
+  return Array.isArray(value) ? value : null;
+}
 
 function Tasks({ tasks, whole }: { tasks: ProfileTask[]; whole: number }) {
   return (
@@ -107,7 +113,7 @@ export function Results({
 }) {
   const [printed, setPrinted] = useState(PRINTED);
   const [reading, setReading] = useState<number>();
-  const list = listOf(result);
+  const list = useMemo(() => listOf(result), [result]);
   const shown = list ?? result.rows;
   const text = useMemo(
     () => (view !== 'json' ? '' : JSON.stringify(plain(list ? list.slice(0, printed) : result.rows[0]), null, 2)),
@@ -125,7 +131,7 @@ export function Results({
     const isWhole = !result.isOpen || result.isFeed;
     try {
       if (!isWhole) setReading(list!.length);
-      const rows = isWhole ? (list ?? result.rows[0]) : await onAll(setReading);
+      const rows = isWhole ? (result.isValue ? result.rows[0] : result.rows) : await onAll(setReading);
       await use(rows);
       const size = Array.isArray(rows) ? plural(rows.length, 'row') : 'The value';
       notify(`${size} ${done}.${result.isTruncated ? ' There are more: the query ended before they were read.' : ''}`);

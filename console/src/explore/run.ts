@@ -11,6 +11,8 @@ import { ifSlow } from './index_advice';
 import { language, tableOf } from './language';
 import { type Draft, isSecret } from './storage';
 import type { Result } from './results';
+import type { Question, WritingRun } from './writes';
+import type { CountedWrite } from './script/confirmation';
 import { Execution } from './script/execute';
 import { SourceError } from './script/source';
 import { isLiveQuery } from './script/trees';
@@ -54,6 +56,10 @@ export interface Runner {
   output: string;
   /** The table that the result's documents come from, if they are whole documents. */
   from: [string, string] | undefined;
+  /** What the user has to confirm before the script continues. */
+  question: Question | undefined;
+  /** The latest run, if it has ended and may have written rows. */
+  written: WritingRun | undefined;
   isBusy: boolean;
   isPaused: boolean;
   run: (editor: Editor, draft: Runnable, isProfiled: boolean) => Promise<void>;
@@ -88,6 +94,8 @@ export function useRunner(onDone: (draft: Draft) => void): Runner {
   const [error, setError] = useState<Error>();
   const [from, setFrom] = useState<[string, string]>();
   const [earlier, setEarlier] = useState<HistoryEntry[]>([]);
+  const [question, setQuestion] = useState<Question>();
+  const [written, setWritten] = useState<WritingRun>();
   const [output, setOutput] = useState('');
   const [isBusy, setBusy] = useState(false);
   const [running, setRunning] = useState<Running>();
@@ -166,12 +174,23 @@ export function useRunner(onDone: (draft: Draft) => void): Runner {
     pause(false);
     editor.mark([]);
     setOutput('');
-    const began = performance.now();
+    setWritten(undefined);
+    const began = performance.now(),
+      beganMs = Date.now();
     const db = r.db(database).raw;
     let lines = '';
-    now.script = new AbortController();
+    const script = (now.script = new AbortController());
+    const confirm = (writes: CountedWrite[]): Promise<boolean> =>
+      new Promise<boolean>(answer => {
+        if (script.signal.aborted) return answer(false);
+        script.signal.addEventListener('abort', () => answer(false));
+        updateRunning(undefined);
+        setQuestion({ writes, answer });
+      }).finally(() => setQuestion(undefined));
     const execution = new Execution({
       connection,
+      database,
+      confirm,
       options: {
         db,
         max_batch_rows: FIRST_ROWS,
@@ -180,7 +199,7 @@ export function useRunner(onDone: (draft: Draft) => void): Runner {
         ...(isAtomic && { atomic: true }),
         ...(isProfiled && { profile: true }),
       },
-      signal: now.script.signal,
+      signal: script.signal,
       onRequest: (token, label) => updateRunning({ token, began, label }),
       log: (...values) => setOutput((lines = `${lines}${values.map(printed).join(' ')}\n`.slice(-OUTPUT_CHARACTERS))),
     });
@@ -217,8 +236,16 @@ export function useRunner(onDone: (draft: Draft) => void): Runner {
           ),
         );
     };
+    const offerUndo = (): void => {
+      const { rows, uncounted } = execution.written;
+      if (now.script === script && (rows || uncounted))
+        setWritten({ ...execution.written, beganMs, endedMs: Date.now() });
+    };
     try {
-      await execution.run(text, (await language()).r).finally(showLast); // a failed write has a result too
+      await execution
+        .run(text, (await language()).r)
+        .finally(offerUndo)
+        .finally(showLast); // a failed write has a result too
       if (now.generation !== generation) return;
       if (!execution.last && !lines) {
         if (!now.running) throw new Error('Nothing was run: the script reached no query in this text.');
@@ -242,6 +269,7 @@ export function useRunner(onDone: (draft: Draft) => void): Runner {
   const showAgain = ({ result: found, from: source }: HistoryEntry): void => {
     stop();
     now.rows = found.rows;
+    setWritten(undefined);
     setOutput('');
     setStale(false);
     setStopped(undefined);
@@ -302,6 +330,8 @@ export function useRunner(onDone: (draft: Draft) => void): Runner {
     error,
     output,
     from,
+    question,
+    written,
     isBusy,
     isPaused,
     run,

@@ -14,6 +14,7 @@ import {
   statusError,
 } from '../state/server';
 import { isLeaderless } from '../state/session';
+import { Coverage, partialBackups, wholeSince } from './coverage';
 
 /** Describes the RPO for the largest failure that one of the vaults is known to survive. */
 function describeRpo(vaults: Vault[]): string | undefined {
@@ -41,6 +42,18 @@ function Exposure({ vaults }: { vaults: Vault[] }) {
 }
 
 export function Summary() {
+  const status = serverStatus.value;
+  return (
+    <>
+      <Headline />
+      {status && !isLeaderless.value && !statusError.value && (
+        <Coverage vaults={status.vaults} wholeMs={recoveryWindow.value?.since} restorable={status.restorable} />
+      )}
+    </>
+  );
+}
+
+function Headline() {
   const status = serverStatus.value;
   if (isLeaderless.value)
     return (
@@ -87,6 +100,15 @@ export function Summary() {
         </span>
       </p>
     );
+  if (recoveryWindow.value === null && partialBackups(status.vaults).size)
+    return (
+      <p class="headline">
+        The backups cover only a part of the data.{' '}
+        <span class="muted">
+          To recover the whole cluster, <a href={href(['backups'])}>back up all databases</a>.
+        </span>
+      </p>
+    );
   if (recoveryWindow.value === null)
     return status.vaults.some(vault => vault.inventory === null) ? (
       <p class="headline muted">Reading the vault …</p>
@@ -100,7 +122,8 @@ export function Summary() {
   const drill = reportsOf(status.drill)[0];
   return (
     <p class="headline">
-      {issues.value.length || !rpo ? '' : 'All good. '}You can restore any point in time since {formatTime(since)}.{' '}
+      {issues.value.length || !rpo ? '' : 'All good. '}You can restore any point in time since{' '}
+      {formatTime(Math.min(since, wholeSince(status.restorable)))}.{' '}
       <span class="muted">
         {rpo ?? <Exposure vaults={archiving} />}{' '}
         {drill ? (

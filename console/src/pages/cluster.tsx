@@ -3,6 +3,7 @@ import { Alerts } from '../cluster/alerts';
 import { Invite } from '../cluster/invite';
 import { Card, type Step, faultTolerance } from '../cluster/member';
 import { Sources } from '../cluster/sources';
+import { Succession } from '../cluster/succession';
 import { bytes, count } from '../format';
 import { Dialog, Empty, ErrorMessage } from '../components/controls';
 import { Icon } from '../components/icons';
@@ -81,6 +82,9 @@ export default function Cluster() {
           </Isolated>
         ))}
       </div>
+      <Isolated name="Succession">
+        <Succession />
+      </Isolated>
       <Isolated name="The alerts">
         <Alerts />
       </Isolated>

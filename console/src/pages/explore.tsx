@@ -10,6 +10,7 @@ import { Results, type View } from '../explore/results';
 import { type Running, useRunner } from '../explore/run';
 import type { Tab } from '../explore/storage';
 import { TabRow, useTabs } from '../explore/tabs';
+import { ConfirmWrites, UndoOffer } from '../explore/writes';
 import { ErrorMessage, notifyError } from '../components/controls';
 import { Drawer } from '../components/drawer';
 import { Icon } from '../components/icons';
@@ -141,7 +142,7 @@ export default function Explore() {
     <div
       class="page full explore"
       onKeyDown={event => {
-        if (event.key === 'Escape' && isBusy) runner.stop();
+        if (event.key === 'Escape' && isBusy && !runner.question) runner.stop();
       }}
     >
       <h1 class="sr-only">Explore</h1>
@@ -236,6 +237,8 @@ export default function Explore() {
         />
       )}
       <ErrorMessage error={error} />
+      {runner.question && <ConfirmWrites {...runner.question} />}
+      {runner.written && <UndoOffer key={runner.written.beganMs} run={runner.written} />}
       {runner.output && (
         <pre class="card output" role="log" aria-label="Output" tabIndex={0}>
           {runner.output}

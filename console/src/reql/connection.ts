@@ -8,11 +8,16 @@ export class QueryError extends Error {
     message: string,
     readonly path: (number | string)[] = [],
     readonly code = 0,
+    readonly isCompileError = false,
   ) {
     super(message);
   }
   get isPermissionError(): boolean {
     return this.code === PERMISSION;
+  }
+  /** The operation that failed has had no effect. */
+  get isRefusal(): boolean {
+    return this.code === PERMISSION || this.code === OP_FAILED;
   }
 }
 
@@ -32,12 +37,14 @@ export interface QueryResponse {
 }
 
 const PERMISSION = 6000000,
+  OP_FAILED = 4100000,
   START = 1,
   CONTINUE = 2,
   STOP = 3;
 const ATOM = 1,
   PARTIAL = 3,
-  FIRST_ERROR = 16;
+  FIRST_ERROR = 16,
+  COMPILE_ERROR = 17;
 const FEEDS = new Set([1, 2, 3, 4]); // response notes that indicate a changefeed
 const NOT_OPEN = 'This HTTP connection is not open.';
 const OPTIONS = { time_format: 'raw', binary_format: 'raw', group_format: 'raw' };
@@ -135,7 +142,7 @@ export class Connection {
     } = JSON.parse(new TextDecoder().decode(frame.subarray(12)));
     if (kind >= FIRST_ERROR) {
       if (items[0] === NOT_OPEN && this.#id === opening) this.#id = undefined;
-      throw new QueryError(items[0], path, code);
+      throw new QueryError(items[0], path, code, kind === COMPILE_ERROR);
     }
     return {
       token,

@@ -652,6 +652,12 @@ export interface ScheduleStatus {
   next_run: Record<string, unknown> | null;
 }
 
+export interface SchemaViolations {
+  checked: number;
+  rows: number;
+  problems: ViolatedRule[];
+}
+
 export interface SelectionWindow {
   selection: string[];
   since_ms: number;
@@ -762,6 +768,16 @@ export interface StoredImage {
   depends_on: string | null;
   full_because: string | null;
   expired?: boolean;
+}
+
+export interface SuccessionRow {
+  claim: number;
+  family: string;
+  fork_index: number | null;
+  id: string;
+  predecessor: string | null;
+  replaced_by: string | null;
+  state: 'current' | 'demoted' | 'replaced';
 }
 
 export interface TableChanges {
@@ -1018,6 +1034,12 @@ export interface VersionRow {
   user: string;
   address: string;
   text: string;
+}
+
+export interface ViolatedRule {
+  problem: string;
+  rows: number;
+  keys: unknown[];
 }
 
 export interface WriteHookRow {

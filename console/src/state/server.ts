@@ -11,7 +11,14 @@ export type Vault = Pick<
   'id' | 'name' | 'url' | 'pause' | 'retention' | 'key_file' | 'passphrase_file' | 'options_file'
 > &
   VaultStatus;
+/** The recovery window of `everything`, or of a table whose window is shorter. */
+export interface Restorable {
+  id: string;
+  since: unknown;
+}
 export interface ServerStatus {
+  /** Only admin may read it. */
+  restorable: Restorable[];
   vaults: Vault[];
   engine: ClusterEngine;
   drill: TaskJob | null;
@@ -40,6 +47,7 @@ async function load(): Promise<void> {
   const term = r.expr({
     issues: all('current_issues'),
     vaults: all('vaults').without('options', 'environment'),
+    restorable: isAdmin.value ? all('restorable') : [],
     engine: system('stats').get(['cluster'])('query_engine'),
     drill: drills.limit(1).coerceTo('array').nth(0).default(null),
   });

@@ -2,12 +2,12 @@
 import { useLayoutEffect, useRef } from 'preact/hooks';
 
 type Ask = (leave: () => void) => void;
-let activePrompt: Ask | undefined;
+const prompts: Ask[] = []; // the last one is of the editor on top
 
 /** If there is unsaved text, asks the user before calling `leave`, and returns true. */
 export function confirmLeave(leave: () => void): boolean {
-  activePrompt?.(leave);
-  return activePrompt !== undefined;
+  prompts.at(-1)?.(leave);
+  return prompts.length > 0;
 }
 
 /** ask: receives a callback to call if the text may be discarded. */
@@ -17,9 +17,9 @@ export function useUnsaved(isUnsaved: boolean, ask: Ask): void {
   useLayoutEffect(() => {
     if (!isUnsaved) return undefined;
     const mine: Ask = leave => latest.current(leave);
-    activePrompt = mine;
+    prompts.push(mine);
     return () => {
-      if (activePrompt === mine) activePrompt = undefined;
+      prompts.splice(prompts.indexOf(mine), 1);
     };
   }, [isUnsaved]);
 }

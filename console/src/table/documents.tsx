@@ -3,7 +3,7 @@ import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { count, plural } from '../format';
 import { Dialog, Empty, ErrorMessage } from '../components/controls';
 import { DocumentEditor } from '../components/document_editor';
-import { parseDocument } from '../state/document_text';
+import { parseEdited } from '../state/syntax_error';
 import { Drawer } from '../components/drawer';
 import { ExportDialog } from '../components/export';
 import { type Editing, Grid } from '../components/grid';
@@ -277,7 +277,7 @@ export function Documents({
           action="Insert"
           onClose={() => setDraft(undefined)}
           onAction={async () => {
-            await write(source.insert(parseDocument(draft)));
+            await write(source.insert(parseEdited(draft, true)));
             changed();
           }}
         >

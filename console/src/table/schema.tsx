@@ -1,10 +1,63 @@
 // Shows, edits and removes the JSON Schema of a table.
 import { useState } from 'preact/hooks';
-import { Dialog } from '../components/controls';
-import { r } from '../reql/terms';
-import { write } from '../state/session';
+import { count, formatLine, plural } from '../format';
+import { Dialog, Message, notifyError } from '../components/controls';
+import { Drawer } from '../components/drawer';
+import { JsonArea } from '../components/json_area';
+import type { SchemaViolations, ViolatedRule } from '../reql/rows';
+import { r, system } from '../reql/terms';
+import { WriteRejected, fetchNow, write } from '../state/session';
+import { parseEdited } from '../state/syntax_error';
 
 const EXAMPLE = '{"required": ["name"], "properties": {"name": {"type": "string"}}}';
+
+const FIRST_KEYS = 8;
+
+function Rule({ rule, onOpen }: { rule: ViolatedRule; onOpen: (key: unknown) => void }) {
+  const [showsAll, setShowsAll] = useState(false);
+  const keys = showsAll ? rule.keys : rule.keys.slice(0, FIRST_KEYS);
+  return (
+    <li class="stack tight">
+      <Message text={`${plural(rule.rows, 'document')}, ${rule.problem}.`} />
+      <div class="row wrap">
+        {keys.map(key => (
+          <button type="button" class="link mono truncate" key={JSON.stringify(key)} onClick={() => onOpen(key)}>
+            {formatLine(key)}
+          </button>
+        ))}
+        {keys.length < rule.keys.length ? (
+          <button type="button" class="button plain" onClick={() => setShowsAll(true)}>
+            Show more
+          </button>
+        ) : (
+          rule.rows > keys.length && <span class="muted">and {count(rule.rows - keys.length)} more</span>
+        )}
+      </div>
+    </li>
+  );
+}
+
+function Violations({ found, onOpen }: { found: SchemaViolations; onOpen: (key: unknown) => void }) {
+  if (!found.rows) return <p role="status">All documents match now. Save the schema again.</p>;
+  const others = found.rows - found.problems.reduce((sum, rule) => sum + rule.rows, 0);
+  return (
+    <section class="violations stack tight" aria-label="Documents that do not match">
+      <p class="bad" role="alert">
+        <strong>
+          The schema was not saved: {count(found.rows)} of {plural(found.checked, 'document')}{' '}
+          {found.rows === 1 ? 'does' : 'do'} not match.
+        </strong>{' '}
+        Open a document to change or delete it.
+      </p>
+      <ul class="list">
+        {found.problems.map(rule => (
+          <Rule key={rule.problem} rule={rule} onOpen={onOpen} />
+        ))}
+        {others > 0 && <li class="muted">and {plural(others, 'document')} with other problems</li>}
+      </ul>
+    </section>
+  );
+}
 
 export function Schema({
   db,
@@ -23,6 +76,27 @@ export function Schema({
   const set = async (next: string | null): Promise<void> => {
     await write(r.db(db).table(table).config().update({ schema: next }));
     onChanged();
+  };
+  const [refused, setRefused] = useState<{ text: string; found: SchemaViolations }>();
+  const [opened, setOpened] = useState<{ key: unknown }>();
+  const check = (candidate: string): Promise<SchemaViolations> =>
+    fetchNow(system('schema_violations').get([db, table, candidate]).without('id'));
+  const save = async (candidate: string): Promise<boolean> => {
+    setRefused(undefined);
+    parseEdited(candidate, false);
+    try {
+      await set(candidate);
+      return true;
+    } catch (failure) {
+      // If the rows are not the cause, the check fails too, and the refusal itself says why.
+      const found = failure instanceof WriteRejected ? await check(candidate).catch(() => undefined) : undefined;
+      if (!found?.rows) throw failure;
+      setRefused({ text: candidate, found });
+      return false;
+    }
+  };
+  const checkAgain = (): void => {
+    if (refused) check(refused.text).then(found => setRefused({ ...refused, found }), notifyError);
   };
   return (
     <section class="card c12 stack" aria-label="Schema">
@@ -49,19 +123,19 @@ export function Schema({
           title={`Schema of ${table}`}
           isWide
           action="Save"
-          onClose={() => setDraft(undefined)}
-          onAction={() => set(draft)}
+          onClose={() => {
+            setDraft(undefined);
+            setRefused(undefined);
+          }}
+          onAction={() => save(draft)}
         >
           <p>Saving checks all documents, and changes nothing if one does not match.</p>
-          <textarea
-            class="code"
-            aria-label="JSON Schema"
-            autoFocus
-            spellcheck={false}
-            value={draft}
-            onInput={event => setDraft(event.currentTarget.value)}
-          />
+          <JsonArea label="JSON Schema" text={draft} allowsLiterals={false} onChange={setDraft} />
+          {refused && <Violations found={refused.found} onOpen={key => setOpened({ key })} />}
         </Dialog>
+      )}
+      {opened && (
+        <Drawer docRef={{ db, table, key: opened.key }} onClose={() => setOpened(undefined)} onChanged={checkAgain} />
       )}
       {isRemoving && (
         <Dialog

@@ -8,6 +8,7 @@ import { Drawer } from '../components/drawer';
 import { Icon } from '../components/icons';
 import { Progress, startJob, waitForJob, previewJob } from '../components/jobs';
 import type { FieldSample, UndoJob } from '../reql/rows';
+import { openBranch } from '../state/branch';
 import { useQuery } from '../state/query';
 import { href } from '../state/route';
 import { closeDocument, openDocument, opened } from '../state/open_document';
@@ -205,7 +206,7 @@ function describeUndo({ changed, inserted, deleted, unchanged, left_out: skipped
   return `There is nothing to undo${unchanged ? `: ${plural(unchanged, 'row')} ${unchanged === 1 ? 'is unchanged' : 'are unchanged'}` : ''}.${rest}`;
 }
 
-/** name: the query ID. */
+/** name: query IDs, separated by commas. */
 export function UndoPage({ name }: { name: string }) {
   const [choices, setChoices] = useState<Choices>({ overwrite: [], delta: [] });
   const [progress, setProgress] = useState<UndoJob>();
@@ -213,7 +214,8 @@ export function UndoPage({ name }: { name: string }) {
   const [done, setDone] = useState<UndoJob>();
   const [failure, setFailure] = useState<Error>();
   const [atomic, setAtomic] = useState<boolean | null>(null);
-  const selection = { queries: [name], ...(atomic !== null && { atomic }) };
+  const queries = name.split(',');
+  const selection = { queries, ...(atomic !== null && { atomic }) };
   const request = { ...selection, ...choices };
   const { value, error, isLoading, reload } = useQuery(
     signal => previewJob<UndoJob>('undos', request, signal, setProgress),
@@ -224,9 +226,10 @@ export function UndoPage({ name }: { name: string }) {
   if (value && !choices.overwrite.length && !choices.delta.length) unresolved.current = value;
   useQuery(loadUndos, [done?.id]);
   const outcome = done ?? value;
-  const earlier = undoneQueries.value.get(name);
+  const earlier = queries.every(one => undoneQueries.value.has(one)) && undoneQueries.value.get(queries[0]!);
   const plan = value ?? (progress?.taken_back.length ? progress : undefined);
   const found = plan?.taken_back[0];
+  const undone = plan?.taken_back ?? [];
   const total = value ? value.changed + value.inserted + value.deleted : 0;
   const runUndo = async (): Promise<void> => {
     setFailure(undefined);
@@ -254,11 +257,15 @@ export function UndoPage({ name }: { name: string }) {
   return (
     <div class="page">
       <header class="stack tight">
-        <a href={href(['time'])}>‹ Time</a>
+        {openBranch === null ? <a href={href(['time'])}>‹ Time</a> : <a href={href(['explore'])}>‹ Explore</a>}
         <h1>
           {found ? (
             <>
-              {labelOf(found.user)} wrote {plural(found.rows, 'row')}
+              {labelOf(found.user)} wrote {plan.more_queries ? 'over ' : ''}
+              {plural(
+                undone.reduce((sum, one) => sum + one.rows, 0),
+                'row',
+              )}
             </>
           ) : (
             `Query ${name}`
@@ -267,10 +274,15 @@ export function UndoPage({ name }: { name: string }) {
         {found && (
           <p class="muted">
             {formatTime(Date.parse(found.time), true)}
-            {found.address && `, from ${found.address}`}, query {name}
+            {found.address && `, from ${found.address}`}, {queries.length > 1 ? 'queries' : 'query'}{' '}
+            {queries.join(', ')}
           </p>
         )}
-        {found && <pre class="wraps query">{found.text || 'The query text was not recorded.'}</pre>}
+        {found && (
+          <pre class="wraps query">
+            {[...new Set(undone.map(one => one.text || 'The query text was not recorded.'))].join('\n')}
+          </pre>
+        )}
       </header>
       {earlier && !done && (
         <p class="note">
@@ -287,22 +299,6 @@ export function UndoPage({ name }: { name: string }) {
         </p>
       ))}
       <ErrorMessage error={error ?? failure} />
-      {job === undefined && (
-        <Field
-          label="Apply"
-          hint="One step is all or nothing, and limited in size. Batches can divide an atomic query."
-        >
-          <select
-            name="atomic"
-            value={JSON.stringify(atomic)}
-            onChange={event => setAtomic(JSON.parse(event.currentTarget.value) as boolean | null)}
-          >
-            <option value="null">Atomically if the query was atomic</option>
-            <option value="true">Atomically, in one step</option>
-            <option value="false">In batches</option>
-          </select>
-        </Field>
-      )}
       {job === undefined ? (
         <section class="card undo-summary" aria-live="polite" aria-busy={isLoading}>
           {value && !isLoading ? (
@@ -360,6 +356,25 @@ export function UndoPage({ name }: { name: string }) {
       )}
       {done && <Conflicts plan={done} choices={choices} onExport={onExport} />}
       {value && !done && <Preview plan={value} />}
+      {job === undefined && (
+        <details class="card" open={error !== undefined || atomic !== null}>
+          <summary>Options</summary>
+          <Field
+            label="Apply"
+            hint="One step is all or nothing, and limited in size. Batches can divide an atomic query."
+          >
+            <select
+              name="atomic"
+              value={JSON.stringify(atomic)}
+              onChange={event => setAtomic(JSON.parse(event.currentTarget.value) as boolean | null)}
+            >
+              <option value="null">Atomically if the query was atomic</option>
+              <option value="true">Atomically, in one step</option>
+              <option value="false">In batches</option>
+            </select>
+          </Field>
+        </details>
+      )}
       {plan?.taken_back.length ? null : !error && !isLoading && <Pill>not found</Pill>}
       {opened.value && <Drawer docRef={opened.value} onClose={closeDocument} onChanged={reload} />}
     </div>

@@ -3,6 +3,7 @@ import { plural, msOf, formatTime } from '../format';
 import { Empty, ErrorMessage } from '../components/controls';
 import type { WriteRow, WritesReport } from '../reql/rows';
 import { r, system } from '../reql/terms';
+import { openBranch } from '../state/branch';
 import { useQuery } from '../state/query';
 import { href, setParams, query } from '../state/route';
 import { isAdmin } from '../state/server';
@@ -71,7 +72,7 @@ export function WritesPage() {
   return (
     <div class="page">
       <header class="stack tight">
-        {isAdmin.value && <a href={href(['time'])}>‹ Time</a>}
+        {isAdmin.value && openBranch === null && <a href={href(['time'])}>‹ Time</a>}
         <h1>Query history</h1>
         {!isAdmin.value && (
           <p class="muted">Writes to the tables that you can read. Open one of your own queries to undo it.</p>

@@ -5,23 +5,37 @@
 import { count, decodePseudoType, isTime, msOf } from '../../format';
 import { type Connection, QueryError, type QueryResponse } from '../../reql/connection';
 import { type Raw, type Term, isPlain } from '../../reql/terms';
+import { Confirmation, type CountedWrite } from './confirmation';
 import { Context, Pending, type Query, type Steps } from './context';
 import { parseScript } from './parse';
 import { planScript } from './plan';
 import { Positions, SourceError, Thrown, errorAt } from './source';
 import { runProgram } from './statements';
-import { raiseHiddenFailures, sequence } from './trees';
+import { isWrite, raiseHiddenFailures, sequence, subterms, writesRows } from './trees';
+import { countWritten } from './writes';
 
 const MAX_ROWS = 100_000; // of a result that the script uses
 
 export interface Host {
   connection: Connection;
+  database: string;
   /** The page's run options. With `atomic`, the whole script is one transaction. */
   options: Record<string, Raw>;
   signal: AbortSignal;
   /** A request is under way. label: such as "query 2 of 3"; empty if the script has one query. */
   onRequest: (token: number, label: string) => void;
   log: (...values: unknown[]) => void;
+  /** Resolves to whether writes to whole tables may run. */
+  confirm: (writes: CountedWrite[]) => Promise<boolean>;
+}
+
+/** The rows that a script has written. */
+export interface Written {
+  /** The `query_label` of its writes. Null if the script has labels of its own, which other writes may share. */
+  label: string | null;
+  rows: number;
+  /** The queries that may have written further rows, because they have no result yet or one without counts. */
+  uncounted: number;
 }
 
 /** Converts a result as the drivers do. */
@@ -33,6 +47,8 @@ function native(value: unknown): unknown {
   return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, native(item)]));
 }
 
+const randomHex = (): string => crypto.getRandomValues(new Uint32Array(1))[0]!.toString(16).padStart(8, '0');
+
 const pending = (work: () => Promise<unknown>): Pending =>
   new Pending(function* () {
     return yield work;
@@ -41,12 +57,16 @@ const pending = (work: () => Promise<unknown>): Pending =>
 export class Execution {
   /** The latest query, if it has a response. After a successful run, its stream is still open. */
   last: { raw: Raw; response: QueryResponse; tookMs: number } | undefined;
+  readonly written: Written = { label: `explore ${randomHex()}`, rows: 0, uncounted: 0 };
+  readonly #confirmation: Confirmation;
   readonly #positions = new Positions();
   readonly #feeds = new Set<number>();
   #started = 0;
   #planned = 0; // 0 if the number of queries is unknown
 
-  constructor(readonly host: Host) {}
+  constructor(readonly host: Host) {
+    this.#confirmation = new Confirmation(host.connection, host.database, host.options.db, host.confirm);
+  }
 
   /** Throws SourceError if the script fails or is refused. */
   async run(text: string, r: Term): Promise<void> {
@@ -58,6 +78,11 @@ export class Execution {
       this.host.options.atomic ? this.host.log : undefined,
     );
     for (const query of queries) this.#optionsOf(query);
+    if (!this.host.options.atomic)
+      await this.#confirm(
+        queries.map(query => query.term.raw),
+        script.program,
+      );
     try {
       if (!this.host.options.atomic) {
         this.#planned = obstacle ? 0 : queries.length;
@@ -103,16 +128,35 @@ export class Execution {
     return { ...options, ...this.host.options };
   }
 
+  /** A script that reads the past cannot write. */
+  async #confirm(queries: Raw[], node: Query['node']): Promise<void> {
+    if (this.host.options.at === undefined && !(await this.#confirmation.allows(queries)))
+      throw errorAt(node, this.#started ? 'Cancelled before this query.' : 'Cancelled. Nothing was run.');
+    this.host.signal.throwIfAborted();
+  }
+
   async #send(query: Query, written = query.term.raw): Promise<unknown> {
     const { connection, signal, onRequest } = this.host;
     signal.throwIfAborted();
     const options = this.#optionsOf(query);
     const raw = options.atomic ? written : raiseHiddenFailures(written);
+    await this.#confirm([written], query.node);
+    const isUndoable = writesRows(written);
+    if (isUndoable) {
+      if ('query_label' in options) this.written.label = null;
+      else if (this.written.label !== null) options.query_label = this.written.label;
+      this.written.uncounted += 1;
+    }
     this.#closeLast();
     this.#started += 1;
     const began = performance.now();
     try {
       const response = await connection.start({ raw }, options, undefined, token => onRequest(token, this.#label));
+      const rows = isUndoable && !response.isPartial ? countWritten(written, response.items) : undefined;
+      if (rows !== undefined) {
+        this.written.rows += rows;
+        this.written.uncounted -= 1;
+      }
       const isFeedOfScript = query.isUsed && response.isFeed;
       if (isFeedOfScript) this.#feeds.add(response.token);
       else this.last = { raw, response, tookMs: performance.now() - began };
@@ -126,6 +170,8 @@ export class Execution {
     } catch (error) {
       signal.throwIfAborted();
       if (!(error instanceof QueryError)) throw error;
+      const wasRefused = error.isCompileError || (error.isRefusal && subterms(written).filter(isWrite).length === 1);
+      if (isUndoable && (options.atomic || options.at || wasRefused)) this.written.uncounted -= 1;
       this.#closeLast();
       const [from, to] = this.#positions.locate(raw, error.path) ?? [query.node.start!, query.node.end!];
       throw Thrown.ofQuery(error.message, from, to);

@@ -7,17 +7,29 @@ const MAKE_ARRAY = 2,
   VAR = 10,
   ERROR = 12,
   IMPLICIT_VAR = 13,
+  DB = 14,
+  TABLE = 15,
   GET_FIELD = 31,
   HAS_FIELDS = 32,
   PLUCK = 33,
+  FILTER = 39,
+  ORDER_BY = 41,
+  UPDATE = 53,
+  DELETE = 54,
+  REPLACE = 55,
+  INSERT = 56,
   FUNCALL = 64,
   BRANCH = 65,
   FOR_EACH = 68,
   FUNC = 69,
   DEFAULT = 92,
   CHANGES = 152,
-  BRACKET = 170;
-const ROW_WRITES = Object.values({ update: 53, delete: 54, replace: 55, insert: 56, forEach: FOR_EACH });
+  BRACKET = 170,
+  CONFIG = 174,
+  MINVAL = 180,
+  MAXVAL = 181,
+  BETWEEN = 182;
+const ROW_WRITES = [UPDATE, DELETE, REPLACE, INSERT, FOR_EACH];
 const OTHER_WRITES = Object.values({
   ...{ dbCreate: 57, dbDrop: 58, tableCreate: 60, tableDrop: 61, indexCreate: 75, indexDrop: 76, indexRename: 156 },
   ...{ sync: 138, reconfigure: 176, rebalance: 179, grant: 188, setWriteHook: 189 },
@@ -44,6 +56,52 @@ export function subterms(raw: Raw, found: Call[] = []): Call[] {
   for (const part of Array.isArray(raw) ? [...raw[1], raw[2]] : isPlain(raw) ? Object.values(raw) : [])
     subterms(part, found);
   return found;
+}
+
+/** Whether a selection has rows of a system table, which have no history. */
+function isOfSystem(selection: Raw): boolean {
+  if (is(selection, DB)) return argument(selection, 0) === 'rethinkdb';
+  return is(selection, CONFIG) || (Array.isArray(selection) && isOfSystem(argument(selection, 0)));
+}
+
+/** Whether a query has a write that an undo can revert. */
+export const writesRows = (query: Raw): boolean =>
+  subterms(query).some(term => is(term, UPDATE, DELETE, REPLACE, INSERT) && !isOfSystem(argument(term, 0)));
+
+/** The number of row writes in a query. Those within a `forEach` have one result, and count as one. */
+export function outermostWrites(raw: Raw): number {
+  if (is(raw, ...ROW_WRITES)) return 1;
+  const parts: Raw[] = Array.isArray(raw) ? raw[1] : isPlain(raw) ? Object.values(raw) : [];
+  return parts.reduce<number>((sum, part) => sum + outermostWrites(part), 0);
+}
+
+/** The table, if a selection is written so that it has all rows. */
+function wholeTable(selection: Raw): Raw {
+  if (!Array.isArray(selection) || is(selection, TABLE)) return is(selection, TABLE) ? selection : undefined;
+  const [, [source, first, second], options] = selection as Call;
+  const keepsAll =
+    is(selection, ORDER_BY) ||
+    (is(selection, FILTER) && (first === true || (isPlain(first) && !Object.keys(first).length))) ||
+    (is(selection, BETWEEN) && is(first, MINVAL) && is(second, MAXVAL));
+  return keepsAll && !options?.index ? wholeTable(source) : undefined;
+}
+
+export interface WholeTableWrite {
+  verb: 'delete' | 'update' | 'replace';
+  table: Raw;
+  /** As the query names it. Undefined if the query computes the name. */
+  name: string | undefined;
+}
+
+export function wholeTableWrites(query: Raw, database: string): WholeTableWrite[] {
+  return subterms(query).flatMap(term => {
+    const table = is(term, UPDATE, DELETE, REPLACE) ? (wholeTable(argument(term, 0)) as Call | undefined) : undefined;
+    if (!table) return [];
+    const [db, name] = table[1].length > 1 ? table[1] : [table[2]?.db ?? [DB, [database]], table[1][0]];
+    const parts = [is(db, DB) ? argument(db, 0) : db, name];
+    const verb = is(term, DELETE) ? 'delete' : is(term, UPDATE) ? 'update' : 'replace';
+    return [{ verb, table, name: parts.every(part => typeof part === 'string') ? parts.join('.') : undefined }];
+  });
 }
 
 /** One query that runs several in order, and returns the result of the last. Unlike `do`, `branch` can return a stream. */

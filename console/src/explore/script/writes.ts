@@ -7,14 +7,23 @@ import { type Raw, isPlain, isTerm } from '../../reql/terms';
 import { termsIn } from './builtins';
 import type { ParsedScript } from './parse';
 import { Thrown, errorAt } from './source';
-import { ERROR_FIELDS, isWrite, subterms } from './trees';
+import { ERROR_FIELDS, isWrite, outermostWrites, subterms } from './trees';
 
 type WriteResult = Record<string, unknown>;
 
-function failuresIn(result: unknown): WriteResult[] {
-  if (isPlain(result) && 'errors' in result && 'inserted' in result)
-    return result.errors && 'first_error' in result ? [result] : [];
-  return isPlain(result) || Array.isArray(result) ? Object.values(result).flatMap(failuresIn) : [];
+function resultsIn(value: unknown): WriteResult[] {
+  if (isPlain(value) && 'errors' in value && 'inserted' in value) return [value];
+  return isPlain(value) || Array.isArray(value) ? Object.values(value).flatMap(resultsIn) : [];
+}
+
+const failuresIn = (value: unknown): WriteResult[] =>
+  resultsIn(value).filter(result => result.errors && 'first_error' in result);
+
+/** The number of rows that a query has written, if its result shows the results of all its writes. */
+export function countWritten(query: Raw, result: unknown): number | undefined {
+  const results = resultsIn(result);
+  if (results.length < outermostWrites(query)) return undefined;
+  return results.reduce((sum, one) => sum + Number(one.inserted) + Number(one.replaced) + Number(one.deleted), 0);
 }
 
 const describe = (failure: WriteResult): string =>

@@ -1,0 +1,89 @@
+// Derives the columns of a grid from a sample of its rows. A field that holds objects can be expanded into its own fields.
+import { formatLine } from '../format';
+
+export const SAMPLED = 100,
+  PADDING = 26;
+const MAX_COLUMNS = 60,
+  LETTER_PX = 9,
+  BUTTON_LETTERS = 3;
+const MAX_LETTERS = { field: 36, key: 120, crowdedKey: 24, crowdedUuid: 10 };
+const UUID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i;
+
+export interface Column {
+  path: string[];
+  /** The path as text. Unlike `id`, it is the same for a nested field and for a field with a dot in its name. */
+  name: string;
+  id: string;
+  /** The width in characters. */
+  letters: number;
+  isNumber: boolean;
+  isUuid: boolean;
+  canExpand: boolean;
+  /** The path of the expanded field whose first column this is. */
+  parent: string[] | undefined;
+}
+
+export const idOf = (path: string[]): string => JSON.stringify(path);
+
+const isRecord = (row: unknown): row is Record<string, unknown> =>
+  row !== null && typeof row === 'object' && !Array.isArray(row) && !('$reql_type$' in row);
+
+/** A row that is not an object is in the column `value`. */
+export const cellOf = (row: unknown, path: string[]): unknown =>
+  path.reduce<unknown>(
+    (value, name) => (isRecord(value) && Object.hasOwn(value, name) ? value[name] : undefined),
+    isRecord(row) ? row : { value: row },
+  );
+
+/** The two sides of a join and the reduction of a group start expanded. */
+function expandedAtFirst(names: string[]): string[] {
+  if (names.includes('left') && names.every(name => name === 'left' || name === 'right')) return names;
+  return names.join() === 'group,reduction' ? ['reduction'] : [];
+}
+
+/** Puts the primary key first. earlier: columns that keep their order. expanded: the user's choices, by column ID. */
+export function columnsOf(rows: unknown[], key: string, earlier: Column[], expanded: Map<string, boolean>): Column[] {
+  const sample = rows.slice(0, SAMPLED);
+  const names = new Set(earlier.map(column => column.path[0]!));
+  for (const row of sample) for (const name of isRecord(row) ? Object.keys(row) : ['value']) names.add(name);
+  const defaults = expandedAtFirst([...names]);
+  const keyFirst = (found: Iterable<string>): string[] =>
+    [...found].sort((a, b) => Number(b === key) - Number(a === key));
+
+  function columnsAt(path: string[], parent?: string[]): Column[] {
+    const id = idOf(path),
+      name = path.join('.');
+    const cells = sample.map(row => cellOf(row, path)).filter(cell => cell !== undefined);
+    const inner = keyFirst(new Set(cells.filter(isRecord).flatMap(cell => Object.keys(cell)))).slice(0, MAX_COLUMNS);
+    const isExpanded = inner.length > 0 && (expanded.get(id) ?? (path.length === 1 && defaults.includes(name)));
+    const canExpand = inner.length > 0 && !isExpanded;
+    const header = name.length + 3 + BUTTON_LETTERS * (Number(canExpand) + Number(parent !== undefined));
+    const widest = Math.max(4, ...cells.map(cell => formatLine(cell).length * 1.06));
+    const values = cells.filter(cell => cell !== null);
+    const own = {
+      ...{ path, name, id, canExpand, parent },
+      letters: Math.min(Math.max(header, widest), id === idOf([key]) ? MAX_LETTERS.key : MAX_LETTERS.field),
+      isNumber: cells.length > 0 && cells.every(cell => typeof cell === 'number'),
+      isUuid: values.length > 0 && values.every(cell => typeof cell === 'string' && UUID.test(cell)),
+    };
+    if (!isExpanded) return [own];
+    const parts = inner.flatMap((field, position) => columnsAt([...path, field], position ? undefined : path));
+    return values.every(isRecord) ? parts : [own, ...parts];
+  }
+
+  return keyFirst(names)
+    .slice(0, MAX_COLUMNS)
+    .flatMap(name => columnsAt([name]));
+}
+
+/** Shortens the columns of keys and UUIDs, unless all columns fit. */
+export function fitColumns(columns: Column[], key: string, widthPx: number): Column[] {
+  const neededPx = columns.reduce((sum, column) => sum + column.letters * LETTER_PX + PADDING, 0);
+  if (neededPx <= widthPx || columns.length === 1) return columns;
+  return columns.map(column => {
+    if (!column.isUuid && column.id !== idOf([key])) return column;
+    const header = column.name.length + 3 + (column.parent ? BUTTON_LETTERS : 0);
+    const most = Math.max(header, column.isUuid ? MAX_LETTERS.crowdedUuid : MAX_LETTERS.crowdedKey);
+    return { ...column, letters: Math.min(column.letters, most) };
+  });
+}
