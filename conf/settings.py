@@ -6,6 +6,7 @@ test keeps the two consistent.
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -335,9 +336,8 @@ def resolve_data_dir(directory: str | Path) -> Path:
     """Returns the directory with RewindDB's files: the given one, unless it has been converted from RethinkDB's."""
     given = Path(directory)
     converted = given / CONVERTED_DIR
-    if not (given / _IDENTITY).exists() and any((converted / name).exists() for name in (_IDENTITY, _SET_ASIDE)):
-        return converted
-    return given
+    is_converted = any(os.access(converted / name, os.F_OK) for name in (_IDENTITY, _SET_ASIDE))
+    return converted if is_converted and not os.access(given / _IDENTITY, os.F_OK) else given
 
 
 def check_data_dir_name(name: str) -> None:

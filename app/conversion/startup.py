@@ -7,8 +7,8 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -48,35 +48,42 @@ def convert_at_startup(settings: Settings, directory: Path, say: Callable[[str],
     drivers: Any = Factory()
     drivers.protocol, drivers.noisy = partial(DriverRefusal, reactor, CONVERTING), False
 
-    async def convert() -> None:
+    async def convert(cleanup: ExitStack) -> None:
         probes = f", and probes are answered on port {ports.numbers['http']}" if settings.http.enabled else ""
+        child = cleanup.enter_context(_job(directory))
         say(f"Until that is done, drivers are refused on port {ports.numbers['driver']}{probes}")
-        await ports.deferred(_run_job(directory, say))
+        await ports.deferred(_relay(child, directory, say))
 
     say(f"{directory} is a RethinkDB data directory, which is converted once")
     try:
-        ports.run(convert(), driver_factory=drivers, pages=ConversionPages, announce=False)
+        with ExitStack() as cleanup:  # a cancelled task may never run again
+            ports.run(convert(cleanup), driver_factory=drivers, pages=ConversionPages, announce=False)
     except StartupInterrupted:
         say("Server got a signal during the conversion, which the next start repeats; shutting down...")
         sys.exit(0)
 
 
-async def _run_job(directory: Path, say: Callable[[str], None]) -> None:
+@contextmanager
+def _job(directory: Path) -> Iterator[subprocess.Popen[bytes]]:
+    """Starts the child process, and kills it with its workers unless it has ended with the block."""
     command, pipe = [sys.executable, "-m", JOB_MODULE, str(directory)], subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, start_new_session=True) as child:
-        assert child.stdout is not None
         try:
-            while line := await asyncio.to_thread(child.stdout.readline):
-                message = msgspec.json.decode(line, type=Message)
-                if message.is_error:
-                    raise RewindError(message.text, message.hint)
-                say(message.text)
-            code = await asyncio.to_thread(child.wait)
+            yield child
         finally:
             if child.poll() is None:
                 with suppress(ProcessLookupError):
                     os.killpg(child.pid, signal.SIGKILL)
-    if code:
+
+
+async def _relay(child: subprocess.Popen[bytes], directory: Path, say: Callable[[str], None]) -> None:
+    assert child.stdout is not None
+    while (line := await asyncio.to_thread(child.stdout.readline)).endswith(b"\n"):
+        message = msgspec.json.decode(line, type=Message)
+        if message.is_error:
+            raise RewindError(message.text, message.hint)
+        say(message.text)
+    if code := await asyncio.to_thread(child.wait):
         raise RewindError(
             f"The process that converts {directory} has ended unexpectedly (exit code {code}).",
             "RethinkDB's files are unchanged. Check the machine's memory, and start the server again.",

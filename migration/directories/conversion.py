@@ -53,7 +53,7 @@ from rewinddb.storage.bulk_load import BulkLoad, SortedFile, write_sorted
 
 STAGING_SUFFIX: Final = ".converting"
 PART_BYTES: Final = 32 << 20  # of RethinkDB's blocks per SST file
-MIN_PARALLEL_BYTES: Final = 64 << 20  # with less, starting processes costs more than it saves
+MIN_PARALLEL_PARTS: Final = 2  # with fewer, starting processes costs more than it saves
 BATCH_BYTES: Final = 1 << 20
 PROGRESS_EVERY_S: Final = 5.0
 FIRST_LOG_INDEX: Final = 1  # the state at which the converted rows count as applied
@@ -101,7 +101,7 @@ def convert(directory: Path, destination: Path, say: Say, now_ms: int, part_byte
             catalog, progress = _catalog(source), _Progress(say)
             converted.rows.rmdir()  # the load creates it
             load = BulkLoad(converted.rows)
-            is_large = stored_bytes * PART_BYTES >= MIN_PARALLEL_BYTES * part_bytes
+            is_large = stored_bytes >= MIN_PARALLEL_PARTS * part_bytes
             _load_rows(source, catalog, load, progress, part_bytes, max_worker_count() if is_large else 0)
             load.finish(catalog, FIRST_LOG_INDEX)
             indexes = build_indexes(converted.rows, lambda _, done, total: progress("Indexed", done, total))
@@ -132,8 +132,7 @@ def check_convertible(source: Source) -> None:
 def _has_other_server(table: SourceTable, directory: ServerDirectory) -> bool:
     if table.state is None:
         return table.uuid in directory.remote_tables
-    replicas = (server for contract in table.state.contracts.values() for server in contract.replicas)
-    return any(server != directory.server_id for server in (*replicas, *table.state.config.server_names))
+    return table.state.servers != {directory.server_id}
 
 
 def _refusal(source: Source, findings: Sequence[Finding]) -> ConversionRefused:

@@ -94,6 +94,11 @@ class TableState(Struct):
         """An emergency repair begins a new epoch."""
         return self.epoch, self.log_index
 
+    @property
+    def servers(self) -> set[str]:
+        """The IDs of those that have a replica, or are to get one."""
+        return {*self.config.server_names, *(server for one in self.contracts.values() for server in one.replicas)}
+
 
 class RemoteTable(NamedTuple):
     """What a server knows of a table that only others hold. `position` is that of `TableState`."""

@@ -3,7 +3,7 @@
 A superblock has the version of each of its ranges. The copy on the table's current branch with the highest counter is
 the newest. It has every write if the copies at hand include one from each set of voters that can acknowledge a write.
 
-A directory that was copied long ago looks current unless another one knows better: see `is_outdated`.
+A directory that was copied long ago looks current unless another one knows better: see `has_run_since`.
 """
 
 from __future__ import annotations
@@ -91,9 +91,14 @@ def choose_sources(
     return sources
 
 
-def has_missed_own_branch(state: TableState, copy: TableCopy) -> bool:
-    """Whether the copy's server began a branch, as a primary replica, that its directory knows nothing of."""
-    return copy.is_behind and any(
+def has_run_since(copy: TableCopy, own: TableState, state: TableState) -> bool:
+    """Whether the newest `state` proves that the copy's server ran after it had stored the state `own`.
+
+    It did if it was the only replica, without which nothing changes, or if it has begun a branch as the primary one.
+    """
+    if not copy.is_behind:
+        return False
+    return own.servers == {copy.server_id} or any(
         one.contract is not None and one.contract.primary == copy.server_id and version.branch != one.branch
         for shard in range(HASH_SHARDS)
         for one in _ranges(state, [copy], shard)

@@ -17,7 +17,7 @@ from rewinddb.migration.directories.block_file import BlockFile
 from rewinddb.migration.directories.findings import Damaged, Finding, KeySpan, clause
 from rewinddb.migration.directories.hash_shard import HashShard
 from rewinddb.migration.directories.records import BasicConfig, Stamp, StoredUser, TableState
-from rewinddb.migration.directories.replicas import TableCopy, choose_sources, has_missed_own_branch
+from rewinddb.migration.directories.replicas import TableCopy, choose_sources, has_run_since
 from rewinddb.migration.directories.server_directory import ServerDirectory
 from rewinddb.migration.directories.trees import HASH_SHARDS, KeyRange
 from rewinddb.model.documents import replace
@@ -86,9 +86,9 @@ class Source:
         tables = sorted((self._describe(uuid, taken) for uuid in sorted(ids)), key=lambda table: table.name)
         self.table_names = {table.uuid: table.name for table in tables}
         self.tables = [table for table in tables if selection.holds(table.name.database, table.name.table or "")]
-        for table in self.tables:
+        for table in tables if len(directories) > 1 else self.tables:
             self._open_copies(table)
-        outdated = self._mark_outdated_copies()
+        outdated = self._mark_outdated_copies(tables)
         at_hand = {one.server_id for one in directories if one.path not in outdated}
         for table in self.tables:
             _keep_usable_functions(table)
@@ -163,7 +163,7 @@ class Source:
             versions = [shard.versions for shard in shards]
             table.copies.append(TableCopy(path, directory.server_id, versions, file.blocks.stored_bytes(), is_behind))
 
-    def _mark_outdated_copies(self) -> set[Path]:
+    def _mark_outdated_copies(self, tables: Sequence[SourceTable]) -> set[Path]:
         """Returns the directories that are old copies. One table can reveal that for all others."""
         outdated = {
             one.path
@@ -172,10 +172,13 @@ class Source:
             if one.server_id is not None and one.server_id == other.server_id
             if one.commit_counter < other.commit_counter
         }
-        for table in self.tables:
-            if (state := table.state) is not None:
-                outdated.update(copy.path.parent for copy in table.copies if has_missed_own_branch(state, copy))
-        for table in self.tables:
+        by_path = {one.path: one for one in self.directories}
+        for table in tables:
+            for copy in table.copies:
+                own = by_path[copy.path.parent].tables.get(table.uuid)
+                if table.state is not None and own is not None and has_run_since(copy, own, table.state):
+                    outdated.add(copy.path.parent)
+        for table in tables:
             for copy in table.copies:
                 copy.is_outdated = copy.path.parent in outdated
         return outdated

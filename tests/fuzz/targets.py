@@ -9,6 +9,7 @@ import io
 import json
 import struct
 import tarfile
+import zlib
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -573,3 +574,69 @@ def upstream(directory):
         LocalQueryFilter(bool),
     ]
     return Target(parsers, seeds, (RewindError,))
+
+
+@target
+def rethinkdb_files(directory):
+    """A file's commit record has a checksum, so its parts are fuzzed one by one. The seeds are recorded blocks."""
+    from rewinddb.migration.directories.block_file import BlockFile, BlockMap
+    from rewinddb.migration.directories.hash_shard import HashShard, ShardReport, decode_row
+    from rewinddb.migration.directories.records import RecordReader
+    from rewinddb.migration.directories.trees import ALL_KEYS, BlockStore
+    from rewinddb.model.rethinkdb.serialization import datum_bytes
+    from rewinddb.model.rethinkdb.tree_keys import format_tree_key
+    from tests.migration.directories.kit import Recording
+
+    recording = Recording("clean", directory)
+    with BlockFile(recording.path / "metadata") as metadata:
+        store = BlockStore(metadata)
+        leaves = store.leaves(int.from_bytes(store.block(0)[4:12], "little"), lambda *gap: None)
+        records = {key.decode(): store.blob(leaf.data, at) for leaf in leaves for key, at in leaf.values.items()}
+        commit = metadata.commit.record
+    people = recording.file("shop.people")
+    snapshot = records[f"table.snapshot/{people.name}"]
+    entries = [record for key, record in records.items() if key.startswith(f"table.log/{people.name}")]
+    with BlockFile(people) as file:
+        intact = {block_id: file.block(block_id) for block_id in file.blocks.tree_ids() if block_id % 8 == 1}
+    by_mark = {block[:4]: block_id for block_id, block in reversed(intact.items())}
+    victims = [by_mark[mark] for mark in (b"supf", b"inte", b"rdbl", b"sinl")]
+
+    def read_shard(data, victim):
+        """Replaces one block of a real hash shard. Unknown IDs, such as those of blobs, lead to `data` too."""
+        blocks = intact | {victim: data}
+        ids = SimpleNamespace(tree_ids=blocks.keys)
+        shard = HashShard(SimpleNamespace(size=1 << 17, blocks=ids, block=lambda id: blocks.get(id, data)), 0)
+        list(shard.all_rows([ALL_KEYS], "email", ShardReport()))
+        shard.split_keys(4)
+
+    def open_file(data):
+        """The input is the body of a commit record, and the start of the first extent."""
+        body = data[:3744].ljust(3744, b"\0")
+        with (directory / "file").open("wb") as out:
+            out.write(bytes(4096) + commit[:12] + struct.pack("<I", zlib.crc32(commit[8:12] + body)) + body)
+            out.seek(2 << 20)
+            out.write(data[3744:] + bytes(32))
+        BlockFile(directory / "file").close()
+
+    def apply_entry(data):
+        return RecordReader(data).apply_raft_entry(RecordReader(snapshot).raft_snapshot())
+
+    readers = (RecordReader.users, RecordReader.databases, RecordReader.server_config, RecordReader.raft_snapshot)
+    parsers = [
+        decode_row,
+        format_tree_key,
+        open_file,
+        apply_entry,
+        lambda data: BlockMap(len(data)).apply(data[: len(data) // 32 * 32], 512),
+        *(lambda data, read=read: RecordReader(data).whole(read) for read in readers),
+        lambda data: read_shard(data, victims[len(data) % len(victims)]),
+    ]
+    seeds = [
+        datum_bytes(ROW | {"time": {"$reql_type$": "TIME", "epoch_time": 1.5, "timezone": "+00:00"}}),
+        commit[16:3760],
+        snapshot,
+        max(entries, key=len, default=bytes(11)),
+        *(records[key] for key in ("auth_semilattice", "cluster_semilattice", "server_config")),
+        *(intact[victim] + bytes((number - len(intact[victim])) % 4) for number, victim in enumerate(victims)),
+    ]
+    return Target(parsers, seeds, (UnfitArchive,))
