@@ -12,7 +12,7 @@ from functools import cached_property
 from itertools import islice
 from typing import Final
 
-from rewinddb.dump.csv_header import DELIMITERS, column_count_error, several_tables_error
+from rewinddb.dump.csv_header import DELIMITERS, column_count_error, first_row_hint, several_tables_error
 from rewinddb.dump.csv_reader import CsvReader
 from rewinddb.dump.csv_title import CsvRecord, begins_notes
 from rewinddb.dump.csv_values import TEXT, is_repeated_header, is_value, kind_of
@@ -65,6 +65,7 @@ class TableBody:
         columns: the names of its columns, "" where there is none.
         header: the file's header, if it has one.
         is_named: the user has named the columns, so that every record with as many fields is a row.
+        layout_options: the options that state the detected delimiter and title, for hints.
     """
 
     def __init__(
@@ -76,6 +77,7 @@ class TableBody:
         note: Callable[[str], None],
         *,
         is_named: bool,
+        layout_options: str = "",
     ) -> None:
         self._records = records
         self._columns = columns
@@ -86,7 +88,9 @@ class TableBody:
         self._first_line = header.line if header else min((record.line for record in self._sample), default=1)
         is_double_spaced = len(self._sample) > 1 and all(record.follows_gap for record in self._sample)
         self._gap_may_end_table = not is_named and not is_double_spaced
-        self._has_short_rows = False
+        self._is_named = is_named
+        self._layout_options = layout_options
+        self._short_counts: set[int] = set()  # the numbers of fields of the short rows so far
 
     def rows(self) -> Iterator[list[str]]:
         """Yields the fields of each row, of which a surplus is blank. Raises UnfitArchive."""
@@ -120,9 +124,9 @@ class TableBody:
             return record.width <= len(self._columns)
         if not self._lacks_only_last_fields(record):
             return False
-        if not self._has_short_rows:
-            self._has_short_rows = True
+        if not self._short_counts:
             self._note(f"{self._name} has rows without their last fields, the first in line {record.line}.")
+        self._short_counts.add(count)
         return True
 
     def _lacks_only_last_fields(self, record: CsvRecord) -> bool:
@@ -130,7 +134,7 @@ class TableBody:
         count, width, kinds = len(record.fields), len(self._columns), self._kinds
         if count < _MIN_SHORT_FIELDS or 2 * count <= width:
             return False
-        if not self._records.peek(1) and not self._records.text.has_line_end:
+        if count not in self._short_counts and not self._records.peek(1) and not self._records.text.has_line_end:
             return False
         own = list(map(kind_of, record.fields))
         # The first cell may be the label of a total.
@@ -158,7 +162,13 @@ class TableBody:
             self._note(f"{self._name} has notes below its table, from line {first.line}; they are skipped.")
             return
         self.refuse_later_tables(is_set_off=len(first.cells) == 1 and first.follows_gap)
-        raise column_count_error(first.fields, self._columns, first.line, self._name, is_first=is_first)
+        may_follow_title = (is_first or len(self._columns) == 1) and not self._is_named
+        hint = first_row_hint(first, notes[1:], self._columns, self._layout_options) if may_follow_title else ""
+        if len(notes) == 1 and len(first.fields) < len(self._columns) and not self._records.text.has_line_end:
+            hint = "The file ends within that line, so it may be cut off. If it is complete, add the missing fields."
+        elif len(self._columns) == 1 and self._names:
+            hint = f"{hint} If the file has one column, put the values that contain its delimiter in quotes.".lstrip()
+        raise column_count_error(first.fields, self._columns, first.line, self._name, hint)
 
     def _is_note(self, record: CsvRecord) -> bool:
         """Whether a record is text, and not a row that is cut off or has another delimiter."""
@@ -175,7 +185,8 @@ class TableBody:
             return False
         width = len(self._columns)
         if len(record.fields) < width or record.width > width:
-            if len(rows[0].fields) == width or not record.fits(rows[0]):
+            is_remark = record.width > width and not record.fields[width] and not record.follows_gap
+            if is_remark or len(rows[0].fields) == width or not record.fits(rows[0]):
                 return False
             evidence = record.compare(rows[:1])
             return evidence.is_header or (record.follows_gap and not evidence.is_row)

@@ -14,6 +14,7 @@ from collections import Counter
 from typing import Final
 
 from rewinddb.dump.csv_title import CsvRecord
+from rewinddb.dump.csv_values import is_value
 from rewinddb.model.errors import UnfitArchive
 
 DELIMITERS: Final = ";\t|,^~\x01\x1f"
@@ -34,7 +35,7 @@ def check_header(header: CsvRecord, rows: list[CsvRecord], name: str, layout_opt
     names = [field.strip() for field in header.fields]
     subject = f"The first line of {name}" if header.line == 1 else f"Line {header.line} of {name}"
     evidence = header.compare([row for row in rows if header.fits(row)] or rows)
-    if evidence.is_row:
+    if evidence.is_row and not _repeats_only_in_labels(header, rows):
         raise UnfitArchive(
             f"{subject} holds values, not names of columns: {format_fields(names)}.",
             f"Name the columns: {layout_options}{no_header_options(len(names))}. If the line does hold names, repeat "
@@ -47,16 +48,22 @@ def check_header(header: CsvRecord, rows: list[CsvRecord], name: str, layout_opt
         raise UnfitArchive(
             f"The names of the columns of {name} are spread over several lines, from line {header.line}.",
             f"If line {below.line} is the last of them, name all columns: --skip-lines {below.line - 1} "
-            f"{_custom_header_option([' '.join(parts).strip() for parts in zip(names, below.fields, strict=False)])}.",
+            f"{custom_header_option([' '.join(parts).strip() for parts in zip(names, below.fields, strict=False)])}.",
         )
     if not evidence.names:  # equal words may as well be values
         check_distinct(names, name, layout_options)
     if unnamed and len(unnamed) >= len(cells) and not evidence.names and name_columns(names) != names:
         raise UnfitArchive(
             f"{subject} has no name for column {min(unnamed) + 1}: {format_fields(names)}.",
-            f"If the line holds names, give all of them: {layout_options}{_custom_header_option(names)}. If it is a "
+            f"If the line holds names, give all of them: {layout_options}{custom_header_option(names)}. If it is a "
             f"row, also add --no-header. If it is a title, add --skip-lines {header.line}.",
         )
+
+
+def _repeats_only_in_labels(header: CsvRecord, rows: list[CsvRecord]) -> bool:
+    """Whether a line of words resembles only the next one, as the names of a survey resemble its questions."""
+    has_values = [any(map(is_value, record.fields)) for record in (header, *rows)]
+    return not any(has_values[:2]) and any(has_values) and not header.compare(rows[1:]).is_row
 
 
 def _continues_header(rows: list[CsvRecord]) -> bool:
@@ -64,7 +71,7 @@ def _continues_header(rows: list[CsvRecord]) -> bool:
 
 
 def no_header_options(count: int) -> str:
-    return f"--no-header {_custom_header_option([''] * count)}"
+    return f"--no-header {custom_header_option([''] * count)}"
 
 
 def check_single_column(names: list[str], first: str, name: str, *, is_quoted: bool) -> None:
@@ -106,7 +113,7 @@ def check_distinct(names: list[str], name: str, layout_options: str = "") -> Non
     if duplicate is not None:
         raise UnfitArchive(
             f"The first line of {name} names two columns '{duplicate}'.",
-            f"Name all columns: {layout_options}{_custom_header_option(names)}. If the line is a row, add --no-header.",
+            f"Name all columns: {layout_options}{custom_header_option(names)}. If the line is a row, add --no-header.",
         )
 
 
@@ -127,19 +134,36 @@ def name_columns(names: list[str]) -> list[str]:
     return columns
 
 
-def column_count_error(fields: list[str], columns: list[str], line: int, name: str, is_first: bool) -> UnfitArchive:
-    """Returns the error for a record with the wrong number of fields. `is_first` marks the first data record."""
-    hint = "Look for a quote or a separator that is missing or extra."
-    if len(columns) == 1 or (is_first and len(fields) > len(columns) and _could_be_names(fields)):
-        hint = _skip_lines_hint(line)
-    elif len(fields) == len(columns) + 1:
-        named = _custom_header_option(["", *columns])
-        hint += f" If each row begins with its number, as R writes them, name all columns: {named}."
+def column_count_error(fields: list[str], columns: list[str], line: int, name: str, hint: str = "") -> UnfitArchive:
+    """Returns the error for a record with the wrong number of fields."""
     return UnfitArchive(
         f"'{name}' line {line} has an inconsistent number of columns, {len(fields)} for {len(columns)} names: "
         f"{format_fields(fields)}.",
-        hint,
+        hint or "Look for a quote or a separator that is missing or extra.",
     )
+
+
+def first_row_hint(record: CsvRecord, rows: list[CsvRecord], columns: list[str], layout_options: str) -> str:
+    """Returns a hint if the record below the header does not fit because that header is a title or lacks a name."""
+    count = len(record.fields)
+    if 2 * sum(len(row.fields) == count for row in rows) < len(rows):
+        return ""
+    evidence = record.compare(rows)
+    skip = f"--skip-lines {record.line - 1}"
+    could_be_names = _could_be_names(record.fields) and not evidence.is_row and (rows or count > len(columns))
+    if count > 1 and (evidence.is_header or could_be_names):
+        return f"If the names of the columns are in line {record.line}, add {skip}."
+    if any(len(row.fields) not in (1, count) for row in rows):
+        return ""
+    hints = []
+    if count == len(columns) + 1 > 2:
+        named = custom_header_option(["", *columns])
+        hints.append(
+            f"If each row begins with its number, as R writes them, name all columns: {layout_options}{named}."
+        )
+    if rows and count > 1:
+        hints.append(f"If the lines above it are a title, add {skip} {no_header_options(count)}.")
+    return " ".join(hints)
 
 
 def several_tables_error(name: str, lines: list[int], *, is_complete: bool) -> UnfitArchive:
@@ -169,15 +193,11 @@ def _could_be_names(fields: list[str]) -> bool:
     return len(set(fields)) == len(fields) > 1 and all(re.match(r"[^\W\d]", field) for field in fields)
 
 
-def _skip_lines_hint(line: int) -> str:
-    return f"If the names of the columns are in line {line}, add --skip-lines {line - 1}."
-
-
-def _custom_header_option(columns: list[str]) -> str:
+def custom_header_option(columns: list[str]) -> str:
     """Returns a --custom-header option with placeholders for missing and duplicate names."""
     seen: set[str] = set()
     names = []
-    for at, column in enumerate(columns, 1):
+    for at, column in enumerate((" ".join(column.splitlines()) for column in columns), 1):  # as it can be typed
         names.append(column if column and column not in seen else f"NAME{at}")
         seen.add(column)
     line = io.StringIO()

@@ -7,23 +7,27 @@ A refusal suggests options that state the whole layout, so that nothing is left 
 from __future__ import annotations
 
 import csv
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from rewinddb.dump.csv_header import (
     DELIMITERS,
+    custom_header_option,
     format_delimiter,
     format_fields,
     no_header_options,
     several_tables_error,
 )
 from rewinddb.dump.csv_quoting import Quoting, csv_mode, detect_tsv_quoting, splits_at_quotes
-from rewinddb.dump.csv_title import CsvRecord, find_table, is_evident_title, without_notes
-from rewinddb.dump.csv_values import LineEvidence, is_value
+from rewinddb.dump.csv_title import CsvRecord, find_table, is_evident_title, possible_row, without_notes
+from rewinddb.dump.csv_values import TEXT, USUAL_NAMES, LineEvidence, is_value, kind_of
 from rewinddb.model.errors import UnfitArchive
 
 _UNSPLIT_WEIGHT: Final = 2  # a line without the delimiter cancels so many that fit
+_LIST_MARKS: Final = ";|^~"  # may join the parts of one value
+_SENTENCE: Final = re.compile(r"\S+ \S+ \S|\b\d{4}\b|:$")  # rather a title than a column's name
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +44,8 @@ class _Reading:
     """The table that one delimiter gives.
 
     Attributes:
-        first, text: its first record, and that line as it is written.
+        first, text: its first record, and that record as it is written.
+        title, rows: the records above and below it.
         score: the lines that fit it, less those without the delimiter.
         evidence: how its first record compares with those below.
         is_certain: any lines above it are clearly a title.
@@ -50,6 +55,8 @@ class _Reading:
     delimiter: str
     first: CsvRecord
     text: str
+    title: Sequence[CsvRecord]
+    rows: Sequence[CsvRecord]
     title_lines: int
     score: int
     evidence: LineEvidence
@@ -94,8 +101,12 @@ def detect_layout(
             reading = _read(lines, records, separator, columns, may_have_title)
             if reading is not None and (delimiter in (None, separator) or reading.is_certain):
                 readings.append(reading)
+    is_one_column = delimiter is None and _is_one_column(lines, quoting, is_complete)
+    if is_one_column:
+        readings = [reading for reading in readings if not _splits_values(reading)]
     if not readings:
         return CsvLayout(default)
+    readings = _prefer(readings, lambda one: one.delimiter == delimiter or not _splits_row(one, readings))
     tied = _best_fitting(readings)
     chosen = tied if columns is not None else _best_headers(tied, delimiter)
     best, *others = _prefer(chosen, lambda reading: reading.delimiter == delimiter)
@@ -111,14 +122,73 @@ def detect_layout(
         raise several_tables_error(name, [first_line, first_line + best.title_lines], is_complete=True)
     if not best.is_certain:
         count = first_line - 1 + best.title_lines
-        hint = f"If the names are in line {count + 1}, add --skip-lines {count}."
+        options = f"--delimiter {format_delimiter(best.delimiter)} " * (best.delimiter != default)
+        options += f"--skip-lines {count}"
+        hint = f"If the names are in line {count + 1}, add {options}."
         if best.evidence.is_row:
-            hint = f"If it is a title, add --skip-lines {count} {no_header_options(len(best.first.fields))}."
+            hint = f"If it is a title, add {options} {no_header_options(len(best.first.fields))}."
+        if is_one_column:
+            hint += " If the file has one column, add --delimiter ','."
         raise UnfitArchive(
             f"The first line of {name} does not fit the table that begins in line {count + 1}.",
             f"{hint} If names are missing, give all of them with --custom-header.",
         )
+    if (row := possible_row(best.title, best.first, best.rows)) is not None:
+        raise _skipped_row_error(best, row, name, first_line - 1)
     return CsvLayout(best.delimiter, best.title_lines, is_contested=delimiter is None and len(tied) > 1)
+
+
+def _is_one_column(lines: Sequence[str], quoting: Quoting | None, is_complete: bool) -> bool:
+    """Whether the lines are valid comma-separated values with one column, whose name has no other delimiter."""
+    records = _sample_records(lines, ",", quoting, is_complete)
+    names = [record.fields[0] for record in records[:1] if set(record.fields[0]).isdisjoint(DELIMITERS)]
+    return bool(names) and all(len(record.fields) == 1 for record in records)
+
+
+def _splits_values(reading: _Reading) -> bool:
+    """Whether a reading only takes apart the values of a file's one column, such as `Action|Comedy`."""
+    if reading.delimiter not in _LIST_MARKS or not reading.title or reading.is_certain:
+        return False
+    name, cells = reading.title[0].fields[0], reading.first.cells
+    if not USUAL_NAMES.isdisjoint(map(str.lower, cells)):
+        return False
+    if any(len(row.fields) != len(reading.first.fields) for row in reading.rows) or re.fullmatch(r"[a-z_]+", name):
+        return True
+    kinds = {kind_of(cell) for cell in cells} - {None}
+    if _SENTENCE.search(name):
+        return False
+    if reading.delimiter == ";":  # common as a delimiter, so the lines may as well be a table below a title
+        return len(kinds) == 1 and TEXT not in kinds and (len(cells) == 2 or kinds.isdisjoint({"number", "date"}))
+    return len(kinds) == 1 or len(cells) == 2
+
+
+def _splits_row(reading: _Reading, others: list[_Reading]) -> bool:
+    """Whether the header of a reading is a row of values with another delimiter, cut at its decimal commas."""
+    return reading.has_header and any(
+        other.evidence.is_row
+        and other.first.line <= reading.first.line
+        and other.score >= max(reading.score, 1)
+        and any(map(is_value, reading.text.split(other.delimiter)))
+        for other in others
+        if other is not reading
+    )
+
+
+def _skipped_row_error(reading: _Reading, row: CsvRecord, name: str, lines_above: int) -> UnfitArchive:
+    options = f"--delimiter {format_delimiter(reading.delimiter)} " * (reading.delimiter != ",")
+    line = lines_above + reading.first.line
+    top = next(record for record in reading.title if len(record.cells) >= len(row.cells))
+    other = f"remove the additional cells from line {line} on, or save those lines in a file of their own"
+    if all(record.width <= len(top.fields) for record in (reading.first, *reading.rows)):
+        other = f"add {options}--skip-lines {lines_above + top.line - 1}"
+        if 2 * len(top.cells) <= len(top.fields):  # too few names for a header
+            other += f" {custom_header_option([field.strip() for field in top.fields])}"
+    return UnfitArchive(
+        f"Line {lines_above + row.line} of {name} may belong to the table, or to a title above line {line}: "
+        f"{format_fields(row.fields)}.",
+        f"If the names are in line {lines_above + top.line}, {other}. "
+        f"If they are in line {line}, add {options}--skip-lines {line - 1}.",
+    )
 
 
 def _holds_other_table(title: Sequence[str], delimiter: str) -> bool:
@@ -153,7 +223,8 @@ def _read(
     is_certain = is_evident_title(title, first, evidence)
     title_lines = first.line - 1 if title else 0
     is_whole_file = len(fitting) == len(records) - 1 > 0
-    return _Reading(delimiter, first, lines[first.line - 1], title_lines, score, evidence, is_certain, is_whole_file)
+    text = "".join(lines[first.line - 1 : first.line + len(re.findall(r"\r\n?|\n", " ".join(first.fields)))])
+    return _Reading(delimiter, first, text, title, rows, title_lines, score, evidence, is_certain, is_whole_file)
 
 
 def _best_fitting(readings: list[_Reading]) -> list[_Reading]:

@@ -54,7 +54,8 @@ def detect_tsv_quoting(lines: Sequence[str], width: int | None) -> Quoting | Non
 
 def splits_at_quotes(line: str, delimiter: str) -> bool:
     """Whether all quotes of a line enclose whole fields with this delimiter."""
-    return all(field.strip() == '"' or '"' not in field for field in re.sub(QUOTED, '"', line).split(delimiter))
+    fields = re.sub(QUOTED, '""', line).split(delimiter)
+    return all(field.strip() == '""' or '"' not in field for field in fields)
 
 
 def _quotes_names(line: str) -> bool:

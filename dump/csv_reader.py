@@ -37,6 +37,7 @@ class CsvReader:
         self._skipped_lines = 0  # lines skipped before the CSV reader started
         self._last = 0
         self._skips_spaces = False
+        self._may_be_unquoted = True  # the first lines would have equally many fields if quotes were text
 
     @property
     def line(self) -> int:
@@ -102,6 +103,7 @@ class CsvReader:
         if quoting is None and delimiter == "\t":
             quoting = yield from self._records_before_quote()
         self._skipped_lines, self._last = self.line, 0
+        self._may_be_unquoted = len({line.count(delimiter) for line in self.peek()[0] if line.strip()}) <= 1
         reader = csv.reader(
             self._tracked_lines(),
             delimiter=delimiter,
@@ -162,10 +164,8 @@ class CsvReader:
 
     def _input_error(self, line: int, what: str) -> UnfitArchive:
         line += self._skipped_lines
-        return UnfitArchive(
-            f"'{self._name}' line {line}: {what}.",
-            f'Fix the quotes (") in line {line}. If all quotes are part of the values, add --quoting none.',
-        )
+        other = " If all quotes are part of the values, add --quoting none." * self._may_be_unquoted
+        return UnfitArchive(f"'{self._name}' line {line}: {what}.", f'Fix the quotes (") in line {line}.{other}')
 
     def _read_lines(self, read: Callable[[int], bytes]) -> Iterator[str]:
         """Yields the lines with their terminators."""

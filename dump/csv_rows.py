@@ -25,8 +25,11 @@ from rewinddb.dump.csv_reader import CsvReader
 from rewinddb.dump.csv_title import CsvRecord
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.exact_bytes import compact_copy
+from rewinddb.model.formatting import plural
 
 _BATCH_ROWS = 500
+_MAX_LISTED_COLUMNS = 100
+_MAX_NAME_CHARACTERS = 100
 _JSON_START = re.compile(r'\s*(\[\{|\{"|[\[{] *([\r\n]|$))')
 
 
@@ -82,7 +85,6 @@ def csv_rows(
     options = ""  # that state what was detected
     if effective != (delimiter or declared or ",") or layout.is_contested:
         options += f"--delimiter {format_delimiter(effective)} "
-        note(f"{name} is read with {format_delimiter(effective)} between its fields.")
     if layout.title_lines:
         options += f"--skip-lines {text.line} "
         note(f"{name} has the names of its columns in line {text.line + 1}; the lines above it are skipped.")
@@ -101,13 +103,19 @@ def csv_rows(
         else:
             _check_header(first, records, name, options, is_delimiter_given=bool(delimiter or declared))
     columns = name_columns(names)
+    note(f"{name} is read with the delimiter {format_delimiter(effective)} and {_format_columns(columns)}.")
     if renamed := [column for column, original in zip(columns, names, strict=True) if original not in ("", column)]:
         note(f"{name} repeats names of columns, which become {', '.join(map(repr, renamed))}.")
     if is_exported:
         rows = _exported_rows(records, columns, name)
     else:
-        rows = TableBody(records, names, first, name, note, is_named=header is not None).rows()
+        rows = TableBody(records, names, first, name, note, is_named=header is not None, layout_options=options).rows()
     yield from _batches(rows, columns)
+
+
+def _format_columns(columns: list[str]) -> str:
+    listed = ", ".join(repr(column[:_MAX_NAME_CHARACTERS]) for column in columns[:_MAX_LISTED_COLUMNS])
+    return f"{plural(len(columns), 'column')}: {listed}" + ", ..." * (len(columns) > _MAX_LISTED_COLUMNS)
 
 
 def _check_header(header: CsvRecord, records: RecordStream, name: str, options: str, is_delimiter_given: bool) -> None:
@@ -130,7 +138,7 @@ def _exported_rows(records: RecordStream, columns: list[str], name: str) -> Iter
         if len(fields) >= len(columns) and not any(fields[len(columns) :]):
             yield fields
         elif len(fields) > 1 or not fields[0].isspace():
-            raise column_count_error(fields, columns, line, name, is_first=False)
+            raise column_count_error(fields, columns, line, name)
 
 
 def _is_underline(fields: list[str], names: list[str]) -> bool:

@@ -1,7 +1,7 @@
 """Finds where the first table of a CSV file begins.
 
 A title consists of comments, lines with one cell, and labeled values that are narrower than the table. Lines that form
-a table of their own are never a title.
+a table of their own, or that would also be rows of the table below them, are never a title.
 """
 
 from __future__ import annotations
@@ -95,6 +95,28 @@ def is_evident_title(title: Sequence[CsvRecord], header: CsvRecord, evidence: Li
             and not evidence.is_row
         )
     )
+
+
+def possible_row(title: Sequence[CsvRecord], header: CsvRecord, rows: Sequence[CsvRecord]) -> CsvRecord | None:
+    """Returns the last line of a title that would also be a row of the table, as a row above a remark does."""
+    if not title or not rows:
+        return None
+    columns = [
+        [kind for row in rows if at < len(row.fields) and (kind := kind_of(row.fields[at]))]
+        for at in range(len(header.fields))
+    ]
+    usual = {at for at, kinds in enumerate(columns) if 2 * len(kinds) > len(rows)}
+    is_joined = any(len(record.cells) > 1 and record.cells == header.cells[: len(record.cells)] for record in title)
+    shortest = 0 if is_joined else min(header.width, *(len(row.fields) for row in rows))
+    is_adjacent = not header.follows_gap
+    for record in reversed(title):
+        kinds = {at: kind for at, field in enumerate(record.fields) if (kind := kind_of(field))}
+        is_filled = (bool(usual) and usual <= kinds.keys()) or (is_adjacent and len(kinds) > 1)
+        is_alike = all(at < len(columns) and kind in (columns[at] or [kind]) for at, kind in kinds.items())
+        if is_filled and is_alike and len(record.fields) >= shortest and not (record.is_comment or _has_label(record)):
+            return record
+        is_adjacent &= not record.follows_gap
+    return None
 
 
 def _is_heading(record: CsvRecord, rows: Sequence[CsvRecord]) -> bool:

@@ -36,6 +36,7 @@ _MISSING: Final = frozenset(
 _PERIOD: Final = re.compile(r"(1[89]\d\d|20\d\d|2100)((0[1-9]|1[0-2])([0-3]\d)?)? ?\**")
 _NUMBERED_NAME: Final = re.compile(r"[^\W\d]\D*\d\d?\D*")  # such as `address 2`, `Q1` or `area (m2)`
 _PLAIN_NUMBER: Final = re.compile(r"\d{1,9}(\.\d+)?")
+USUAL_NAMES: Final = frozenset({"id", "key", "name", "field", "label", "title", "type", "status", "description"})
 _PREFIX: Final = re.compile(r"\w+[-.:/]")
 
 
@@ -90,7 +91,16 @@ def compare_line(line: Sequence[str], rows: Rows) -> LineEvidence:
         return LineEvidence(len(names), len(values) + sum(column.is_recurring for column in columns if values))
     if "id" in line:  # the default primary key outweighs words that happen to recur
         return LineEvidence(0, 0)
-    return LineEvidence(0, sum(column.is_recurring or (len(line) > 1 and column.is_repeated) for column in columns))
+    counts_repeats = len(line) > 1 and not _is_spelled_as_names(columns)
+    return LineEvidence(0, sum(column.is_recurring or (counts_repeats and column.is_repeated) for column in columns))
+
+
+def _is_spelled_as_names(columns: list[_Column]) -> bool:
+    """Whether a line has a usual name of a column, or is in lower case above a column that is capitalized."""
+    if any(column.cell.lower() in USUAL_NAMES for column in columns):
+        return True
+    is_lower_case = all(column.cell.islower() for column in columns)
+    return is_lower_case and any(one.below and all(cell[0].isupper() for cell in one.below) for one in columns)
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,7 +147,8 @@ class _Column:
 
     @property
     def is_repeated(self) -> bool:
-        return self.below.count(self.cell) >= (1 if len(self.below) <= 4 else 2)
+        """Once is enough in a short file, except in its first column, which may list the names of fields."""
+        return self.below.count(self.cell) >= (1 if len(self.below) <= (4 if self.position else 1) else 2)
 
 
 def _are_labels(columns: list[_Column], follows_name: bool) -> bool:

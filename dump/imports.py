@@ -309,8 +309,8 @@ def _json_batches(
         rows = rows_at(decode_row(first[0]), options.rows_in, key, name)
     elif len(first) == 1 and file.file_format == "json" and not splitter.is_array and not is_exported:
         rows = unwrap_rows(decode_row(first[0]), key, name, note)
-    elif len(first) == 1 and options.file_format != "ndjson" and not is_exported:
-        reject_possible_container(decode_row(first[0]), key, name)
+    elif len(first) == 1 and options.file_format != "ndjson" and not splitter.is_array and not is_exported:
+        reject_possible_container(decode_row(first[0]), key, name, trusts_any_count=False)
     if rows is None:
         yield from chain([first], batches)
     else:

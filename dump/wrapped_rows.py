@@ -88,7 +88,7 @@ def unwrap_rows(
         return _Collection(("features",), document["features"]).extract(key, name)
     found = _sole_collections(document)
     if not found:
-        reject_possible_container(document, key, name)
+        reject_possible_container(document, key, name, trusts_any_count=True)
         if (possible := _possible_collection(document)) is not None:
             note(
                 f"{name} holds one object, which is imported as one row. If the rows are in {possible.location}, "
@@ -113,11 +113,11 @@ def unwrap_rows(
     return rows
 
 
-def reject_possible_container(document: dict[str, Any], key: str, name: str) -> None:
+def reject_possible_container(document: dict[str, Any], key: str, name: str, *, trusts_any_count: bool) -> None:
     """Raises UnfitArchive if the only object of a file, which would become one row, may as well hold several."""
     if key in document:
         return
-    found = _sole_collections(document, trusts_any_count=True)
+    found = _sole_collections(document, trusts_any_count=trusts_any_count)
     if document.get("type") == "FeatureCollection" and _is_list_of_rows(document.get("features")):
         found = [_Collection(("features",), document["features"])]
     if len(found) == 1 and len(found[0].rows) > 1:

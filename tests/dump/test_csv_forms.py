@@ -59,6 +59,9 @@ def follow_hint(text, **options):
         ("id,404,200", "7,12,3400"),
         ("# of items,name", "3,Ann"),
         ("id,yes,no", "en,yes,no"),
+        ("name,unit", "name,none"),
+        ("wort,genus", "wort,Neutrum"),
+        ("path,md5", "logo,"),
         (",value", "0,7"),
     ],
 )
@@ -146,7 +149,7 @@ def test_hint_joins_a_header_of_two_lines():
 
 def test_short_row_is_accepted_only_if_it_is_neither_shifted_nor_cut_off():
     start, notes = "day,payee,amount,memo\n2024-05-01,Shop,1.00,tea\n", []
-    assert read(f"{start}2024-05-02,Kiosk,-3.10\n", note=notes.append)[1] == ROWS[0] and "line 3" in notes[0]
+    assert read(f"{start}2024-05-02,Kiosk,-3.10\n", note=notes.append)[1] == ROWS[0] and "line 3" in notes[-1]
     for line in ("2024-05-02,-3.10,tea\n", "2024-05-02,Kiosk,-3.1", "2024-05-02,Kiosk\n", "2024-05-02Kiosk,-3.10,\n"):
         assert "line 3 has an inconsistent number" in refusal(start + line).message
 
@@ -173,3 +176,44 @@ def test_quotes_before_a_tab_enclose_the_field():
 
 def test_quoted_comma_does_not_outweigh_a_bare_quote():
     assert [row["b"] for row in read('a\tb\r\n1\t"x, y"\r\n2\t12" pipe\r\n')] == ['"x, y"', '12" pipe']
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "tags\nred;blue\ngreen;pink\n",
+        "Tags\nred\nred;blue\ngreen;pink;tan\n",
+        "Login\nsso|815\nmail|4711\n",
+        "Copies to\nann@a.org;bob@a.org\ncy@a.org;di@a.org\n",
+        "path\na;b|c\nd;e|f\n",
+    ],
+)
+def test_values_of_one_column_keep_their_marks(text):
+    name, *values = text.splitlines()
+    assert read(text) == [{name: value} for value in values]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "tool,shed,,\nSaw,North,,Count\nAxe,East,,4\nHoe,West,,\n",
+        "tool,shed\nSaw,North\nAxe,East,,Count\nHoe,West,,4\nAwl,South\n",
+        "shop,visits\nOak,3\nshop,visits,orders\nElm,4,1\nFir,5,2\n",
+    ],
+)
+def test_rows_above_a_wider_line_are_not_a_title(text):
+    assert "several tables" not in refusal(text).message
+
+
+def test_last_row_without_a_line_end_may_be_as_short_as_an_earlier_one():
+    start = "day,payee,amount,memo\n2024-05-02,Kiosk,-3.10\n"
+    assert read(f"{start}2024-05-03,Fuel,-61.00") == ROWS
+    assert "cut off" in refusal(f"{start}2024-05-03,Fu").hint
+
+
+def test_questions_below_the_names_do_not_make_them_values():
+    assert [row["Q1"] for row in read("Q1,Q2 - Other\nYour age?,Q2 - Other\nage,\n41,\n")] == ["Your age?", "age", "41"]
+
+
+def test_tab_in_a_quoted_name_of_several_lines_is_text():
+    assert read('"\t\na\t\nb",c\nd,e\n') == [{"a\t\nb": "d", "c": "e"}]

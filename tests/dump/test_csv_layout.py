@@ -25,7 +25,7 @@ def test_title_and_delimiter_are_detected_together(title, delimiter, count):
     text = "".join(delimiter.join(fields) + "\r\n" for fields in [*title, rows[0], *(row.values() for row in rows)])
     notes = []
     assert rows_of(text.encode(), delimiter=None, note=notes.append) == rows
-    assert len(notes) == bool(title) + (delimiter != ",")
+    assert len(notes) == bool(title) + 1
     assert rows_of(text.encode(), delimiter=delimiter) == rows
     with pytest.raises(UnfitArchive, match="Use --delimiter"):
         rows_of(text.encode(), delimiter="|" if delimiter == "," else ",")

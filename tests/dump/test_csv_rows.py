@@ -263,9 +263,7 @@ def test_unclosed_quotes_are_rejected_quickly() -> None:
 
 QUOTE_HINT = "Look for a quote or a separator that is missing or extra."
 TITLE = "If the names of the columns are in line {}, add --skip-lines {}."
-NUMBERED = (
-    f"{QUOTE_HINT} If each row begins with its number, as R writes them, name all columns: --custom-header NAME1,a,b."
-)
+NUMBERED = "If each row begins with its number, as R writes them, name all columns: --custom-header NAME1,a,b."
 
 
 @pytest.mark.parametrize(
@@ -273,9 +271,13 @@ NUMBERED = (
     [
         (b"a,b\n1,x,y\n", "3 for 2 names: ['1', 'x', 'y'].", NUMBERED),
         (b"a,b\nx,x,y\n", "3 for 2 names", NUMBERED),
-        (b"a,b\n1,2\nx,y,z\n", "3 for 2 names", NUMBERED),
+        (b"a,b\n1,2\nx,y,z\n", "3 for 2 names", QUOTE_HINT),
         (b"a,b\nx,y,z\n", "3 for 2 names", TITLE.format(2, 1)),
-        (b"a\n1\n2,3\n", "2 for 1 names", TITLE.format(3, 2)),
+        (
+            b"a\n1\n2,3\n",
+            "2 for 1 names",
+            "If the file has one column, put the values that contain its delimiter in quotes.",
+        ),
         (b"a,b,c\nx,y\n", "2 for 3 names", QUOTE_HINT),
         (b"a,b\n" + b"1," * 100 + b"1\n", "....", QUOTE_HINT),
         (b"1,Ann\n2,Bob\n", "holds values", "Name the columns: --no-header --custom-header NAME1,NAME2. If"),

@@ -3,6 +3,8 @@
 import errno
 import gzip
 import json
+import re
+import shlex
 
 import pytest
 from rethinkdb.errors import ReqlOpFailedError
@@ -44,7 +46,10 @@ def load(tmp_path):
 )
 def test_format_follows_file_name_and_options(load, name, content, flags):
     server = FakeServer()
-    assert load(server, name, content, *flags) == ""
+    text = "" if name.endswith(".gz") else content if isinstance(content, str) else content.decode("cp1252")
+    delimiter = next((mark for mark in ";\t|" if mark in text), ",")
+    note = f"NOTE: {name} is read with the delimiter {delimiter!r} and 2 columns: 'id', 'a'.\n"
+    assert load(server, name, content, *flags) == (note if "sv" in name else "")
     assert server.run(r.table("t").order_by("id")) == ROWS
 
 
@@ -117,18 +122,52 @@ def test_hint_for_an_ambiguous_object_works(load):
 
 @pytest.mark.parametrize(("name", "form"), [("t.jsonl", "{}\n"), ("t.json", "[{}]")])
 def test_only_record_of_a_list_of_records_is_never_unwrapped(load, name, form):
-    server, record = FakeServer(), {"count": 1, "data": [{"city": "Leeds"}]}
+    server, record = FakeServer(), {"club": "Owls", "count": 2, "data": [{"city": "Leeds"}, {"city": "York"}]}
     load(server, name, form.format(json.dumps(record)))
     assert server.run(r.table("t").without("id").coerce_to("array")) == [record]
 
 
-@pytest.mark.parametrize(("name", "form"), [("t.jsonl", "{}\n"), ("t.json", "[{}]")])
 @pytest.mark.parametrize(("flags", "count"), [("--rows-in data", 2), ("--format ndjson", 1)])
-def test_only_record_that_may_hold_several_rows_needs_an_option(load, name, form, flags, count):
-    server, text = FakeServer(), form.format('{"data": [{"id": 1}, {"id": 2}]}')
+def test_only_record_that_may_hold_several_rows_needs_an_option(load, flags, count):
+    server, name, text = FakeServer(), "t.jsonl", '{"data": [{"id": 1}, {"id": 2}]}\n'
     assert flags in load(server, name, text, code=1)
     load(server, name, text, *flags.split())
     assert server.run(r.table("t").count()) == count
+
+
+def test_array_of_one_wrapper_is_one_row(load):
+    server = FakeServer()
+    load(server, "t.json", '[{"data": [{"id": 1}, {"id": 2}]}]')
+    assert server.run(r.table("t").count()) == 1
+
+
+SUGGESTED_FLAGS = re.compile(r"(?:--no-header |--(?:delimiter|skip-lines|custom-header|quoting) (?:'.*?'|[\w,]+) ?)+")
+
+
+@pytest.mark.parametrize(
+    ("content", "cause", "counts"),
+    [
+        ("03.01.2024;Tea, milk;-2,50\n04.01.2024;Jam;-3,10\n05.01.2024;Ham;-4,00\n", "holds values", [3]),
+        ("tool,shed,,\nSaw,North,,\nAxe,East,,Count\nHoe,West,,4\nAwl,South,,\n", "may belong to the table", [4, 2]),
+        ("tool;;\nSaw;;\nAxe;;Count\nHoe;;4\nAwl;;\n", "may belong to the table", [4, 2]),
+        ("Run 7,Probe A,late\nnm,counts\n400,17\n410,19\n", "line 2 has", [2]),
+        ("Run,Probe,late\n400,17\n410,19\n", "line 2 has", [2]),
+        ("a;b\n1;x;y\n2;z;w\n", "line 2 has", [2, 2]),
+        ('a,b\n"x, y",1\n"5\\" nail",2\n', "a quote is written as", []),
+        ("Staff\nVorname;Ort\nAnn;Oslo\nBob;Rome\n", "does not fit", [2, 3]),
+        ("Costs\nRent;2000\nFood;350\n", "does not fit", [2, 2]),
+        ('"Far\nnorth",,South,\nx,y,x,y\n1,2,3,4\n', "several lines", [1]),
+        ("a;b|c\n1;2|3\n", "more than one way", [1, 1]),
+        ("a,b\n0,1\n\nc,d,e\ny,2,3\nz,4,5\n", "several tables", [2]),
+        ('a,b\n1,"x\n2,y\n', "never closed", [2]),
+    ],
+)
+def test_each_suggestion_of_a_refusal_works(load, content, cause, counts):
+    error = load(FakeServer(), "t.csv", content, code=1).partition("Error:")[2]
+    assert cause in error
+    for flags, count in zip(SUGGESTED_FLAGS.findall(error), counts, strict=True):
+        load(server := FakeServer(), "t.csv", content, *shlex.split(flags))
+        assert server.run(r.table("t").count()) == count, flags
 
 
 def test_rows_written_beside_a_violation_are_counted(load):
