@@ -99,7 +99,7 @@ class Script:
         return value
 
     def operand(self, value: Any, operation: str, inline: bool | Callable[[], Any]) -> Any:
-        if not isinstance(value, RqlQuery) or isinstance(value, (DB, Table, *WRITES)):
+        if not isinstance(value, RqlQuery) or isinstance(value, (DB, Table, type(r.minval), *WRITES)):
             return value
         is_inline = isinstance(inline(), RqlQuery | type(r)) if callable(inline) else inline
         if not (is_inline or is_parameter(value)) or (operation in ("type", "hasattr") and not depends_on_row(value)):

@@ -156,7 +156,7 @@ SUGGESTED_FLAGS = re.compile(r"(?:--no-header |--(?:delimiter|skip-lines|custom-
         ('a,b\n"x, y",1\n"5\\" nail",2\n', "a quote is written as", []),
         ("Staff\nVorname;Ort\nAnn;Oslo\nBob;Rome\n", "does not fit", [2, 3]),
         ("Costs\nRent;2000\nFood;350\n", "does not fit", [2, 2]),
-        ('"Far\nnorth",,South,\nx,y,x,y\n1,2,3,4\n', "several lines", [1]),
+        ('North,,South,\nx,y,x,"y\nz"\n1,2,3,4\n', "several lines", [1]),
         ("a;b|c\n1;2|3\n", "more than one way", [1, 1]),
         ("a,b\n0,1\n\nc,d,e\ny,2,3\nz,4,5\n", "several tables", [2]),
         ('a,b\n1,"x\n2,y\n', "never closed", [2]),
