@@ -1,7 +1,7 @@
 """Finds where the first table of a CSV file begins.
 
-A title consists of comments, lines with one cell, and labeled values that are narrower than the table. Lines that form
-a table of their own, or that would also be rows of the table below them, are never a title.
+A title consists of comments, lines with one cell, totals, and labeled values that are narrower than the table. Lines
+that form a table of their own, or that would also be rows of the table below them, are never a title.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ def find_table(records: Sequence[CsvRecord]) -> int:
     start = None
     for at, record in enumerate(records):
         rows = records[at + 1 :]
-        if _is_heading(record, rows):
+        if _is_heading(record, rows) or (start is None and _is_totals(records[at:])):
             continue
         if start is None:
             start = at
@@ -111,7 +111,9 @@ def possible_row(title: Sequence[CsvRecord], header: CsvRecord, rows: Sequence[C
     is_adjacent = not header.follows_gap
     for record in reversed(title):
         kinds = {at: kind for at, field in enumerate(record.fields) if (kind := kind_of(field))}
-        is_filled = (bool(usual) and usual <= kinds.keys()) or (is_adjacent and len(kinds) > 1)
+        is_filled = (bool(usual) and usual <= kinds.keys()) or (
+            is_adjacent and len(kinds) > 1 and min(usual, default=0) in kinds
+        )
         is_alike = all(at < len(columns) and kind in (columns[at] or [kind]) for at, kind in kinds.items())
         if is_filled and is_alike and len(record.fields) >= shortest and not (record.is_comment or _has_label(record)):
             return record
@@ -126,6 +128,15 @@ def _is_heading(record: CsvRecord, rows: Sequence[CsvRecord]) -> bool:
     if len(record.cells) > 1:
         return False
     return record.width != 2 or any(row.width > 2 for row in rows)  # pandas writes `,value`
+
+
+def _is_totals(records: Sequence[CsvRecord]) -> bool:
+    """Whether the first record has only numbers, without a label, and stands above an evident header."""
+    count = sum(1 for _ in takewhile(lambda one: not one.fields[0] and all(map(is_value, one.cells)), records))
+    rows = records[count + 1 :]
+    if not count or not rows or not records[0].compare(rows).is_row:
+        return False
+    return bool(records[count].fields[0]) and records[count].compare(rows).is_header
 
 
 def _may_follow_title(record: CsvRecord, above: list[CsvRecord], rows: Sequence[CsvRecord]) -> bool:

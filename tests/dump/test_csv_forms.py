@@ -104,6 +104,7 @@ def test_named_columns_do_not_settle_a_tie():
         f"Account:,Giro\nOpening,10.00\nClosing,20.00\n\nPayments\n{TABLE}",
         f"Source,Survey,\n\nUpdated,2024-02-01,\n\n{TABLE}",
         f"Payments,,\nAccount,4711,\n{TABLE}",
+        f",2,-64.10\n{TABLE}",
         f"Account: 1,Type: Giro,Owner: Ann,Bank: B\n\n{TABLE}",
         f"{TABLE}\nDisclaimer:\nThis is not a statement.\n",
         f"{TABLE}______\nSource: Survey\n",
