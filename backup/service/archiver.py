@@ -63,6 +63,7 @@ STOPPED: Final = "stopped"
 BROKEN: Final = "broken: needs a new image"
 
 ARCHIVER_USER: Final = "archiver"  # `requested_by` of the base backup that follows a gap
+FIRST_RESTART_DELAY_S: Final = 1.0  # of a worker that failed; doubles until a segment is archived
 RESTART_DELAY_S: Final = 15.0
 STALL_TIMEOUT_FACTOR: Final = 3  # relative to other vault jobs, since a single entry may be large
 MAX_SAMPLES: Final = 4000
@@ -322,7 +323,7 @@ class Archiver:
                 self.statuses[vault_id] = status = ArchiveStatus(vault, self._launcher.seconds())
                 self._supervisors[vault_id] = Supervisor(
                     self._launcher,
-                    Backoff(RESTART_DELAY_S, RESTART_DELAY_S),
+                    Backoff(min(FIRST_RESTART_DELAY_S, RESTART_DELAY_S), RESTART_DELAY_S),
                     on_event=partial(self._on_event, status),
                     on_failure=partial(self._on_failure, status),
                 )
@@ -408,6 +409,7 @@ class Archiver:
                     log.warning("vault %s: %s", status.name, warning or "its permissions are now restricted")
             case SegmentArchived(index, size):
                 status.bytes += size
+                self._supervisors[status.document.id].mark_healthy()
                 self._on_progress(status, index)
             case ArchiveError(message):
                 if status.state != UNAVAILABLE:

@@ -198,14 +198,20 @@ def test_missed_entries_make_a_working_vault_broken(server, event, pause, state)
     assert (server.vault().missing, server.status.display_state) == ([3, 5], state)
 
 
-def test_failed_worker_is_restarted_after_a_delay(server):
+def test_restart_delay_grows_until_a_segment_is_archived(server):
+    def restart_delay_s():
+        failed, delay_s = server.worker(), 0
+        failed.fail("another cluster's vault")
+        assert server.state == (REFUSED, "another cluster's vault")
+        while server.worker() is failed:
+            server.tick()
+            delay_s += 1
+        return delay_s
+
     server.ready()
-    server.worker().fail("another cluster's vault")
-    assert server.state == (REFUSED, "another cluster's vault")
-    server.tick(times=int(RESTART_DELAY_S) - 1)
-    assert len(server.workers) == 1
-    server.tick()
-    assert len(server.workers) == 2
+    assert [restart_delay_s() for _ in range(6)] == [1, 2, 4, 8, 15, 15]
+    server.worker().emit(SegmentArchived(11, 100))
+    assert restart_delay_s() == 1
 
 
 def test_failed_worker_is_restarted_at_once_if_the_vault_moves(server):
