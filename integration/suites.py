@@ -9,7 +9,7 @@ import subprocess
 from fnmatch import fnmatchcase
 from importlib.util import find_spec
 
-from integration import ROOT, named_hosts, small_disk
+from integration import ROOT, named_hosts
 from integration.rethinkdb_process import BINARY
 
 EXTENDED = (
@@ -142,6 +142,4 @@ def needs_real_starts(item):
 
 def missing_requirement(item):
     """What a test needs and this machine lacks, or None."""
-    if "small_disk" in item.fixturenames and not small_disk.is_supported():
-        return "permission to mount a file system"
     return next((what for what, is_met, tests in REQUIREMENTS if _matches(item, tests) and not is_met()), None)
