@@ -48,9 +48,11 @@ class Pod:
     def connect(self):
         return r.connect("127.0.0.1", self.driver_port, password=PASSWORD)
 
-    def delete(self):
+    def delete(self, is_signalled=False):
+        """A deleted volume stays mounted until its pod has stopped."""
         if self.process is not None:
-            self.process.kill() if self.is_volume_deleted else self.process.terminate()
+            if not is_signalled:
+                self.process.terminate()
             self.process.wait(DEADLINE_S)
         if self.is_volume_deleted:
             shutil.rmtree(self.volume, ignore_errors=True)
@@ -90,8 +92,10 @@ class StatefulSet:
                         if pod.process is None:
                             pod.delete()
                 case ["kubectl", "delete", "pod", *names]:
-                    for pod in sorted(self._selected(names), key=lambda pod: not pod.is_volume_deleted):
-                        pod.delete()
+                    for pod in self._selected(names):
+                        pod.process.terminate()
+                    for pod in self._selected(names):
+                        pod.delete(is_signalled=True)
                     self._reconcile()
                 case ["kubectl", "rollout", "status", "statefulset", "rewinddb"]:
                     self._roll_out()
@@ -155,7 +159,7 @@ class StatefulSet:
         wait_until(is_ready, "the readiness of all pods")
 
     def _exec(self, pod, words):
-        """`status` is repeated until it succeeds, as an operator would do while members catch up."""
+        """`status` is repeated until it succeeds, as the runbooks say."""
         command = [*COMMAND, *(self._here(word, pod) for word in words), "-c", f"127.0.0.1:{pod.driver_port}"]
         if words[0] == "status":
             wait_until(lambda: subprocess.run(command, check=False).returncode == 0, "a healthy status")

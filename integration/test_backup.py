@@ -289,7 +289,6 @@ def test_vault_that_disappears_and_returns(filled, tmp_path):
 
 def test_empty_mount_point_is_not_written_to(filled, tmp_path):
     server, conn = filled
-    shipped(conn)
     conn.close()
     server.stop()
     (tmp_path / "vault").rename(tmp_path / "away")

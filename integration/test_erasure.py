@@ -414,7 +414,6 @@ def test_purge_leaves_no_bytes(start, config, tmp_path):
     add_vault(conn, (tmp_path / "vault").as_uri(), key_file=str(key_file))
     write_past(conn)
     branch = make(conn, "try")
-    shipped(conn)
     server.stop()  # which saves the replaced rows
     server = start(*config, "--readers", "1")
     conn = server.connect()

@@ -35,7 +35,7 @@ def query(servers, term, pod=0):
 
 
 def write(servers, key):
-    """Inserts a row, and waits until every member has it."""
+    """Inserts a row, and waits until every member has it, since a lost majority takes along what no survivor has."""
     assert query(servers, r.table("t").insert({"id": key}))["inserted"] == 1
     row = r.table("t", read_mode="outdated").get(key)
     wait_until(lambda: all(query(servers, row, pod) for pod in range(len(servers.pods))), "replication")
@@ -52,11 +52,9 @@ def one_cluster(servers, *keys):
     return cluster_id
 
 
-def wait_until_archived(servers):
-    """Until the vault has a backup of this cluster, and its whole log."""
+def wait_for_backup(servers):
+    """See "Backups after a recovery"."""
     wait_until(lambda: query(servers, SYSTEM.table("backups")["state"].contains("successful")), "a backup")
-    last_index = query(servers, SYSTEM.table("members")["log"]["applied"].max())
-    wait_until(lambda: query(servers, SYSTEM.table("vaults").nth(0)["shipped_index"].ge(last_index)), "archiving")
 
 
 def wait_until_live_and_unready(servers):
@@ -69,6 +67,8 @@ def wait_until_live_and_unready(servers):
 
 
 def lose_disks(servers, *numbers):
+    for number in numbers:
+        servers.pods[number].process.kill()
     for number in numbers:
         servers.run(f"kubectl delete pvc data-rewinddb-{number} --wait=false")
     servers.run("kubectl delete pod " + " ".join(f"rewinddb-{number}" for number in numbers))
@@ -90,12 +90,13 @@ def test_the_loss_of_the_majority_and_then_of_all_disks(servers):
     assert one_cluster(servers, "first", "second") == second != first
 
     # Nobody has asked for a backup of the second cluster, and the manifest names the vault of the first.
-    wait_until_archived(servers)
+    wait_for_backup(servers)
+    assert query(servers, r.table("t").insert({"id": "last"}, durability="soft"))["inserted"] == 1
     [restore] = runbook("All disks are lost")
     servers.run(*restore)
-    assert one_cluster(servers, "first", "second") not in (first, second)
+    assert one_cluster(servers, "first", "second", "last") not in (first, second)
     servers.run_job()
-    wait_until_archived(servers)
+    wait_for_backup(servers)
     assert query(servers, SYSTEM.table("backup_schedules")["enabled"].coerce_to("array")) == [True]
 
 
