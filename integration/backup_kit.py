@@ -63,17 +63,20 @@ def shipped(conn, name="main"):
     until(lambda: vault(conn, name)["gap"] == 0)
 
 
-def restored_rows(vault_folder, folder):
-    """Restores a vault's latest state into a new server, and returns the rows of `test.t`."""
+@contextmanager
+def restored_server(vault_folder, folder):
+    """Restores a vault's latest state into a new server, and yields a connection to it."""
     command = ("restore", "--to", "latest", "--vault", f"file://{vault_folder}", "--data-dir", str(folder))
     ran = subprocess.run([sys.executable, "-m", "rewinddb", *command], cwd=ROOT, capture_output=True, text=True)
     assert ran.returncode == 0 and "restore successful" in ran.stdout, ran.stdout + ran.stderr
-    server = ServerProcess(folder, "--no-http")
-    try:
-        with server.connect() as conn:
-            return list(r.table("t").order_by(index="id").run(conn))
-    finally:
-        server.kill()
+    with ServerProcess(folder, "--no-http") as server, server.connect() as conn:
+        yield conn
+
+
+def restored_rows(vault_folder, folder):
+    """Returns the rows of `test.t` in a vault's latest state."""
+    with restored_server(vault_folder, folder) as conn:
+        return list(r.table("t").order_by(index="id").run(conn))
 
 
 def events(conn):

@@ -11,7 +11,9 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.backup_kit import add_vault, done, restored_rows, until
-from integration.cluster_kit import LONG_ELECTION_MS, Cluster
+from integration.cluster_kit import Cluster
+
+ELECTION_MS = 5000  # a busy machine must not depose the leader, which may lose soft writes
 
 
 @contextmanager
@@ -60,9 +62,11 @@ def test_single_server_archives_every_acknowledged_write(start, tmp_path):
     assert not missing(acknowledged, tmp_path)
 
 
-@pytest.mark.parametrize("order", ["together", "leader last", pytest.param("leader first", marks=pytest.mark.extended)])
+@pytest.mark.extended
+@pytest.mark.parametrize("order", ["together", "leader last", "leader first"])
 def test_cluster_archives_every_acknowledged_write(tmp_path, order):
-    cluster = Cluster(tmp_path, is_proxied=False, election_timeout_ms=LONG_ELECTION_MS)
+    """In CI, the chaos test stops its clusters in these ways."""
+    cluster = Cluster(tmp_path, is_proxied=False, election_timeout_ms=ELECTION_MS)
     try:
         prepare(cluster.grow(3).any(), tmp_path / "vault")
         members = [cluster.leader(), *cluster.followers()][:: -1 if order == "leader last" else 1]

@@ -133,6 +133,7 @@ class Forwarder:
         self._unsent: set[_UnsentResponse] = set()
         self._missed_stop: set[int] = set()  # members to which a STOP could not be sent
         self._ticks = 0
+        self.expects_leader: Callable[[], bool] = lambda: True  # if False, queries do not wait for one
 
     # -- for drivers
 
@@ -162,7 +163,7 @@ class Forwarder:
                     raise ReqlOpIndeterminateError(
                         "Lost the connection to the leader during this query.  It may or may not have been applied.", ()
                     ) from None
-            if waited_s >= LEADER_WAIT_S:
+            if waited_s >= LEADER_WAIT_S or not self.expects_leader():
                 raise ReqlOpFailedError(NO_LEADER, ())
             self._pool.sleep(RETRY_INTERVAL_S)
             waited_s += RETRY_INTERVAL_S

@@ -1,4 +1,4 @@
-"""Runs one seed: starts the cluster, the clients and the faults, and then checks the cluster at rest."""
+"""Runs one seed: starts the cluster, the clients and the faults, checks the cluster at rest, and stops it."""
 
 import threading
 import traceback
@@ -6,6 +6,7 @@ import traceback
 from rethinkdb import r
 
 from integration.chaos import administrator, clients, logins, past
+from integration.chaos.clean_stop import stop_and_restore
 from integration.chaos.faults import KINDS, Faults
 from integration.chaos.history import Actor, History, Stopped, Violation, dropping, require
 from integration.chaos.schema import SYSTEM, create_tables, succeed_if
@@ -79,6 +80,7 @@ def _run(history, cluster, rounds, kinds):
         history.note("the clients have ended")
         for server in cluster.members:
             history.until(lambda server=server: _check_at_rest(cluster, server), f"{server.name} comes to rest")
+        stop_and_restore(history, cluster)
     except Stopped:
         pass
     except Violation as violation:

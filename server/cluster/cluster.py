@@ -533,6 +533,7 @@ class Cluster:
         if successor is None:
             done.callback(None)
             return done
+        log.info("transferring leadership to member %d: this one is stopping", successor)
         self.transfer_to(successor)
 
         def poll() -> None:

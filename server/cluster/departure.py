@@ -144,7 +144,8 @@ class Departures:
         if self._cluster.has_staying_quorum:
             self._cluster.send(member, PERMIT + msgspec.msgpack.encode(Permit()))
             return
-        self._close_log()
+        if not self._cluster.is_stopping:  # otherwise `depart` closes it, once this server's queries have ended
+            self._close_log()
         if (permit := self._valid_permit()) is not None:
             self._cluster.send(member, PERMIT + msgspec.msgpack.encode(permit))
 

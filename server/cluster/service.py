@@ -258,6 +258,7 @@ class ClusterService:
             on_removed=self._on_fatal,
             longest_sync_ms=lambda: self._slow_leader.longest_sync_ms(),
         )
+        forwarder.expects_leader = lambda: not self.cluster.is_stopping or self.cluster.has_staying_quorum
         self._renamer = MemberRenamer(
             self.cluster, self._directory, self._settings.server.name and server_name(self._settings)
         )
