@@ -220,8 +220,8 @@ _TABLE: Final = (
     ),
     RethinkdbOption("--initial-password", "PASSWORD|auto", "`admin.initial_password`", _password),
     RethinkdbOption("--log-file", "PATH", "`logging.file`", _setting("logging.file")),
-    RethinkdbOption("--pid-file", "PATH", "the same", _attribute("pid_file")),
-    RethinkdbOption("--daemon", "", "the same", _attribute("is_daemon")),
+    RethinkdbOption("--pid-file", "PATH", "the same; a stale file is replaced", _attribute("pid_file")),
+    RethinkdbOption("--daemon", "", "the same; it returns once the server is ready", _attribute("is_daemon")),
     RethinkdbOption("--runuser", "USER", "the same", _attribute("user")),
     RethinkdbOption("--rungroup", "GROUP", "the same", _attribute("group")),
     *(
