@@ -93,7 +93,8 @@ class StatefulSet:
                             pod.delete()
                 case ["kubectl", "delete", "pod", *names]:
                     for pod in self._selected(names):
-                        pod.process.terminate()
+                        if pod.process is not None:
+                            pod.process.terminate()
                     for pod in self._selected(names):
                         pod.delete(is_signalled=True)
                     self._reconcile()
