@@ -103,7 +103,7 @@ class BackgroundHandler(logging.Handler):
         self._dropped_count = 0
         self._has_failed = False
         self._queue = _queues.setdefault(_detach_from_standard_stream(target) or target, _Queue())
-        target.handleError = self._on_error  # type: ignore[method-assign,assignment]
+        target.handleError = self._on_error  # type: ignore[method-assign]
 
     def emit(self, record: logging.LogRecord) -> None:
         try:
