@@ -18,7 +18,7 @@ from rewinddb.reql import terms as _terms  # noqa: F401  (fills the term registr
 from rewinddb.reql.context.index_suggestion import IndexSuggestion, python_string
 from rewinddb.reql.context.permissions import SYSTEM_DB
 from rewinddb.reql.context.responses import Response
-from rewinddb.reql.planner.table_indexes import index_on_field
+from rewinddb.reql.planner.table_indexes import index_on_fields
 from rewinddb.reql.planner.text_advice import suggest_index
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.query_parser import parse_query
@@ -101,7 +101,7 @@ class QueryLog:
         table = found.find_table(self._catalog)
         if table is None:
             return ""
-        source, index, create = found.table_text, index_on_field(table, found.path), ""
+        source, index, create = found.table_text, index_on_fields(table, found.path), ""
         if index is None:
             index = found.unused_name(table)
             create = f"run {found.creation_text(index)} and {source}.index_wait({python_string(index)}), and "

@@ -11,7 +11,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Final, NamedTuple
 
-from rewinddb.model.catalog import Catalog
+from rewinddb.model.catalog import Catalog, Index
 from rewinddb.storage.catalog_documents import load_catalog
 from rewinddb.storage.engine import scan
 from rewinddb.storage.layout import (
@@ -27,6 +27,7 @@ from rewinddb.storage.layout import (
 )
 from rewinddb.storage.rocks import RocksReader
 from rewinddb.storage.rocks_options import RocksSettings
+from rewinddb.storage.sindex import has_omitted_rows
 
 BLOCK_BYTES: Final = 1 << 20
 FIRST_ROWS: Final = 16  # size of the first read, whose row sizes determine the later reads
@@ -67,9 +68,9 @@ class CheckpointReader:
         """The marker of a complete secondary index (see `sindex`)."""
         return self._reader.get(ready_key(index_id))
 
-    def knows_omitted_rows(self, index_id: int) -> bool:
+    def knows_omitted_rows(self, index: Index) -> bool:
         """Whether the entries of a complete index include those of the rows that it omits."""
-        return self._reader.get(omitted_key(index_id)) is not None
+        return has_omitted_rows(index, self._reader.get(omitted_key(index.index_id)))
 
     def get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
         """The rows in the order of `keys`, with None for missing rows."""

@@ -21,7 +21,7 @@ from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.layout import sindex_prefix
 from rewinddb.storage.sindex import LONG_KEYS, SHORT_KEYS, primary_key_of
 
-ENCODING: Final = 1
+ENCODING: Final = 2
 """Increase it whenever a row's entries change: with the key encoding, or with the result of any index function."""
 BLOCK_BYTES: Final = 4 << 20
 _WHOLE: Final = b"\xff"  # no primary key begins with this byte, and the value of every long key does
@@ -32,7 +32,7 @@ Columns = tuple[list[bytes], list[bytes]]
 
 def is_reusable(reader: CheckpointReader, index: Index) -> bool:
     """Whether an index is complete and has the entries that this version would compute."""
-    has_omitted = reader.knows_omitted_rows(index.index_id) or not lists_omitted_rows(index.definition)
+    has_omitted = reader.knows_omitted_rows(index) or not lists_omitted_rows(index.definition)
     return has_omitted and reader.index_mark(index.index_id) in (SHORT_KEYS, LONG_KEYS)
 
 

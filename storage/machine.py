@@ -57,7 +57,7 @@ from rewinddb.storage.layout import (
 )
 from rewinddb.storage.replaced_rows import ReplacedRowHistory
 from rewinddb.storage.rows import LiveStore
-from rewinddb.storage.sindex import IndexedTable, OmittedRows, Sindex, SindexBuilder
+from rewinddb.storage.sindex import IndexedTable, OmittedRows, Sindex, SindexBuilder, has_omitted_rows
 
 PART_ROWS: Final = 900  # engine keys per write; a write of more than 1000 would hold the GIL too long
 PART_BYTES: Final = 4 << 20
@@ -543,8 +543,8 @@ class Machine:
 
     def require_omitted_rows(self, sindex: Sindex) -> None:
         """Makes `build_step` list the rows that a ready index omits, unless they are known."""
-        definition = self._catalog_index(sindex.table_id, sindex.index_id).definition
-        if lists_omitted_rows(definition) and self.engine.get(omitted_key(sindex.index_id)) is None:
+        index, marker = self._catalog_index(sindex.table_id, sindex.index_id), omitted_key(sindex.index_id)
+        if lists_omitted_rows(index.definition) and not has_omitted_rows(index, self.engine.get(marker)):
             self._omitted_builder.add(OmittedRows(sindex.table_id, sindex.index_id))
 
     def _drop_sindex(self, table_id: int, index_id: int) -> None:

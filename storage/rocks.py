@@ -70,8 +70,13 @@ log = logging.getLogger("rewinddb.storage")
 
 FORMAT_VERSION: Final = 1
 APPLIED_KEY: Final = b"m applied"
-APPLIED_BYTES: Final = 9
-"""Releases that do not list the rows that indexes omit read any length but write 8 bytes, which reveals them."""
+APPLIED_BYTES: Final = 10
+"""All releases read any length, and each reveals itself by the one that it writes.
+
+Those that do not list the rows that indexes omit write 8 bytes. Version 0.4.0 writes 9, and recomputes its lists
+after any other length.
+"""
+UNLISTING_APPLIED_BYTES: Final = 8
 FORMAT_KEY: Final = b"m format"
 STEPPED_ROWS: Final = 64  # shorter ranges use an iterator directly, since its status reports errors
 MULTI_GET_KEYS: Final = 32  # more in one call would hold the GIL too long where rows are not cached
@@ -218,7 +223,7 @@ class RocksReader:
 
     def _stale_markers(self) -> set[bytes]:
         """The `omitted_key`s, if the last write was by a release that does not maintain what they vouch for."""
-        if len(self.get(APPLIED_KEY) or b"") == APPLIED_BYTES:
+        if len(self.get(APPLIED_KEY) or b"") in range(UNLISTING_APPLIED_BYTES + 1, APPLIED_BYTES + 1):
             return set()
         return {key for key, _ in scan(self, OMITTED_LOW, OMITTED_HIGH)}
 

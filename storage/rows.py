@@ -18,13 +18,13 @@ from typing import Final
 
 from rewinddb.model.catalog import Catalog, Index
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.index_function import OMITTED
+from rewinddb.model.index_function import COMPOUND_ABSENT, OMITTED, omitted_primary_key
 from rewinddb.storage.catalog_documents import copy_catalog
 from rewinddb.storage.engine import Engine, Reader, View, scan
 from rewinddb.storage.key_prefixes import DroppedNames, TablePrefixes, describe_table
 from rewinddb.storage.layout import PREFIX_BYTES, omitted_key, prefix_end
-from rewinddb.storage.long_keys import entries
-from rewinddb.storage.sindex import OMITTED_KEY_BYTES, Sindex
+from rewinddb.storage.long_keys import MAX_KEY_BYTES, entries
+from rewinddb.storage.sindex import LISTED, PRESENT, Sindex
 
 DIGEST_BYTES: Final = 32
 HASH_MODULUS: Final = 1 << 256
@@ -121,15 +121,25 @@ class Store(ABC):
         """
         sindex = self._complete_index(index_id)
         if low and low > OMITTED:
-            if self._read(omitted_key(index_id)) is None:
-                raise ReqlOpFailedError("The rows that the index omits have not been listed yet.")
-            omitted = self._chunk(sindex.prefix, low, high, limit, reverse)[0]
-            return omitted, [entry[OMITTED_KEY_BYTES:] for entry in omitted]
+            omitted = self._omitted_entries(sindex, low, high, limit, reverse)
+            return omitted, list(map(omitted_primary_key, omitted))
         high = OMITTED if high is None else min(high, OMITTED)
         if sindex.has_long_keys:
             found = list(islice(entries(partial(self._chunk, sindex.prefix), low, high, reverse), limit))
             return [key for key, _ in found], [primary_key for _, primary_key in found]
         return self._chunk(sindex.prefix, low, high, limit, reverse)
+
+    def _omitted_entries(
+        self, sindex: Sindex, low: bytes, high: bytes | None, limit: int, reverse: bool
+    ) -> list[bytes]:
+        marker = self._read(omitted_key(sindex.index_id))
+        if marker is None or (marker != LISTED and low >= COMPOUND_ABSENT):
+            raise ReqlOpFailedError("The rows that the index omits have not been listed yet.")
+        if max(len(low), len(high or b"")) <= MAX_KEY_BYTES:
+            found, values = self._chunk(sindex.prefix, low, high, limit, reverse)
+            if values.count(PRESENT) == len(values):
+                return found
+        return [key for key, _ in islice(entries(partial(self._chunk, sindex.prefix), low, high, reverse), limit)]
 
     def scan_index_rows(
         self, index_id: int, table_id: int, low: bytes, high: bytes, limit: int, reverse: bool = False

@@ -14,7 +14,7 @@ this immediately, and the builder advances the cursor, for several indexes toget
 on the same thread. Builds are not logged, so an unfinished one starts over after a restart.
 
 A row without a key has an entry under an OMITTED key (`model/index_function`), for the planner. Earlier releases
-neither write nor delete those, so they count only while the index has an `omitted_key`; see `OmittedRows`.
+write other such entries or none, so they count only while the index `has_omitted_rows`; see `OmittedRows`.
 
 Restored tables are indexed faster by `sindex_bulk`. Their entry changes are *deferred* meanwhile.
 """
@@ -24,9 +24,18 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from rewinddb.model.catalog import Index
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import Overloaded
-from rewinddb.model.index_function import OMITTED, OMITTED_NULL, Decode, Fields, IndexFunction, Rows
+from rewinddb.model.index_function import (
+    OMITTED,
+    Decode,
+    Fields,
+    IndexFunction,
+    Rows,
+    component_terms,
+    omitted_primary_key,
+)
 from rewinddb.storage.changed_fields import FieldComparer, can_be_compared, field_comparer, union
 from rewinddb.storage.engine import Engine, WriteSet
 from rewinddb.storage.layout import PREFIX_BYTES, omitted_key, prefix_end, ready_key, sindex_prefix, table_prefix
@@ -40,7 +49,8 @@ TARGET_USE: Final = 0.5  # a chunk is sized for this share of its limits, so tha
 WRITE_ENTRIES: Final = 1000  # maximum entries per write, so that it does not hold the GIL too long
 UNLIMITED_KEYS, SHORT_KEYS, LONG_KEYS = b"\1", b"\2", b"\3"
 """Markers of a ready index: built without a key size limit; all keys within the limit; has long keys (`long_keys`)."""
-OMITTED_KEY_BYTES: Final = len(OMITTED_NULL)
+LISTED: Final = b"\2"
+"""The value of an `omitted_key`. Version 0.4.0 wrote another, and listed the rows of a compound index without keys."""
 PRESENT: Final = b"\1"
 """The value of an omitted row's entry. With different values, earlier releases would report a duplicate key."""
 ENTRY_OVERHEAD_BYTES: Final = 120  # of an entry in a dict
@@ -112,7 +122,7 @@ class Sindex:
     @property
     def markers(self) -> dict[bytes, bytes | None]:
         """What a build writes when it is complete."""
-        return {ready_key(self.index_id): self.mark, omitted_key(self.index_id): PRESENT}
+        return {ready_key(self.index_id): self.mark, omitted_key(self.index_id): LISTED}
 
     @property
     def built_range(self) -> tuple[bytes, bytes]:
@@ -129,6 +139,8 @@ class Sindex:
         prefix = self.prefix
         if len(index_keys) == 1 and len(key := index_keys[0]) <= MAX_KEY_BYTES:
             return {prefix + key + primary_key: primary_key if key < OMITTED else PRESENT}
+        if len(index_keys) == 1 and key > OMITTED:  # readers of these lists always expect long keys
+            return {prefix + stored: value for stored, value in long_entries([key + primary_key], primary_key)}
         if self.has_unlimited_keys or not index_keys or max(map(len, index_keys)) <= MAX_KEY_BYTES:
             return dict.fromkeys(entry_keys(prefix, index_keys, primary_key), primary_key)
         self.has_long_keys = True
@@ -160,7 +172,7 @@ class OmittedRows(Sindex):
 
     @property
     def markers(self) -> dict[bytes, bytes | None]:
-        return {omitted_key(self.index_id): PRESENT}
+        return {omitted_key(self.index_id): LISTED}
 
     @property
     def built_range(self) -> tuple[bytes, bytes]:
@@ -172,7 +184,12 @@ class OmittedRows(Sindex):
 
 def primary_key_of(engine_key: bytes, value: bytes) -> bytes:
     """The primary key of the row that a stored entry belongs to."""
-    return engine_key[PREFIX_BYTES + OMITTED_KEY_BYTES :] if value == PRESENT else primary_key_in(value)
+    return omitted_primary_key(engine_key[PREFIX_BYTES:]) if value == PRESENT else primary_key_in(value)
+
+
+def has_omitted_rows(index: Index, marker: bytes | None) -> bool:
+    """Whether the value of an index's `omitted_key` vouches for the entries that this version writes."""
+    return marker == LISTED or (marker is not None and not component_terms(index.definition))
 
 
 class IndexedTable:

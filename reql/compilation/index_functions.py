@@ -10,12 +10,19 @@ from typing import Any, Final
 from rewinddb.model.catalog import Index, Table
 from rewinddb.model.errors import ReqlError, ReqlNonExistenceError, ReqlResourceLimitError
 from rewinddb.model.index_function import (
+    COMPOUND_ABSENT,
+    COMPOUND_OTHER,
+    MISSING_KEY,
+    NULL_KEY,
     OMITTED_MISSING,
     OMITTED_NULL,
     OMITTED_OTHER,
+    OTHER_KEY,
     Decode,
     Fields,
     IndexFunction,
+    KeysOf,
+    component_terms,
     lists_omitted_rows,
 )
 from rewinddb.model.keys import index_key_bytes
@@ -148,8 +155,57 @@ def index_function(table: Table, index: Index) -> IndexFunction:
         except RecursionError:
             return [keys_or_omitted([row])[0] for row in rows] if len(rows) > 1 else [[OMITTED_OTHER]]
 
-    stored = keys_or_omitted if lists_omitted_rows(definition) else None
+    stored: KeysOf | None = keys_or_omitted if lists_omitted_rows(definition) else None
+    if terms := component_terms(definition):
+        term, (variables, _) = definition["function"][:2]
+        stored = _compound_keys_of(function, [compile_function([term, [variables, one]]) for one in terms])
     return IndexFunction(keys_or_none, fields_read(function), row_decoder, stored)
+
+
+def _compound_keys_of(function: Func, components: list[Func]) -> KeysOf:
+    """Returns the `keys_or_omitted` of a compound index. Its components run one by one only where the array fails."""
+
+    def keys_of_row(row: Any, value: Any) -> list[bytes]:
+        if value is FAILED:
+            return _omitted_keys([keys_or_stand_ins(one, [row])[0] for one in components])
+        try:
+            if None not in value:
+                return [index_key_bytes(value)]
+        except (ReqlError, RecursionError):
+            pass
+        return _omitted_keys(list(map(_key_or_stand_in, value)))
+
+    def keys_of(rows: list[Any]) -> list[list[bytes]]:
+        try:
+            values = _values(function, rows)
+        except RecursionError:
+            return [keys_of([row])[0] for row in rows] if len(rows) > 1 else [keys_of_row(rows[0], FAILED)]
+        return list(map(keys_of_row, rows, values))
+
+    return keys_of
+
+
+def _omitted_keys(components: list[bytes]) -> list[bytes]:
+    return [b"%bA%b\0" % (COMPOUND_OTHER if OTHER_KEY in components else COMPOUND_ABSENT, b"".join(components))]
+
+
+def keys_or_stand_ins(function: Func, rows: list[Any]) -> list[bytes]:
+    """Returns the key of a function's value for each row, or its stand-in (`model/index_function`)."""
+    try:
+        return list(map(_key_or_stand_in, _values(function, rows, _MISSING)))
+    except RecursionError:
+        return [keys_or_stand_ins(function, [row])[0] for row in rows] if len(rows) > 1 else [OTHER_KEY]
+
+
+def _key_or_stand_in(value: Any) -> bytes:
+    if value is None:
+        return NULL_KEY
+    if value is _MISSING:
+        return MISSING_KEY
+    try:
+        return OTHER_KEY if value is FAILED else index_key_bytes(value)
+    except (ReqlError, RecursionError):
+        return OTHER_KEY
 
 
 def _stored_keys(value: Any) -> list[bytes]:

@@ -25,6 +25,7 @@ class IndexSuggestion(msgspec.Struct, frozen=True):
 
     Attributes:
         field: The names of `path`, joined by dots.
+        more_paths: The further fields of a compound index.
     """
 
     db: str
@@ -34,6 +35,15 @@ class IndexSuggestion(msgspec.Struct, frozen=True):
     equals: Any = None
     low: Bound | None = None
     high: Bound | None = None
+    more_paths: tuple[tuple[str, ...], ...] | msgspec.UnsetType = msgspec.UNSET
+
+    @classmethod
+    def of(cls, db: str, table: str, paths: tuple[tuple[str, ...], ...]) -> IndexSuggestion:
+        return cls(db, table, ".".join(paths[0]), paths[0], more_paths=paths[1:] or msgspec.UNSET)
+
+    @property
+    def paths(self) -> tuple[tuple[str, ...], ...]:
+        return self.path, *(self.more_paths or ())
 
     @property
     def table_text(self) -> str:
@@ -42,8 +52,9 @@ class IndexSuggestion(msgspec.Struct, frozen=True):
 
     def creation_text(self, index: str) -> str:
         """The query that creates the index under this name, in the Python driver's syntax."""
-        function = ", r.row" + "".join(f"[{python_string(name)}]" for name in self.path)
-        return f"{self.table_text}.index_create({python_string(index)}{'' if (index,) == self.path else function})"
+        fields = ", ".join("r.row" + "".join(f"[{python_string(name)}]" for name in path) for path in self.paths)
+        function = f", [{fields}]" if self.more_paths else "" if (index,) == self.path else f", {fields}"
+        return f"{self.table_text}.index_create({python_string(index)}{function})"
 
     def find_table(self, catalog: Catalog) -> Table | None:
         database = catalog.databases.get(self.db)
@@ -51,7 +62,7 @@ class IndexSuggestion(msgspec.Struct, frozen=True):
 
     def unused_name(self, table: Table) -> str:
         """A name under which the index can be created."""
-        name = "_".join(self.path)
+        name = "_".join(name for path in self.paths for name in path)
         names = (name if number == 1 else f"{name}_{number}" for number in count(1))
         return next(one for one in names if one != table.primary_key and one not in table.indexes)
 

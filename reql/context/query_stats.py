@@ -319,7 +319,7 @@ class Call:
             return
         self._analyses_left -= 1
         found = suggest()
-        if found is not None and all(name in totals.query for name in found.path):
+        if found is not None and all(name in totals.query for path in found.paths for name in path):
             totals.advice, self._analyses_left = found, 0
 
     def record_response(self, response: Response) -> None:

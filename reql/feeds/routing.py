@@ -79,6 +79,10 @@ class RangeSet:
         self._buckets: dict[bytes, tuple[list[Range], list[Range]]] = {}  # sorted by low and by high bound
         self._prefix_lengths: Counter[int] = Counter()
 
+    @property
+    def is_empty(self) -> bool:
+        return not self._buckets
+
     def add(self, keys: Range) -> None:
         """Adds a range that is not empty and not in the set."""
         prefix = _shared_prefix(keys)
@@ -169,7 +173,7 @@ class Router:
         index_keys = [[change.key] for change, _ in versions] if self._index is None else self._index.keys_of(rows)
         routed: dict[FeedChannel, list[SharedChange]] = {}
         for (change, _), row, row_keys in zip(versions, rows, index_keys, strict=True):
-            prefix = self._prefix(row)
+            prefix = equality_prefix(row, self._paths)
             if prefix is None:
                 continue
             for key in row_keys:
@@ -180,14 +184,15 @@ class Router:
                             received.append(change)
         return routed
 
-    def _prefix(self, row: Any) -> bytes | None:
-        """Encodes a row's compared fields. Returns None if one is missing or not a scalar, so that no feed matches."""
-        prefix = b""
-        for path in self._paths:
-            value = row
-            for name in path:
-                value = value.get(name) if value.__class__ is dict else None
-            if value.__class__ not in _SCALAR_TYPES:
-                return None
-            prefix += index_key_bytes(value)
-        return prefix
+
+def equality_prefix(row: Any, paths: tuple[FieldPath, ...]) -> bytes | None:
+    """Encodes a row's compared fields. Returns None if one is missing or not a scalar, so that no equality holds."""
+    prefix = b""
+    for path in paths:
+        value = row
+        for name in path:
+            value = value.get(name) if value.__class__ is dict else None
+        if value.__class__ not in _SCALAR_TYPES:
+            return None
+        prefix += index_key_bytes(value)
+    return prefix

@@ -1,23 +1,22 @@
-"""Index advice: plans a scan as if each field that it filters or sorts by had an index."""
+"""Index advice: plans a scan as if the fields that it filters or sorts by had indexes, alone or together."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from math import ceil
-from typing import Any, Final
+from itertools import takewhile
+from math import ceil, inf
+from operator import itemgetter
+from typing import Final
 
 from rewinddb.model.catalog import Index, Table
-from rewinddb.model.index_function import OMITTED_OTHER
+from rewinddb.model.index_function import OTHER_KEY
 from rewinddb.model.key_splits import split_points
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.index_suggestion import IndexSuggestion
-from rewinddb.reql.planner.conditions import (
-    FieldPath,
-    field_path,
-    field_subject,
-)
+from rewinddb.reql.planner.conditions import FieldPath, Subject, field_path, field_subject, subject_term
 from rewinddb.reql.planner.estimates import (
     MAX_CANDIDATES,
+    Estimates,
     is_one_key,
     max_lookups,
     max_sorted_lookups,
@@ -28,95 +27,144 @@ from rewinddb.reql.planner.index_state import estimation_data
 from rewinddb.reql.planner.key_sets import KeySets, restrict
 from rewinddb.reql.planner.plan import Order, Plan, RowFilter, ScannedTable
 from rewinddb.reql.planner.reads import ALL_KEYS, BUDGET_GROWTH
-from rewinddb.reql.planner.rules import filter_plans, order_plans
-from rewinddb.reql.planner.sorted_reads import passing_rows
-from rewinddb.reql.planner.table_indexes import TableIndexes, index_on_field
-from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.planner.row_tests import KeyTest, passing_or_failing, subject_keys
+from rewinddb.reql.planner.rules import filter_plans
+from rewinddb.reql.planner.sort_rules import order_plans
+from rewinddb.reql.planner.table_indexes import TableIndexes, fields_subject, index_on_fields
+from rewinddb.reql.runtime.partial_decoding import decode_all
+from rewinddb.reql.streams.operations import Rows
 
 MAX_FIELDS: Final = 8  # that are considered for one scan
+MAX_WASTE: Final = 4  # a page that reads more rows for each that it needs deserves a compound index
 SAMPLE_POINTS: Final = 61  # a prime, so that they do not coincide with a period in the data
 ROWS_PER_POINT: Final = 2
 MAX_SAMPLE_BYTES: Final = 1 << 20
 
+Paths = tuple[FieldPath, ...]
+"""The fields of an index."""
 
-def hypothetical_indexes(path: FieldPath) -> TableIndexes:
-    """The indexes of a table that has only one, on this field."""
-    body: Any = [int(Term.VAR), [1]]
-    for name in path:
-        body = [int(Term.BRACKET), [body, name]]
-    index = Index(0, "", {"function": [int(Term.FUNC), [[int(Term.MAKE_ARRAY), [1]], body]]})
-    return TableIndexes(Table(0, "", "", "", f"not {path[0]}", {}, {"": index}))
+
+def hypothetical_indexes(paths: Paths, primary_key: str | None = None) -> TableIndexes:
+    """The indexes of a table that has only one, on these fields."""
+    index = Index(0, "", {"function": subject_term(fields_subject(paths))})
+    return TableIndexes(Table(0, "", "", "", primary_key or f"not {paths[0][0]}", {}, {"": index}))
 
 
 def hypothetical_plans(restricted: KeySets) -> list[tuple[FieldPath, Plan]]:
     """Returns the plan that an index on each field would allow: top-level fields first, and among them equalities."""
     paths = [path for subject in restricted if (path := field_path(subject))][:MAX_FIELDS]
-    found = [(path, plan) for path in paths for plan in filter_plans(hypothetical_indexes(path), restricted)]
+    found = [(path, plan) for path in paths for plan in filter_plans(hypothetical_indexes((path,)), restricted)]
     return sorted(found, key=lambda one: (len(one[0]) > 1, bool(restricted[field_subject(*one[0])].ranges)))
 
 
 def suggest_for_scan(
     env: Env, source: ScannedTable, filters: Sequence[RowFilter], order: Order | None, wanted: int
 ) -> IndexSuggestion | None:
-    """Returns the new index whose plan would read the fewest rows, if the planner would prefer it to the scan.
+    """Returns the new index whose plan would read the fewest rows, if the planner would prefer it to what it has.
 
     The arguments are those of a `ScanRequest`.
     """
-    restricted: KeySets = {}
-    for one in filters:
-        restrict(restricted, one.key_sets())
-    plans = hypothetical_plans(restricted)
-    if order is not None and (path := field_path(order.subject)):
-        plans += [(path, plan) for plan in order_plans(hypothetical_indexes(path), restricted, filters, order)]
-    best, fewest, sample = None, float("inf"), None
-    for path, plan in plans:
-        if plan.order is not None and best is not None:
-            break  # the estimate for a filter is the more reliable
-        suggestion = IndexSuggestion(source.db_name, source.table.name, ".".join(path), path)
-        if index_on_field(source.table, path) is None:
-            sample = _sample(env, source) if sample is None else sample
-            rows = _lookups(env, source, path, plan, restricted, sample)
-            if rows is None or rows >= fewest:
-                continue
-            scanned = wanted * row_count(env, source) / max(1, rows)  # until the query stops
-            if not wanted or is_one_key(plan) or scanned >= BUDGET_GROWTH * rows:
-                best, fewest = suggestion, rows
-    return best
+    advisor = _Advisor(env, source, filters)
+    paths = advisor.for_page(order) if order is not None else advisor.for_filters(wanted)
+    return IndexSuggestion.of(source.db_name, source.table.name, paths) if paths else None
 
 
-def _lookups(
-    env: Env, source: ScannedTable, path: FieldPath, plan: Plan, restricted: KeySets, sample: list[bytes]
-) -> float | None:
-    """Estimates the rows that a plan reads. None if it would be given up."""
-    [read], order = plan.paths, plan.order
-    assert read.index is not None
-    keys = hypothetical_indexes(path).keys_of(read.index, sample)
-    weight = row_count(env, source) / max(1, len(sample))
-    if order is None:
-        allowed = restricted[field_subject(*path)]
-        rows = max(seeks(plan), weight * sum(key in read.omitted or allowed.has(key) for key in keys))
-        return rows if rows < max_lookups(env, source) and (is_one_key(plan) or rows < MAX_CANDIDATES) else None
-    rows = _sorted_lookups(plan, order, dict(zip(sample, keys, strict=True)), weight) if sample else order.limit
-    return rows if rows <= max_sorted_lookups(env, source) else None
+class _Advisor:
+    def __init__(self, env: Env, source: ScannedTable, filters: Sequence[RowFilter]) -> None:
+        self._env, self._source, self._filters = env, source, filters
+        self._restricted: KeySets = {}
+        for one in filters:
+            restrict(self._restricted, one.key_sets())
+        primary = source.indexes().primary
+        fields = [(path, keys) for at, keys in self._restricted.items() if at != primary and (path := field_path(at))]
+        self._equal = [path for path, keys in fields[:MAX_FIELDS] if keys.single_key]
+        self._ranged = [path for path, keys in fields[:MAX_FIELDS] if keys.ranges and not keys.is_unbounded]
+        self._rows: Rows | None = None
 
+    @property
+    def _sample(self) -> Rows:
+        if self._rows is None:
+            self._rows = decode_all(_sample(self._env, self._source))
+        return self._rows
 
-def _sorted_lookups(plan: Plan, order: Order, keys: dict[bytes, bytes], weight: float) -> float:
-    """Reads a sample in the order of its `keys`, since the filters may depend on them. A row stands for `weight`."""
-    [read] = plan.paths
-    [(low, high)] = read.ranges
-    passed = set(passing_rows(plan.filters, list(keys)))
-    rows = sorted((row for row in keys if low <= keys[row] < high), key=keys.__getitem__, reverse=order.is_descending)
-    positions = [at for at, row in enumerate(rows) if row in passed]
-    needed = ceil(order.limit / weight) + 1  # one row could pass by chance
-    count = positions[needed - 1] + 1 if needed <= len(positions) else len(rows)
-    if order.has_more_keys:
-        count += sum(keys[row] == keys[rows[count - 1]] for row in rows[count:])
-    for key in read.omitted:
-        omitted = [row for row in keys if keys[row] == key]
-        if key == OMITTED_OTHER or not order.is_descending:
-            is_read_whole = key == OMITTED_OTHER or order.has_more_keys or len(passed.intersection(omitted)) < needed
-            count += len(omitted) if is_read_whole else needed
-    return count * weight
+    @property
+    def _weight(self) -> float:
+        """The rows for which one of the sample stands."""
+        return row_count(self._env, self._source) / max(1, len(self._sample))
+
+    def for_filters(self, wanted: int) -> Paths | None:
+        """The best single field, or else the equalities together with one range."""
+        candidates = [((path,), plan) for path, plan in hypothetical_plans(self._restricted)]
+        if len(together := (*self._equal, *self._ranged[:1])) > 1:
+            candidates += [(together, plan) for plan in filter_plans(hypothetical_indexes(together), self._restricted)]
+        best, fewest = None, inf
+        for paths, plan in candidates:
+            if self._is_new(paths) and (best is None or len(paths) == 1):
+                rows = self._filter_lookups(paths, plan)
+                scanned = wanted * row_count(self._env, self._source) / max(1, rows)  # until the query stops
+                if rows < fewest and (not wanted or is_one_key(plan) or scanned >= BUDGET_GROWTH * rows):
+                    best, fewest = paths, rows
+        return best
+
+    def for_page(self, order: Order) -> Paths | None:
+        """The equalities followed by the sort keys, or else what serves the filters or the first sort key."""
+        known = self._source.indexes()
+        present = filter_plans(known, self._restricted)
+        if any(plan.paths[0].index is None for plan in present):
+            return None
+        if Estimates(self._source, present).cheapest(self._env, MAX_WASTE * order.limit) is not None:
+            return None
+        keys = tuple(
+            takewhile(bool, (field_path(subject) or () for subject, _ in order.keys if subject != known.primary))
+        )
+        if order.subject == known.primary or not keys:
+            return None if present else self.for_filters(order.limit if order.subject == known.primary else 0)
+        together = tuple(dict.fromkeys((*self._equal, *keys)))
+        if len(together) > 1 and self._serves(together, order):
+            return together
+        if not present and (paths := self.for_filters(0)):
+            return paths
+        return keys[:1] if not present and self._serves(keys[:1], order) else None
+
+    def _is_new(self, paths: Paths) -> bool:
+        return index_on_fields(self._source.table, *paths) is None
+
+    def _within(self, subjects: Sequence[Subject]) -> Rows:
+        """The rows of the sample whose subjects have keys that the filters allow."""
+        return KeyTest({one: self._restricted[one] for one in subjects if one in self._restricted}).admitted(
+            self._sample
+        )
+
+    def _filter_lookups(self, paths: Paths, plan: Plan) -> float:
+        """Estimates the rows that a plan reads. Infinite if it would be given up."""
+        rows = max(seeks(plan), len(self._within([field_subject(*path) for path in paths])) * self._weight)
+        is_used = rows < max_lookups(self._env, self._source) and (is_one_key(plan) or rows < MAX_CANDIDATES)
+        return rows if is_used else inf
+
+    def _serves(self, paths: Paths, order: Order) -> bool:
+        """Whether a sorted read of a new index would finish."""
+        known = hypothetical_indexes(paths, self._source.table.primary_key)
+        plans = order_plans(known, self._restricted, (), self._filters, order) if self._is_new(paths) else []
+        return any(self._sorted_lookups(plan, order) <= max_sorted_lookups(self._env, self._source) for plan in plans)
+
+    def _sorted_lookups(self, plan: Plan, order: Order) -> float:
+        """Reads the sample in the order of the index, since the filters may depend on that."""
+        path = plan.paths[0].sorting
+        assert path is not None
+        rows = self._within([*path.fixed, *path.parts])
+        columns = [subject_keys(part, rows) for part in path.parts]
+        keyed = [([column[at] for column in columns], row) for at, row in enumerate(rows)]
+        ordered = [one for one in keyed if OTHER_KEY not in one[0]]
+        ordered.sort(key=itemgetter(0), reverse=order.is_descending)
+        passed = set(map(id, passing_or_failing(self._filters, rows)[0]))
+        positions = [at for at, (_, row) in enumerate(ordered) if id(row) in passed]
+        if path.is_total and len(positions) == len(keyed):
+            return order.limit
+        needed = ceil(order.limit / self._weight) + 1 if rows else 1  # one row could pass by chance
+        count = positions[needed - 1] + 1 if needed <= len(positions) else len(ordered)
+        if not path.is_total:
+            count += sum(keys == ordered[count - 1][0] for keys, _ in ordered[count:])
+        return max(order.limit, (count + len(keyed) - len(ordered)) * self._weight)
 
 
 def _sample(env: Env, source: ScannedTable) -> list[bytes]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import Any, Final, NamedTuple
 
 import orjson
@@ -17,6 +17,7 @@ import orjson
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Index
 from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.literals import literal
 from rewinddb.reql.syntax.nodes import Parameter
 from rewinddb.reql.syntax.registry import has_trait
 from rewinddb.reql.syntax.traits import KEY_EXPRESSION
@@ -36,8 +37,10 @@ FieldPath = tuple[str, ...]
 """The names that lead to a field, through nested objects."""
 
 _BRACKET: Final = int(Term.BRACKET)
+_MAKE_ARRAY: Final = int(Term.MAKE_ARRAY)
 _SPREAD: Final = [int(Term.ARGS)]
 _CONVERSES: Final = ((Term.EQ, Term.EQ), (Term.LT, Term.GT), (Term.LE, Term.GE), (Term.GT, Term.LT), (Term.GE, Term.LE))
+INEQUALITIES: Final = frozenset((Term.LT, Term.LE, Term.GT, Term.GE))
 _PSEUDO_FIELDS: Final = ("epoch_time", "timezone", "coordinates", "crs")
 _GEOMETRY_TYPES: Final = ("Point", "LineString", "Polygon", "MultiPoint", "MultiLineString", "MultiPolygon")
 _SCALARS: Final = (str, int, float, bool, type(None))
@@ -54,7 +57,7 @@ class Comparison(NamedTuple):
     """`subject operator operand`, where the operand is a raw term that does not depend on the row.
 
     The operator CONTAINS means that the operand is an array that contains the subject, and MATCH that it is a
-    regular expression.
+    regular expression. HAS_FIELDS has no operand: the subject is present and not null.
 
     Attributes:
         may_be_equal: A run option may close this open bound.
@@ -80,10 +83,14 @@ class AnyOf(NamedTuple):
 
 
 class Defaulted(NamedTuple):
-    """One part, which must hold if the raw term `default` is false or null."""
+    """One part, which must hold if the raw term `default` is false or null.
+
+    With `is_null_test` it stands for `part != default`, where the part is a `match`, and only null counts.
+    """
 
     parts: tuple[Condition]
     default: Any
+    is_null_test: bool = False
 
 
 Condition = Comparison | AllOf | AnyOf | Defaulted
@@ -115,6 +122,31 @@ def field_path(subject: Subject) -> FieldPath | None:
 def element_of(subject: Subject) -> Subject:
     """The subject that stands for some element of an array."""
     return (Term.CONTAINS, subject)
+
+
+def components(subject: Subject) -> Sequence[Subject]:
+    """The elements of a subject that builds an array, such as that of a compound index; empty for any other."""
+    return subject[1:] if subject[0] == _MAKE_ARRAY else ()
+
+
+def subject_term(subject: Subject) -> list[Any]:
+    """The raw function of one row that computes a subject."""
+
+    def body(part: Any) -> Any:
+        if part.__class__ is Literal:
+            return part.value
+        return [int(part[0]), list(map(body, part[1:]))] if part else [int(Term.VAR), [1]]
+
+    return [int(Term.FUNC), [[_MAKE_ARRAY, [1]], body(subject)]]
+
+
+def array_subject(parts: Sequence[Subject]) -> Subject:
+    return (_MAKE_ARRAY, *parts)
+
+
+def has_scalars_only(subject: Any) -> bool:
+    """Whether all literals of a bound subject are known, so that it has a `subject_term`."""
+    return subject.kind in _SCALARS if subject.__class__ is Literal else all(map(has_scalars_only, subject[1:]))
 
 
 def bind(subject: Any, parameters: Sequence[Any]) -> Any:
@@ -151,7 +183,7 @@ def operands(condition: Condition) -> Iterator[Any]:
 
 def has_alternatives(condition: Condition) -> bool:
     if isinstance(condition, Comparison):
-        return False
+        return condition.operator in INEQUALITIES and bool(components(condition.subject))
     return isinstance(condition, AnyOf) or any(map(has_alternatives, condition.parts))
 
 
@@ -167,6 +199,27 @@ def pattern_condition(pattern: Any, subject: Subject = ROW) -> Condition:
     return parts[0] if len(parts) == 1 else AllOf(tuple(parts))
 
 
+def presence_condition(paths: Any, subject: Subject = ROW) -> Condition:
+    """The condition of `has_fields`, given the value of an argument or a list of them.
+
+    On an array that term is a filter, and always true. But the fields of an array are arrays, and so not null.
+    """
+    if paths.__class__ is str:
+        return Comparison((_BRACKET, subject, Literal(str, paths)), Term.HAS_FIELDS, None)
+    if paths.__class__ is list:
+        return AllOf(tuple(presence_condition(one, subject) for one in paths))
+    if paths.__class__ is not dict or d.PTYPE_KEY in paths:
+        return UNKNOWN
+    return AllOf(
+        tuple(
+            presence_condition(name, subject)
+            if inner is True
+            else presence_condition(inner, (_BRACKET, subject, Literal(str, name)))
+            for name, inner in paths.items()
+        )
+    )
+
+
 def _may_be_of_pseudo_type(name: str, value: Any) -> bool:
     """A pattern can match the fields of a time or geometry, but no function can select them."""
     return name in _PSEUDO_FIELDS or (name == "type" and value in _GEOMETRY_TYPES)
@@ -176,6 +229,12 @@ def function_condition(raw: Any, arity: int = 1) -> Condition:
     """The condition of a raw function whose last argument is the row."""
     function = _Function.of(raw, arity)
     return UNKNOWN if function is None else function.condition(function.body)
+
+
+def preconditions(raw: Any, arity: int) -> list[Any]:
+    """The raw terms that a function requires before it looks at the row, which is its last argument."""
+    function = _Function.of(raw, arity)
+    return [] if function is None else function.preconditions()
 
 
 def function_subject(raw: Any) -> Subject | None:
@@ -237,6 +296,10 @@ class _Function:
             self._dependent.add(id(raw))
         return is_dependent
 
+    def preconditions(self) -> list[Any]:
+        body = (_arguments(self.body, Term.DEFAULT) or [self.body])[0]
+        return list(takewhile(lambda part: id(part) not in self._dependent, _chained(body, Term.AND)))
+
     def condition(self, raw: Any) -> Condition:
         if parts := _chained(raw, Term.AND):
             return AllOf(tuple(map(self.condition, parts)))
@@ -244,7 +307,13 @@ class _Function:
             return _any_of(tuple(map(self.condition, parts)))
         if len(parts := _arguments(raw, Term.DEFAULT)) == 2 and id(parts[1]) not in self._dependent:
             return Defaulted((self.condition(parts[0]),), parts[1])
+        if (parts := _arguments(raw, Term.HAS_FIELDS)) and (subject := self.subject(parts[0])) is not None:
+            return presence_condition([literal(one) for one in parts[1:] if not _has_parameter(one)], subject)
         found: list[Condition] = []
+        if len(parts := _unequal_terms(raw)) == 2:
+            if _arguments(parts[0], Term.MATCH) and id(parts[1]) not in self._dependent:
+                return Defaulted((self.condition(parts[0]),), parts[1], is_null_test=True)
+            found += self._compare(parts[0], Term.NE, parts[1]) + self._compare(parts[1], Term.NE, parts[0])
         if len(parts := _arguments(raw, Term.MATCH)) == 2:
             found += self._compare(parts[0], Term.MATCH, parts[1])
         for operator, converse in _CONVERSES:
@@ -309,6 +378,12 @@ def _any_of(parts: tuple[Condition, ...]) -> AnyOf:
     return AnyOf(parts, plain if is_list else ())
 
 
+def _unequal_terms(raw: Any) -> list[Any]:
+    """The arguments of `ne`, or of a negated `eq`."""
+    negated = _arguments(raw, Term.NOT)
+    return _arguments(negated[0], Term.EQ) if len(negated) == 1 else _arguments(raw, Term.NE)
+
+
 def _chained(raw: Any, term: int) -> list[Any]:
     """Like `_arguments`, but flattens `a.or(b).or(c)`, whatever its depth."""
     found: list[Any] = []
@@ -319,6 +394,11 @@ def _chained(raw: Any, term: int) -> list[Any]:
         else:
             found.append(pending.pop())
     return found
+
+
+def _has_parameter(raw: Any) -> bool:
+    parts = raw.values() if raw.__class__ is dict else raw if raw.__class__ is list else ()
+    return raw.__class__ is Parameter or any(map(_has_parameter, parts))
 
 
 def _unwrapped(raw: Any) -> Any:

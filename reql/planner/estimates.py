@@ -32,7 +32,7 @@ def max_sorted_lookups(env: Env, source: ScannedTable) -> int:
 
 
 def seeks(plan: Plan) -> int:
-    return sum([len(path.ranges) for path in plan.paths])
+    return sum([max(len(path.ranges), len(path.omitted)) for path in plan.paths])
 
 
 def is_one_key(plan: Plan) -> bool:
@@ -54,7 +54,7 @@ class Estimates:
         state = IndexState(env, self._source, is_estimate=True)
         best, furthest = None, b""
         for plan in self.plans:
-            if seeks(plan) >= budget:
+            if seeks(plan) >= budget or (plan.is_broad and best is not None):
                 continue
             try:
                 keys = state.candidates(plan, budget)

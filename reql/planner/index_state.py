@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from itertools import compress
 from typing import Any, Final
 
 from rewinddb.model.catalog import Index
 from rewinddb.model.key_splits import Range
-from rewinddb.model.keys import after_prefix
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.prefetch import prefetch_rows
 from rewinddb.reql.context.profile import TimedData
+from rewinddb.reql.planner.dependencies import recorder
 from rewinddb.reql.planner.plan import Plan, ScannedTable
 
 CHUNK_ENTRIES: Final = 256  # index entries that are read without yielding
@@ -22,9 +21,14 @@ class IndexState:
     """Reads the query's data, and takes a view of it before other queries may run. Short reads need none.
 
     With `is_estimate`, it reads `estimation_data`, which may change.
+
+    Attributes:
+        is_used: The result may depend on what it has read. It is cleared if the plan is given up.
     """
 
-    __slots__ = ("_env", "_get_many", "_is_cold", "_may_change", "_scan", "_source", "_view", "_work")
+    __slots__ = (
+        "_env", "_get_many", "_is_cold", "_is_trial", "_may_change", "_scan", "_source", "_view", "_work", "is_used",
+    )  # fmt: skip
 
     def __init__(self, env: Env, source: ScannedTable, is_estimate: bool = False) -> None:
         data = estimation_data(env) if is_estimate else env.data
@@ -35,6 +39,10 @@ class IndexState:
         self._is_cold = env.world.disk.is_cold(source.table.table_id)
         self._view: Any = None
         self._work = 0  # since the last yield, in entries
+        self.is_used = True
+        self._is_trial = env.is_live and not is_estimate
+        if self._is_trial:
+            recorder(env).begin_trial()
 
     def pin(self) -> None:
         """Must precede anything that may yield."""
@@ -46,6 +54,8 @@ class IndexState:
                 self._scan, self._get_many = data.timed_index_scan(self._scan), data.timed_get_many(self._get_many)
 
     def close(self) -> None:
+        if self._is_trial:
+            recorder(self._env).end_trial(self.is_used)
         if self._view is not None:
             self._view.close()
 
@@ -77,7 +87,7 @@ class IndexState:
             if path.index is None:
                 found += [key for key, _ in path.ranges]
                 continue
-            for low, high in (omitted_range(path.omitted), *path.ranges) if path.omitted else path.ranges:
+            for low, high in (*path.ranges, *path.omitted):
                 while (limit := min(budget - len(found), CHUNK_ENTRIES)) > 0:
                     entries, keys = self.entries(path.index, (low, high), limit)
                     found += keys
@@ -86,15 +96,16 @@ class IndexState:
                     low = entries[-1] + b"\0"
         return found
 
+    def all_candidates(self, plan: Plan, budget: int) -> list[bytes] | None:
+        """Returns the primary keys of a plan's entries, or gives it up if there are at least `budget`."""
+        keys = self.candidates(plan, budget)
+        self.is_used = len(keys) < budget
+        return keys if self.is_used else None
+
     def _yield(self) -> None:
         self.pin()
         self._work = 0
         self._env.maybe_yield()
-
-
-def omitted_range(keys: Sequence[bytes]) -> Range:
-    """The range of ascending OMITTED keys."""
-    return keys[0], after_prefix(keys[-1])
 
 
 def estimation_data(env: Env) -> Any:

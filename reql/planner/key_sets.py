@@ -2,19 +2,21 @@
 
 Invariant: if a row satisfies the condition, the value of each subject is one of its keys, or lies in one of its ranges.
 A range may also span values that have no key, which indexes omit: objects, geometry, and arrays with those or null.
-Null and a missing value have stand-in keys here, so that unions and intersections cover them.
+Null and a missing value have stand-in keys, so unions and intersections also tell which subjects a row must have.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import takewhile
 from typing import Any, Final, NamedTuple
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.model.index_function import OMITTED_MISSING, OMITTED_NULL, OMITTED_OTHER
+from rewinddb.model.index_function import MISSING_KEY, NULL_KEY, OTHER_KEY
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import TIME_KEY, after_prefix, index_key_bytes, prefix_range
 from rewinddb.reql.planner.conditions import (
+    INEQUALITIES,
     AllOf,
     AnyOf,
     Comparison,
@@ -22,6 +24,7 @@ from rewinddb.reql.planner.conditions import (
     Defaulted,
     FieldPath,
     Subject,
+    components,
     field_path,
     field_subject,
 )
@@ -29,18 +32,20 @@ from rewinddb.reql.planner.prefixes import literal_prefix
 from rewinddb.reql.planner.rewrites import Rule
 from rewinddb.reql.syntax.ids import Term
 
-NULL_KEY: Final = b"C"  # between booleans and numbers, where null sorts
-MISSING_KEY: Final = OMITTED_MISSING  # in no range, since a missing value fails every comparison
-ALL_OMITTED: Final = (OMITTED_MISSING, OMITTED_NULL, OMITTED_OTHER)
-LOWEST: Final = b""
+LOWEST: Final = b"@"  # above MISSING_KEY, since a missing value fails every comparison
 HIGHEST: Final = b"\xff"
 MAX_KEYS: Final = 10_000  # of one list of values, which is encoded without yielding
 MAX_RANGES: Final = 64  # of an intersection
+MAX_CASES: Final = 16  # into which the nested `or`s of one alternative are expanded
 
 NO_VALUE: Final = object()
 """The value of an operand that cannot be computed in advance."""
 
 _EQ: Final = int(Term.EQ)
+_HAS_FIELDS: Final = int(Term.HAS_FIELDS)
+_MAKE_ARRAY: Final = int(Term.MAKE_ARRAY)
+_STRICT: Final[dict[int, int]] = {Term.LE: Term.LT, Term.GE: Term.GT}
+_CLOSED: Final[dict[int, int]] = {Term.LT: Term.LE, Term.GT: Term.GE}
 _ABSENT_KEYS: Final = frozenset((NULL_KEY, MISSING_KEY))
 _ARRAY_KEY: Final = b"A"
 _SCALAR_KEYS: Final = (b"B", b"N", b"S")
@@ -55,22 +60,36 @@ class KeySet(NamedTuple):
     ranges: tuple[Range, ...] = ()
     rules: tuple[Rule, ...] = ()
 
-    def omitted(self) -> Sequence[bytes]:
-        """The OMITTED keys under which an index may have rows with these values."""
+    def stand_ins(self) -> Sequence[bytes]:
+        """The stand-ins for those of its values that have no key, and whose rows an index therefore omits."""
         if not self.ranges and self.keys.isdisjoint(_ABSENT_KEYS):
             return ()
         if self is ANY_VALUE:
-            return ALL_OMITTED
-        found = [OMITTED_MISSING] if MISSING_KEY in self.keys else []
+            return MISSING_KEY, NULL_KEY, OTHER_KEY
+        found = [MISSING_KEY] if MISSING_KEY in self.keys else []
         if self.has(NULL_KEY):
-            found.append(OMITTED_NULL)
+            found.append(NULL_KEY)
         if not all(any(first <= low and high <= last for first, last in _GAPLESS) for low, high in self.ranges):
-            found.append(OMITTED_OTHER)
+            found.append(OTHER_KEY)
         return found
 
     def key_ranges(self) -> list[Range]:
         """The ranges of an index that have the other rows: those of the single keys in order, then the rest."""
         return [*map(prefix_range, sorted(self.keys - _ABSENT_KEYS)), *self.ranges]
+
+    def all_ranges(self) -> list[Range]:
+        """Like `key_ranges`, but with the stand-ins for null and a missing value."""
+        return merged([*map(prefix_range, self.keys), *self.ranges])
+
+    @property
+    def is_unbounded(self) -> bool:
+        """Whether it only excludes some values, as `!=` and `has_fields` do."""
+        return hull(self.ranges) == (LOWEST, HIGHEST)
+
+    @property
+    def single_key(self) -> bytes:
+        """The key or stand-in of the one value in the set, or empty."""
+        return min(self.keys) if len(self.keys) == 1 and not self.ranges else b""
 
     @property
     def only_key(self) -> bytes:
@@ -94,6 +113,8 @@ class KeySet(NamedTuple):
 
 
 ANY_VALUE: Final = KeySet(_ABSENT_KEYS, ((LOWEST, HIGHEST),))
+PRESENT: Final = KeySet(frozenset(), ANY_VALUE.ranges)
+_NOT_NULL: Final = ((LOWEST, NULL_KEY), (after_prefix(NULL_KEY), HIGHEST))
 
 
 KeySets = dict[Subject, KeySet]
@@ -117,12 +138,22 @@ class Operands:
         """Returns a datum, or NO_VALUE."""
         return operand
 
+    def is_absent(self, operand: Any) -> bool:
+        """Whether it raises a non-existence error."""
+        return False
+
 
 def key_sets(condition: Condition, operands: Operands) -> KeySets:
     """Returns the keys of the subjects that a condition restricts."""
     if isinstance(condition, Comparison):
+        if condition.operator == _HAS_FIELDS:
+            return {operands.subject(condition): KeySet(frozenset(), _NOT_NULL, (Rule.HAS_FIELDS,))}
         value = operands.compared_value(condition)
-        keys = None if value is NO_VALUE else _compared_keys(condition, value)
+        if value is NO_VALUE:
+            return {}
+        if condition.subject[0] == _MAKE_ARRAY and (array := _ArrayComparison.of(condition, value, operands)):
+            return array.key_sets()
+        keys = _compared_keys(condition.operator, value, condition.may_be_equal)
         if keys is not None and condition.default:
             keys = _with_default(condition.subject, keys, operands.value(*condition.default))
         return {} if keys is None else {operands.subject(condition): keys}
@@ -132,7 +163,14 @@ def key_sets(condition: Condition, operands: Operands) -> KeySets:
             restrict(found, key_sets(part, operands))
         return found
     if isinstance(condition, Defaulted):
-        found = key_sets(*condition.parts, operands) if _is_required(condition, operands) else {}
+        if not _is_required(condition, operands):
+            return found
+        [part] = condition.parts
+        found = key_sets(part, operands)
+        if condition.is_null_test:
+            return found
+        if not found and isinstance(part, Comparison) and operands.is_absent(part.operand):
+            found = {operands.subject(part): KeySet(frozenset())}
         return {at: KeySet(one.keys, one.ranges, (*one.rules, Rule.CONDITION_DEFAULT)) for at, one in found.items()}
     if condition.equalities:
         keys = _listed_keys(list(map(operands.compared_value, condition.equalities)))
@@ -143,19 +181,77 @@ def key_sets(condition: Condition, operands: Operands) -> KeySets:
 
 
 def alternatives(condition: Condition, operands: Operands) -> list[list[KeySets]]:
-    """Returns, for each `or` that must hold, the keys of each of its alternatives."""
+    """Returns, for each `or` that must hold, the keys of each of its alternatives. A keyset cursor is such an `or`."""
     if isinstance(condition, AnyOf):
-        return [[key_sets(part, operands) for part in condition.parts]]
-    if isinstance(condition, Comparison) or (
-        isinstance(condition, Defaulted) and not _is_required(condition, operands)
-    ):
+        is_list = bool(condition.equalities)
+        return [] if is_list else [[case for part in condition.parts for case in _cases(part, operands)]]
+    if isinstance(condition, Comparison):
+        if condition.operator not in INEQUALITIES or not components(condition.subject):
+            return []
+        array = _ArrayComparison.of(condition, operands.compared_value(condition), operands)
+        return [] if array is None else [array.cases()]
+    if isinstance(condition, Defaulted) and not _is_required(condition, operands):
         return []
     return [found for part in condition.parts for found in alternatives(part, operands)]
 
 
+def _cases(condition: Condition, operands: Operands) -> list[KeySets]:
+    """Splits a condition along its first small `or`. A row that satisfies it has the keys of one of the cases."""
+    whole = key_sets(condition, operands)
+    for cases in alternatives(condition, operands):
+        if len(cases) <= MAX_CASES:
+            return [restrict(case, whole) for case in cases]
+    return [whole]
+
+
+class _ArrayComparison(NamedTuple):
+    """`[a, b] operator [x, y]`, as far as the values have keys. Arrays compare element by element."""
+
+    parts: Sequence[Subject]
+    operator: int
+    values: list[Any]
+
+    @classmethod
+    def of(cls, comparison: Comparison, value: Any, operands: Operands) -> _ArrayComparison | None:
+        operator, parts = comparison.operator, components(operands.subject(comparison))
+        if value.__class__ is not list or comparison.default or (operator != _EQ and operator not in INEQUALITIES):
+            return None
+        values = list(takewhile(_has_key, value[: len(parts)]))
+        if not values or not all(part.__class__ is tuple and part for part in parts):
+            return None
+        return cls(
+            parts, operator if len(values) == len(value) == len(parts) else _CLOSED.get(operator, operator), values
+        )
+
+    def key_sets(self) -> KeySets:
+        if self.operator == _EQ or len(self.values) == 1:
+            return self._case(len(self.values) - 1, self.operator)
+        return self._case(0, _CLOSED.get(self.operator, self.operator))
+
+    def cases(self) -> list[KeySets]:
+        last, strict = len(self.values) - 1, _STRICT.get(self.operator, self.operator)
+        return [self._case(at, self.operator if at == last else strict) for at in range(last + 1)]
+
+    def _case(self, at: int, operator: int) -> KeySets:
+        """The keys if the elements before `at` are equal. Later ones exist, since the array could be built."""
+        found: KeySets = {}
+        for number, part in enumerate(self.parts):
+            keys = _compared_keys(_EQ if number < at else operator, self.values[number]) if number <= at else PRESENT
+            assert keys is not None
+            restrict(found, {part: keys})
+        return found
+
+
+def _has_key(value: Any) -> bool:
+    try:
+        return bool(_key_of(value))
+    except ReqlError:
+        return False
+
+
 def _is_required(condition: Defaulted, operands: Operands) -> bool:
     default = operands.value(condition.default)
-    return default is None or default is False
+    return default is None or (default is False and not condition.is_null_test)
 
 
 def _with_default(subject: Subject, keys: KeySet, default: Any) -> KeySet | None:
@@ -177,6 +273,17 @@ def _key_of(value: Any) -> bytes:
 def hull(ranges: Sequence[Range]) -> Range:
     """The smallest range that contains all of them."""
     return (min(ranges)[0], max([high for _, high in ranges])) if ranges else (LOWEST, LOWEST)
+
+
+def merged(ranges: list[Range]) -> list[Range]:
+    """The same keys as ascending ranges that do not touch."""
+    found: list[Range] = []
+    for low, high in sorted(ranges):
+        if found and low <= found[-1][1]:
+            found[-1] = found[-1][0], max(high, found[-1][1])
+        else:
+            found.append((low, high))
+    return found
 
 
 def flat_key_sets(fields: list[tuple[str, Any]]) -> KeySets:
@@ -219,8 +326,7 @@ def _listed_keys(values: list[Any]) -> KeySet | None:
         return None
 
 
-def _compared_keys(comparison: Comparison, value: Any) -> KeySet | None:
-    operator = comparison.operator
+def _compared_keys(operator: int, value: Any, may_be_equal: bool = False) -> KeySet | None:
     try:
         if operator == _EQ:
             return KeySet(frozenset((_key_of(value),)))
@@ -231,10 +337,12 @@ def _compared_keys(comparison: Comparison, value: Any) -> KeySet | None:
             return (
                 KeySet(frozenset(), (prefix_range(index_key_bytes(prefix)[:-1]),), (Rule.PREFIX,)) if prefix else None
             )
-        key = index_key_bytes(value)
+        key = _key_of(value)
     except ReqlError:  # the value has no key
         return None
+    if operator == Term.NE:
+        return KeySet(frozenset(), ((LOWEST, key), (after_prefix(key), HIGHEST)), (Rule.NOT_EQUAL,))
     if operator in (Term.GT, Term.GE):
         return KeySet(frozenset(), ((key if operator == Term.GE else after_prefix(key), HIGHEST),))
-    is_closed = operator == Term.LE or comparison.may_be_equal
+    is_closed = operator == Term.LE or may_be_equal
     return KeySet(frozenset(), ((LOWEST, after_prefix(key) if is_closed else key),))

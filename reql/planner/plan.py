@@ -59,18 +59,59 @@ class ScannedTable(Protocol):
 
 
 class Order(NamedTuple):
-    """Only the first `limit` rows by a subject are needed.
+    """Only the first `limit` rows by some subjects are needed.
 
     Attributes:
-        has_more_keys: Ties are broken by further sort keys, and not by the order of the scan.
-        skips_missing: Rows without the subject do not count, as in `min`.
+        keys: The leading sort keys, each with whether it is descending.
+        has_more_keys: Their ties are broken by sort keys that are no subjects, and not by the order of the scan.
+        skips_missing: Rows without the first subject do not count, as in `min`.
     """
 
-    subject: Subject
-    is_descending: bool
+    keys: Sequence[tuple[Subject, bool]]
     limit: int
     has_more_keys: bool = False
     skips_missing: bool = False
+
+    @property
+    def subject(self) -> Subject:
+        return self.keys[0][0]
+
+    @property
+    def is_descending(self) -> bool:
+        return self.keys[0][1]
+
+
+class Segment(NamedTuple):
+    """A stored list of entries, as a part of the one list in which all rows have keys or stand-ins.
+
+    In that list it covers the range `keys`, and its entries begin with `prefix` instead of `stored_prefix`.
+    """
+
+    keys: Range
+    prefix: bytes = b""
+    stored_prefix: bytes = b""
+
+
+@dataclass(slots=True)
+class SortedPath:
+    """How the entries of an index relate to an order.
+
+    Attributes:
+        prefix, fixed: What precedes the sort keys in each entry, and the subjects whose values that contains.
+        parts: The other components, and `stand_ins` those that each may have.
+        runs: The sort keys in stretches of one direction: the number of parts up to its end, and whether it descends.
+        is_total: The last run ends with the primary key, so the entries alone decide the order.
+        segments: The entries that have a place in the order. `unordered` has those with OTHER_KEY.
+    """
+
+    prefix: bytes
+    fixed: Sequence[Subject]
+    parts: Sequence[Subject]
+    stand_ins: Sequence[Sequence[bytes]]
+    runs: Sequence[tuple[int, bool]]
+    is_total: bool
+    segments: Sequence[Segment]
+    unordered: Range | None
 
 
 @dataclass(slots=True)
@@ -78,20 +119,16 @@ class IndexPath:
     """A source of rows and its bounds: ranges of a secondary index, or of the primary key if `index` is None.
 
     Attributes:
-        omitted: The OMITTED keys whose rows are candidates too, in ascending order.
+        omitted: The ranges of the omitted rows that are candidates too.
         is_one_key: The ranges are one key, whose entries are in primary key order, and nothing is omitted.
-        prefix: In a plan with an order, what precedes the sort key in each entry.
-        fixed: The subjects whose values are in the prefix.
-        has_suffix: In a plan with an order, other values follow the sort key.
+        sorting: Is set in a plan with an order. Its one range is then in the list of its segments.
     """
 
     index: Index | None
     ranges: list[Range]
-    omitted: Sequence[bytes] = ()
+    omitted: Sequence[Range] = ()
     is_one_key: bool = False
-    prefix: bytes = b""
-    fixed: Sequence[Subject] = ()
-    has_suffix: bool = False
+    sorting: SortedPath | None = None
 
 
 @dataclass(slots=True)
@@ -102,6 +139,7 @@ class Plan:
     paths: Sequence[IndexPath] = ()
     filters: Sequence[RowFilter] = ()
     order: Order | None = None
+    is_broad: bool = False  # it only leaves out some values, so any plan with few entries is preferred
 
     def report(self, env: Env, source: ScannedTable) -> None:
         """Records that a query uses this plan, for the statistics, the log and its profile."""

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from typing import Any
 
-from rewinddb.model.errors import ReqlError
+from rewinddb.model.errors import ReqlError, ReqlNonExistenceError
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.conditions import (
     Comparison,
     Subject,
     bind,
     comparisons,
+    components,
     function_condition,
     has_alternatives,
     has_parameters,
     operands,
+    preconditions,
 )
 from rewinddb.reql.planner.key_sets import NO_VALUE, KeySets, Operands, alternatives, key_sets
 from rewinddb.reql.runtime.values import DATUM_TYPES, Func
@@ -26,14 +28,16 @@ from rewinddb.reql.syntax.registry import CONSTANT_NOW
 class FunctionCondition:
     """The condition of a compiled function whose last argument is the row. See `plan.RowFilter`."""
 
-    __slots__ = ("_condition", "_has_union", "_nodes", "_subjects", "is_lookup")
+    __slots__ = ("_condition", "_has_union", "_nodes", "_preconditions", "_subjects", "is_lookup")
 
     def __init__(self, raw: Any, body: Node, arity: int) -> None:
         self._condition = condition = function_condition(raw, arity)
         found = list(comparisons(condition))
         subjects = [one.subject for one in found if not has_parameters(one.subject)]
-        self._subjects = frozenset(subjects) if len(subjects) == len(found) else None
-        self._nodes = _nodes_by_raw(body, set(map(id, operands(condition)))) if found else {}
+        parts = [part for subject in subjects for part in components(subject)]
+        self._subjects = frozenset(subjects + parts) if len(subjects) == len(found) else None
+        self._preconditions = preconditions(raw, arity) if arity > 1 else []
+        self._nodes = _nodes_by_raw(body, set(map(id, [*operands(condition), *self._preconditions]))) if found else {}
         self._has_union = has_alternatives(condition) and (self._subjects is None or len(self._subjects) > 1)
         self.is_lookup = not has_alternatives(condition) and all(one.operator == Term.EQ for one in found)
 
@@ -50,6 +54,13 @@ class FunctionCondition:
     def mentions(self, subjects: frozenset[Subject]) -> bool:
         """Whether it may restrict one of the subjects."""
         return self._subjects is None or not self._subjects.isdisjoint(subjects)
+
+    def is_refuted(self, env: Env) -> bool:
+        """Whether a join's predicate is false for the left row alone, as `left["a"] != None` may be."""
+        for operand in self._preconditions:
+            if (value := _QueryOperands(env, self._nodes, False).value(operand)) is not True:
+                return value is False
+        return False
 
     def key_sets(self, env: Env) -> KeySets:
         return key_sets(self._condition, _QueryOperands(env, self._nodes, self._subjects is None))
@@ -74,14 +85,23 @@ class _QueryOperands(Operands):
     def value(self, operand: Any) -> Any:
         if operand.__class__ is Parameter:
             return self._env.params[operand[1]]
-        node = self._nodes.get(id(operand))
-        if node is None or node.determinism & ~CONSTANT_NOW:  # it may differ from row to row
-            return NO_VALUE
         try:
-            value = node.run(self._env)
+            value = self._evaluate(operand)
         except ReqlError:  # the predicate raises it for the rows that get that far
             return NO_VALUE
         return value if value.__class__ in DATUM_TYPES else NO_VALUE
+
+    def is_absent(self, operand: Any) -> bool:
+        try:
+            self._evaluate(operand)
+        except ReqlError as error:
+            return isinstance(error, ReqlNonExistenceError)
+        return False
+
+    def _evaluate(self, operand: Any) -> Any:
+        node = self._nodes.get(id(operand))
+        may_vary = node is None or node.determinism & ~CONSTANT_NOW  # from row to row
+        return NO_VALUE if node is None or may_vary else node.run(self._env)
 
 
 def _nodes_by_raw(body: Node, wanted: set[int]) -> dict[int, Node]:

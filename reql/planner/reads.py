@@ -181,8 +181,8 @@ class CheapestRead(PlannedRead):
         if seeks(plan) > budget:
             return None
         with closing(IndexState(env, self._source)) as state:
-            keys = state.candidates(plan, budget)
-        if len(keys) >= budget:
+            keys = state.all_candidates(plan, budget)
+        if keys is None:
             return None
         plan.report(env, self._source)
         return KeyList(self._source, sorted(set(keys)))
@@ -221,6 +221,7 @@ class ReorderedRead(PlannedRead):
                 index_keys = source.indexes().keys_of(self._index, list(rows.values()))
                 by_entry |= {at + key: row for at, (key, row) in zip(index_keys, rows.items(), strict=True)}
                 size += sum(map(len, rows.values()))
+            state.is_used = not keys
         if keys:
             return None
         Plan((*plan.rules, Rule.REORDER), plan.paths, plan.filters).report(env, source)
@@ -255,4 +256,5 @@ class FirstRowsRead(PlannedRead):
 
 def other_plans(plans: list[Plan], read: Plan) -> list[Plan]:
     """Returns the plans that may have fewer entries than one range of an index, which is being `read`."""
-    return [plan for plan in plans if plan.paths[0].index != read.paths[0].index or seeks(plan) > 1]
+    index = read.paths[0].index
+    return [plan for plan in plans if plan.paths[0].index != index or sum(len(one.ranges) for one in plan.paths) > 1]

@@ -17,6 +17,12 @@ class Rule(StrEnum):
     CONDITION_DEFAULT = "condition default"
     """Requires `c` in place of `c.default(d)`, if `d` is false or null."""
 
+    NOT_EQUAL = "not equal"
+    """Reads the keys on both sides of a value. A missing value fails `!=`, and so is no candidate either."""
+
+    HAS_FIELDS = "required field"
+    """Leaves out the rows in which a field of `has_fields` is missing or null."""
+
     VALUE_LIST = "value list"
     """Unites the keys of a list or of an `or`, if every alternative restricts the same subject."""
 
@@ -53,6 +59,15 @@ class Rule(StrEnum):
     FILTER_BEFORE_SORT = "filter before sort"
     """Lets deterministic filters that directly follow a sort skip its input. The sort is stable."""
 
+    FILTER_BEFORE_STEP = "filter before step"
+    """Tests a filter, or its comparisons, before steps without effects that keep the compared fields as they are."""
+
+    FILTER_BEFORE_JOIN = "filter before join"
+    """Tests the comparisons of a filter on the left row before the join."""
+
+    LIMIT_BEFORE_STEP = "limit before step"
+    """Applies steps that map each row to one row, and have no effects, only to the needed rows of a sort."""
+
     UNSORTED_COUNT = "count without sort"
     """Drops a sort whose rows are only filtered and counted, if it is by field names, which cannot fail."""
 
@@ -64,6 +79,15 @@ class Rule(StrEnum):
 
     COMPOUND_ORDER = "compound order"
     """The same in a compound index, if each subject before the sort key has one value."""
+
+    SORT_KEYS = "sort keys"
+    """Reads only the needed part of a tie, if the next components are the next sort keys, in either direction."""
+
+    CURSOR = "keyset cursor"
+    """Starts a sorted read at the lowest or highest entry that any alternative of a required `or` allows."""
+
+    NO_PARTNER = "no partner"
+    """Reads no right row, if the left value is no primary key, or the predicate is false for the left row alone."""
 
     JOIN_LOOKUP = "join lookup"
     """Looks up the right rows of a join on an equality, if the left value has a key and no right row would fail."""

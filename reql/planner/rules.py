@@ -1,17 +1,31 @@
-"""Lists the exact plans for the keys that filters allow, and for an order. Reads no data."""
+"""Lists the exact plans for the keys that filters allow. Reads no data."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from rewinddb.model.catalog import Index
-from rewinddb.model.index_function import OMITTED_MISSING
+from rewinddb.model.index_function import (
+    COMPOUND_ABSENT,
+    COMPOUND_OTHER,
+    MISSING_KEY,
+    NULL_KEY,
+    OMITTED_MISSING,
+    OMITTED_NULL,
+    OMITTED_OTHER,
+    OTHER_KEY,
+)
+from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import prefix_range
-from rewinddb.reql.planner.conditions import Subject, element_of
-from rewinddb.reql.planner.key_sets import ALL_OMITTED, ANY_VALUE, MAX_KEYS, KeySet, KeySets, hull
-from rewinddb.reql.planner.plan import IndexPath, Order, Plan, RowFilter
+from rewinddb.reql.planner.conditions import Subject, components, element_of
+from rewinddb.reql.planner.key_sets import ANY_VALUE, MAX_KEYS, KeySet, KeySets, hull, merged
+from rewinddb.reql.planner.plan import IndexPath, Plan, RowFilter
 from rewinddb.reql.planner.rewrites import Rule
-from rewinddb.reql.planner.table_indexes import TableIndexes, components
+from rewinddb.reql.planner.table_indexes import TableIndexes
+
+LISTS: Final = {MISSING_KEY: OMITTED_MISSING, NULL_KEY: OMITTED_NULL, OTHER_KEY: OMITTED_OTHER}
+"""Where an index that is not compound lists the rows with each stand-in."""
 
 
 def filter_plans(known: TableIndexes, restricted: KeySets, filters: Sequence[RowFilter] = ()) -> list[Plan]:
@@ -26,19 +40,22 @@ def filter_plans(known: TableIndexes, restricted: KeySets, filters: Sequence[Row
     for index, subject in narrowed.values():
         if index.definition.get("multi"):
             plan = _multi_plan(index, subject, restricted)
+        elif components(subject):
+            plan = _compound_plan(index, subject, restricted, known.primary)
         elif (keys := restricted.get(subject)) is not None:
-            plan = _index_plan(Rule.INDEX_KEYS, index, keys, keys.omitted())
-        elif (parts := components(subject)) and parts[0] in restricted:
-            plan = _compound_plan(index, parts, restricted, known.primary)
+            stand_ins = keys.stand_ins()
+            omitted = merged([prefix_range(LISTS[one]) for one in stand_ins]) if stand_ins else ()
+            plan = _index_plan(Rule.INDEX_KEYS, index, keys, omitted)
+            plan.is_broad = bool(stand_ins) and keys.is_unbounded
         else:
             continue
         if plan is not None:
             plan.filters = filters
             plans.append(plan)
-    return plans
+    return sorted(plans, key=lambda plan: plan.is_broad) if len(plans) > 1 else plans
 
 
-def _index_plan(rule: Rule, index: Index, keys: KeySet, omitted: Sequence[bytes]) -> Plan:
+def _index_plan(rule: Rule, index: Index, keys: KeySet, omitted: Sequence[Range]) -> Plan:
     path = IndexPath(index, keys.key_ranges(), omitted, len(keys.keys) == 1 and not keys.ranges and not omitted)
     return Plan((*keys.rules, rule, Rule.OMITTED_ROWS) if omitted else (*keys.rules, rule), (path,))
 
@@ -46,34 +63,47 @@ def _index_plan(rule: Rule, index: Index, keys: KeySet, omitted: Sequence[bytes]
 def _multi_plan(index: Index, subject: Subject, restricted: KeySets) -> Plan | None:
     """A multi index has the elements of an array, and any other value as it is. It lists no omitted rows."""
     rule, keys = Rule.INDEX_KEYS, restricted.get(subject)
-    if keys is None or keys.has_arrays or keys.omitted():
+    if keys is None or keys.has_arrays or keys.stand_ins():
         rule, keys = Rule.ELEMENT, restricted.get(element_of(subject))
-    if keys is None or keys.omitted():
+    if keys is None or keys.stand_ins():
         return None
     return Plan((*keys.rules, rule), (IndexPath(index, keys.key_ranges()),))
 
 
-def _compound_plan(index: Index, parts: Sequence[Subject], restricted: KeySets, primary: Subject) -> Plan:
+def _compound_plan(index: Index, subject: Subject, restricted: KeySets, primary: Subject) -> Plan | None:
+    whole, parts = restricted.get(subject), components(subject)
+    if whole is not None and not whole.stand_ins():
+        return _index_plan(Rule.INDEX_KEYS, index, whole, ())
+    if parts[0] not in restricted:
+        return None
     sets = [restricted.get(part, ANY_VALUE) for part in parts]
-    keys = _compound_keys(sets)._replace(rules=tuple(rule for one in sets for rule in one.rules))
-    return _index_plan(Rule.COMPOUND, index, keys, _compound_omitted(parts, restricted, primary))
+    stand_ins = {one for part, keys in zip(parts, sets, strict=True) if part != primary for one in keys.stand_ins()}
+    omitted: list[Range] = []
+    if not stand_ins <= {OTHER_KEY}:
+        omitted += _compound_keys(COMPOUND_ABSENT, sets).key_ranges()
+    if OTHER_KEY in stand_ins:
+        omitted += _compound_keys(COMPOUND_OTHER, sets).key_ranges()
+    keys = _compound_keys(b"", sets)
+    rules = tuple([rule for one in sets for rule in one.rules])
+    plan = _index_plan(Rule.COMPOUND, index, KeySet(keys.keys, keys.ranges, rules), omitted)
+    plan.is_broad = sets[0].is_unbounded
+    return plan
 
 
-def _compound_omitted(parts: Sequence[Subject], restricted: KeySets, primary: Subject) -> Sequence[bytes]:
-    """A compound index omits each row in which one component has no key."""
-    return ALL_OMITTED if any(part != primary and restricted.get(part, ANY_VALUE).omitted() for part in parts) else ()
-
-
-def _compound_keys(sets: Sequence[KeySet]) -> KeySet:
-    prefixes = [b"A"]
+def _compound_keys(listed: bytes, sets: Sequence[KeySet]) -> KeySet:
+    """The keys of arrays with these elements: in the index itself, or in the list with the prefix `listed`."""
+    prefixes = [listed + b"A"]
     for keys in sets:
-        ranges = keys.key_ranges()
+        if keys.ranges and listed == COMPOUND_OTHER:  # OTHER_KEY does not sort as its values do
+            return KeySet(frozenset(), tuple(map(prefix_range, prefixes)))
+        ranges = keys.all_ranges() if listed and keys.ranges else keys.key_ranges()
         if len(prefixes) * len(ranges) > MAX_KEYS:
             return KeySet(frozenset(), tuple(map(prefix_range, prefixes)))
         if keys.ranges:
-            return KeySet(frozenset(), tuple((at + low, at + high) for at in prefixes for low, high in ranges))
-        prefixes = [prefix + key for prefix in prefixes for key, _ in ranges]
-    return KeySet(frozenset(prefix + b"\0" for prefix in prefixes))
+            return KeySet(frozenset(), tuple([(at + low, at + high) for at in prefixes for low, high in ranges]))
+        values = sorted(keys.keys) if listed else [key for key, _ in ranges]
+        prefixes = [prefix + key for prefix in prefixes for key in values]
+    return KeySet(frozenset([prefix + b"\0" for prefix in prefixes]))
 
 
 def union_plan(parts: Sequence[Plan], filters: Sequence[RowFilter]) -> Plan:
@@ -93,27 +123,3 @@ def bounds_plan(index: Index | None, known: TableIndexes, restricted: KeySets, p
         if len(plan.paths) == 1 and plan.paths[0].index == index:
             return Plan((Rule.INDEX_BOUNDS,), (IndexPath(index, [hull(plan.paths[0].ranges)]),), plan.filters)
     return None
-
-
-def order_plans(known: TableIndexes, restricted: KeySets, filters: Sequence[RowFilter], order: Order) -> list[Plan]:
-    """Returns the plans that read rows in an order, the narrowest first."""
-    keys = restricted.get(order.subject, ANY_VALUE)
-    low, high = hull(keys.key_ranges())
-    plans = []
-    for index, subject in known.indexes:
-        if (subject != order.subject and order.subject not in subject) or index.definition.get("multi"):
-            continue
-        if subject == order.subject:
-            omitted = [key for key in keys.omitted() if key != OMITTED_MISSING or not order.skips_missing]
-            plans.append(Plan((Rule.INDEX_ORDER,), (IndexPath(index, [(low, high)], omitted),), filters, order))
-        elif order.subject in (parts := components(subject)):
-            at = parts.index(order.subject)
-            leading = [restricted.get(part, ANY_VALUE).only_key for part in parts[:at]]
-            if all(leading):
-                prefix = b"A" + b"".join(leading)
-                path = IndexPath(index, [(prefix + low, prefix + high)], prefix=prefix)
-                path.omitted = _compound_omitted(parts, restricted, known.primary)
-                path.has_suffix = any(part != known.primary for part in parts[at + 1 :])
-                path.fixed = parts[:at]
-                plans.append(Plan((Rule.COMPOUND_ORDER,), (path,), filters, order))
-    return sorted(plans, key=lambda plan: (-len(plan.paths[0].fixed), plan.paths[0].has_suffix))

@@ -10,9 +10,9 @@ from rewinddb.model.catalog import Index
 from rewinddb.model.errors import NotLeader
 from rewinddb.model.key_splits import Range
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.planner.advice import suggest_for_scan
+from rewinddb.reql.planner.advice import MAX_WASTE, suggest_for_scan
 from rewinddb.reql.planner.estimates import MIN_LOOKUPS, Estimates, is_one_key, max_sorted_lookups
-from rewinddb.reql.planner.key_sets import KeySets, restrict
+from rewinddb.reql.planner.key_sets import KeySets
 from rewinddb.reql.planner.plan import IndexPath, Order, Plan, RowFilter, ScannedTable
 from rewinddb.reql.planner.reads import (
     ALL_KEYS,
@@ -24,10 +24,11 @@ from rewinddb.reql.planner.reads import (
     ReorderedRead,
     other_plans,
 )
+from rewinddb.reql.planner.restrictions import Restrictions
 from rewinddb.reql.planner.rewrites import Rule
-from rewinddb.reql.planner.rules import bounds_plan, filter_plans, order_plans, union_plan
-from rewinddb.reql.planner.sorted_reads import first_rows, passing_rows
-from rewinddb.reql.planner.table_indexes import TableIndexes
+from rewinddb.reql.planner.rules import bounds_plan, filter_plans, union_plan
+from rewinddb.reql.planner.sort_rules import order_plans
+from rewinddb.reql.planner.sorted_reads import first_rows
 
 MAX_ALTERNATIVES: Final = 256  # of a union, which is planned without yielding
 
@@ -42,68 +43,90 @@ class ScanRequest:
         wanted: The query probably stops after this many rows have passed; 0 if it reads all.
     """
 
-    __slots__ = ("filters", "order", "wanted")
+    __slots__ = ("_ordered", "_required", "_unions", "filters", "order", "wanted")
 
     def __init__(self) -> None:
         self.filters: list[RowFilter] = []
         self.order: Order | None = None
         self.wanted = 0
+        self._required: Restrictions | None = None
+        self._ordered: list[Plan] | None = None
+        self._unions: list[Plan] | None = None
+
+    def required(self, source: ScannedTable) -> Restrictions:
+        """All filters must have been added."""
+        if self._required is None:
+            self._required = Restrictions(source.indexes(), self.filters)
+        return self._required
+
+    def may_skip_rows(self, source: ScannedTable) -> bool:
+        """Whether it has a plan once all indexes are ready, whatever the rows of the table are."""
+        required, order = self.required(source), self.order
+        if order is not None and (order.subject == required.known.primary or self._order_plans(required)):
+            return True
+        return required.names_index
 
     def scans_first(self, env: Env) -> bool:
         """Whether to try the first chunk of the scan before planning, which costs about as much."""
         return bool(self.wanted) and not env.records_reads and not all(one.is_lookup for one in self.filters)
 
     def plan_table_scan(self, env: Env, source: ScannedTable) -> PlannedScan:
-        known, order = source.indexes(), self.order
-        restricted, unions = self._restrictions(env, source)
-        if order is not None and order.subject != known.primary and known.primary not in restricted:
-            ordered = ready_plans(env, order_plans(known, restricted, self.filters, order))
-            rivals = partial(self._filter_plans, env, known, restricted, unions) if restricted or unions else None
-            if (rows := first_rows(env, source, ordered, rivals)) is not None:
+        required, order = self.required(source), self.order
+        known, restricted = required.known, required.keys
+        if order is not None and (ordered := ready_plans(env, self._order_plans(required))):
+            rivals = partial(self._filter_plans, env, source) if restricted or required.alternatives else None
+            rows_read = env.rows_read
+            if (rows := first_rows(env, source, ordered, required, rivals)) is not None:
+                if env.rows_read - rows_read > MAX_WASTE * order.limit:
+                    self.advise(env, source)
                 return None, rows
-        plans = self._filter_plans(env, known, restricted, unions)
+        plans = self._filter_plans(env, source)
         bounds = (
             _bounds(env, source, bounds_plan(None, known, restricted, plans)) if known.primary in restricted else None
         )
         if order is not None and order.subject == known.primary and order.limit <= max_sorted_lookups(env, source):
             self.wanted = order.limit
-        if not plans and bounds is None:
+        if bounds is None and (not plans or order is not None):
             self.advise(env, source)
         if order is None or order.subject != known.primary or not self.wanted:
             return bounds, _filter_read(env, source, plans, bool(self.wanted))
         paths = () if self.filters else (IndexPath(None, [ALL_KEYS]),)  # with filters, it may well be a whole scan
         Plan((Rule.PRIMARY_ORDER,), paths, self.filters, order).report(env, source)
-        keep = partial(passing_rows, self.filters)
-        return bounds, FirstRowsRead(source, _filter_read(env, source, plans, True), keep, order)
+        inner = _filter_read(env, source, plans, True)
+        return bounds, FirstRowsRead(source, inner, lambda rows: required.keep_texts(required.filters, rows)[0], order)
 
     def plan_index_scan(self, env: Env, source: ScannedTable, index: Index) -> PlannedScan:
         if index.definition.get("multi"):
             return None, None
-        restricted, unions = self._restrictions(env, source)
-        plans = self._filter_plans(env, source.indexes(), restricted, unions)
-        bounded = bounds_plan(index, source.indexes(), restricted, plans)
+        plans = self._filter_plans(env, source)
+        bounded = bounds_plan(index, source.indexes(), self.required(source).keys, plans)
         rivals = plans if bounded is None else other_plans(plans, bounded)
         return _bounds(env, source, bounded), ReorderedRead(source, index, rivals) if rivals else None
 
     def advise(self, env: Env, source: ScannedTable) -> None:
-        """Offers the statistics an index for a table that is about to be scanned."""
+        """Offers the statistics an index for a table that is about to be scanned, or read beyond a page."""
         if env.call is not None:
             env.call.advise(partial(suggest_for_scan, env, source, self.filters, self.order, self.wanted))
 
-    def _restrictions(self, env: Env, source: ScannedTable) -> tuple[KeySets, list[Plan]]:
-        """Returns the keys that the filters allow, and a plan for each `or` that several indexes cover."""
-        known = source.indexes()
-        restricted: KeySets = {}
-        unions: list[Plan] = []
-        for one in self.filters:
-            if one.mentions(known):
-                restricted = restrict(restricted, one.key_sets()) if restricted else one.key_sets()
-                for alternatives in one.alternatives():
-                    unions += self._union(env, source, alternatives)
-        return restricted, unions
+    def _order_plans(self, required: Restrictions) -> list[Plan]:
+        if self._ordered is None:
+            known, order = required.known, self.order
+            assert order is not None
+            is_by_primary = order.subject == known.primary or known.primary in required.keys
+            self._ordered = (
+                [] if is_by_primary else order_plans(known, required.keys, required.alternatives, self.filters, order)
+            )
+        return self._ordered
 
-    def _filter_plans(self, env: Env, known: TableIndexes, restricted: KeySets, unions: list[Plan]) -> list[Plan]:
-        return ready_plans(env, filter_plans(known, restricted, self.filters)) + unions if restricted else unions
+    def _filter_plans(self, env: Env, source: ScannedTable) -> list[Plan]:
+        """Returns the plans for the keys that the filters allow, and one for each `or` that several indexes cover."""
+        required = self.required(source)
+        plans = ready_plans(env, filter_plans(required.known, required.keys, self.filters)) if required.keys else []
+        if not required.alternatives:
+            return plans
+        if self._unions is None:
+            self._unions = [plan for cases in required.alternatives for plan in self._union(env, source, cases)]
+        return plans + self._unions
 
     def _union(self, env: Env, source: ScannedTable, alternatives: Sequence[KeySets]) -> list[Plan]:
         if len(alternatives) > MAX_ALTERNATIVES:

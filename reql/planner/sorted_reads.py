@@ -1,4 +1,7 @@
-"""Finds the rows that can be among the first of a sort, through an index on the first sort key.
+"""Finds the rows that can be among the first of a sort, through an index on its leading sort keys.
+
+It reads in the direction of the first key until enough rows have passed. Only the last tie can then be incomplete, and
+is read in the direction of the next key that differs, and so on.
 
 Invariant: sorting the rows that are found gives the same first rows as sorting all that pass the filters. The sort is
 stable, so ties are in primary key order in both directions, whereas a descending index scan reverses them.
@@ -8,21 +11,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import closing
-from typing import Any, Final
+from typing import Final
 
-from rewinddb.model.errors import ReqlError, ReqlOpFailedError
-from rewinddb.model.index_function import OMITTED_OTHER
+from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.index_function import MISSING_KEY, NULL_KEY
 from rewinddb.model.key_splits import Range
-from rewinddb.model.keys import TIME_KEY, after_prefix, key_end, prefix_range
-from rewinddb.reql.compilation.index_functions import row_decoder
+from rewinddb.model.keys import TIME_KEY, after_prefix, key_end
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.conditions import field_path
 from rewinddb.reql.planner.estimates import Estimates, max_sorted_lookups
-from rewinddb.reql.planner.index_state import IndexState, omitted_range
-from rewinddb.reql.planner.key_sets import NULL_KEY
-from rewinddb.reql.planner.plan import Plan, RowFilter, ScannedTable
+from rewinddb.reql.planner.index_state import IndexState
+from rewinddb.reql.planner.plan import Plan, ScannedTable, Segment
 from rewinddb.reql.planner.reads import MAX_HELD_BYTES, RowList, other_plans
-from rewinddb.reql.streams.stream_base import MIN_ROWS_FOR_PARTIAL_DECODING
+from rewinddb.reql.planner.restrictions import Restrictions
 
 FIRST_PROBE: Final = 64  # entries of a filter's index, below which its rows are sorted instead
 PROBED_PER_ROW: Final = 4  # and for each row that was read in order
@@ -30,20 +31,27 @@ PROBED_PER_ROW: Final = 4  # and for each row that was read in order
 Rivals = Callable[[], list[Plan]]
 """Returns the plans that find the same rows by the filters alone."""
 
+Entries = dict[bytes, bytes]
+"""The primary key of each entry, in the order of reading."""
+
 
 class _TooCostly(Exception):
     """Another plan, or the scan, is cheaper."""
 
 
-def first_rows(env: Env, source: ScannedTable, plans: list[Plan], rivals: Rivals | None) -> RowList | None:
+def first_rows(
+    env: Env, source: ScannedTable, plans: list[Plan], required: Restrictions, rivals: Rivals | None
+) -> RowList | None:
     """Returns the rows of the first plan that can be read, or None if the scan or a rival is cheaper."""
     for plan in plans:
         with closing(IndexState(env, source)) as state:
             try:
-                rows = _SortedRead(env, source, state, plan).read(rivals)
+                rows = _SortedRead(env, source, state, plan, required, rivals).read()
             except ReqlOpFailedError:  # its index was dropped, or its omitted rows are unknown
+                state.is_used = False
                 continue
             except _TooCostly:
+                state.is_used = False
                 return None
         plan.report(env, source)
         return rows
@@ -51,80 +59,161 @@ def first_rows(env: Env, source: ScannedTable, plans: list[Plan], rivals: Rivals
 
 
 class _SortedRead:
-    def __init__(self, env: Env, source: ScannedTable, state: IndexState, plan: Plan) -> None:
-        self._plan = plan
-        [self._path] = plan.paths
-        assert plan.order is not None and self._path.index is not None
-        self._env, self._source, self._state = env, source, state
-        self._index, self._order = self._path.index, plan.order
-        self._filters = [one for one in plan.filters if not one.is_implied_by(self._path.fixed)]
-        self._are_ties_ordered = not plan.order.has_more_keys and not self._path.has_suffix
+    def __init__(
+        self,
+        env: Env,
+        source: ScannedTable,
+        state: IndexState,
+        plan: Plan,
+        required: Restrictions,
+        rivals: Rivals | None,
+    ) -> None:
+        [path] = plan.paths
+        assert plan.order is not None and path.index is not None and path.sorting is not None
+        self._env, self._source, self._state, self._plan = env, source, state, plan
+        self._index, self._path, self._limit = path.index, path.sorting, plan.order.limit
+        self._required, self._rivals = required, rivals
+        self._filters = [one for one in plan.filters if not one.is_implied_by(path.sorting.fixed)]
         self._budget = max_sorted_lookups(env, source)
         self._lookups = self._bytes = 0
-        self._found: dict[bytes, bytes] = {}
-        self._entries: dict[bytes, bytes] = {}  # of all rows that were read, by primary key
-        self._needs_sort = not self._are_ties_ordered
+        is_narrowed = path.sorting.fixed or all([one in path.sorting.parts for one in required.keys] or [False])
+        self._next_probe = self._limit + 2 if is_narrowed else 0  # a narrowed range probably needs only one chunk
+        self._found: Entries = {}  # of the rows that have passed
+        self._rows: dict[bytes, bytes] = {}  # those that were read, by primary key
+        self._needs_sort = not path.sorting.is_total
 
-    def read(self, rivals: Rivals | None) -> RowList:
-        path, order = self._path, self._order
-        if order.limit > self._budget:
+    def read(self) -> RowList:
+        path, limit = self._path, self._limit
+        if limit > self._budget:
             raise _TooCostly
-        last, (low, high) = self._read_range(path.ranges[0], order.limit, order.is_descending, rivals)
-        tie = last and last[: key_end(last, len(path.prefix))]
-        if tie and (order.is_descending or not self._are_ties_ordered):
-            self._read_tie((max(low, tie), min(high, after_prefix(tie))), self._are_ties_ordered)
-        omitted = self._omitted_before(tie[len(path.prefix) :])
-        if omitted and self._state.entries(self._index, omitted_range(omitted), 1)[0]:
-            self._needs_sort = True  # and the filters that the prefix implies for the other rows
-            for key in omitted:
-                self._read_tie(prefix_range(key), self._are_ties_ordered and not path.prefix and key != OMITTED_OTHER)
-        return RowList(self._source, self._found, None if self._needs_sort else self._in_order())
+        last = self._read_run(0, self._plan.paths[0].ranges[0], limit)
+        if path.unordered is not None and self._may_have_unordered(last):
+            count = len(self._found)
+            self._read_range([Segment(path.unordered)], path.unordered, self._budget + 1, limit, False)
+            self._needs_sort |= len(self._found) > count
+        keys = list(self._found.values()) if self._needs_sort else self._in_order()[:limit]
+        if not self._filters:
+            step = self._source.traffic.chunk_rows
+            for at in range(0, len(keys), step):
+                self._hold(self._state.rows(keys[at : at + step]))
+        return RowList(self._source, self._rows, None if self._needs_sort else [self._rows[key] for key in keys])
 
     def _in_order(self) -> list[bytes]:
-        """The first rows, by their entries alone."""
-        keys, at = list(self._found), len(self._path.prefix)
-        if self._order.is_descending:
-            ties = {key: entry[: key_end(entry, at)] for key, entry in self._entries.items()}
-            keys = sorted(sorted(keys), key=ties.__getitem__, reverse=True)
-        return [self._found[key] for key in keys[: self._order.limit]]
+        """The primary keys of the rows that were found, sorted by their entries alone."""
+        *runs, (_, is_descending) = self._path.runs
+        entries = sorted(self._found, reverse=is_descending)
+        for count, is_descending in reversed(runs):
+            ties = {entry: self._tie(entry, count) for entry in entries}
+            entries.sort(key=ties.__getitem__, reverse=is_descending)
+        return [self._found[entry] for entry in entries]
 
-    def _omitted_before(self, last_key: bytes) -> Sequence[bytes]:
-        """The OMITTED keys whose rows may precede the last needed row, or make the sort fail."""
+    def _tie(self, entry: bytes, count: int) -> bytes:
+        """The beginning of an entry, up to the end of `count` parts."""
+        end = len(self._path.prefix)
+        for _ in range(count):
+            end = key_end(entry, end)
+        return entry[:end]
+
+    def _may_have_unordered(self, last: bytes) -> bool:
+        """Whether rows with OTHER_KEY may precede the last needed row, or make the sort fail."""
         path = self._path
-        if not self._order.is_descending or path.has_suffix or last_key < NULL_KEY:
-            return path.omitted
-        if last_key >= TIME_KEY and len(field_path(self._order.subject) or ()) == 1:
-            return ()
-        return [key for key in path.omitted if key == OMITTED_OTHER]
+        is_above = path.runs[0][1] and last[len(path.prefix) :] >= TIME_KEY and not any(path.stand_ins[1:])
+        return not is_above or len(field_path(path.parts[0]) or ()) != 1
 
-    def _read_tie(self, keys: Range, is_ordered: bool) -> None:
-        """Reads entries in ascending order: only the first, if that is their order in the result."""
-        self._read_range(keys, self._order.limit if is_ordered else self._budget + 1, False, None)
+    def _read_run(self, run: int, keys: Range, count: int) -> bytes:
+        """Reads the first `count` rows of a range by one run of sort keys and the later ones.
 
-    def _read_range(self, keys: Range, count: int, reverse: bool, rivals: Rivals | None) -> tuple[bytes, Range]:
-        """Reads until `count` rows pass. Returns the entry of the last, if there are so many, and the unread range."""
-        low, high = keys
-        size = self._order.limit + reverse  # one more shows whether the tie goes on
-        next_probe = size if self._path.fixed else 0  # a narrowed range probably needs only one chunk
-        while low < high:
-            if rivals is not None and self._lookups >= next_probe:
-                self._compare(rivals, max(FIRST_PROBE, PROBED_PER_ROW * (self._lookups + size)))
-                next_probe = PROBED_PER_ROW * self._lookups + FIRST_PROBE // 2
+        Returns the entry of the last of them by this run, or nothing if there are fewer.
+        """
+        path = self._path
+        parts, is_descending = path.runs[run]
+        is_last = run + 1 == len(path.runs)
+        has_ties = not is_last or not path.is_total
+        size = count + has_ties  # one more shows whether the tie goes on
+        found, (low, high) = self._read_range(path.segments, keys, count, size, is_descending)
+        if len(found) < count:
+            return b""
+        if has_ties:
+            tie = self._tie(found[count - 1], parts)
+            rest = max(low, tie), min(high, after_prefix(tie))
+            if rest[0] < rest[1] and is_last:
+                self._read_range(path.segments, rest, self._budget + 1, size, False)
+            elif rest[0] < rest[1]:
+                self._read_run(run + 1, rest, sum([entry.startswith(tie) for entry in found[:count]]))
+        return found[count - 1]
+
+    def _read_range(
+        self, segments: Sequence[Segment], keys: Range, count: int, size: int, reverse: bool
+    ) -> tuple[list[bytes], Range]:
+        """Reads until `count` rows pass, at first `size` entries. Returns their entries and the unread range."""
+        found: list[bytes] = []
+        while keys[0] < keys[1] and len(found) < count:
+            if self._rivals is not None and self._lookups >= self._next_probe:
+                self._compare(self._rivals, max(FIRST_PROBE, PROBED_PER_ROW * (self._lookups + size)))
+                self._next_probe = PROBED_PER_ROW * self._lookups + FIRST_PROBE // 2
             size = min(size, self._source.traffic.chunk_rows, self._budget - self._lookups + 1)
-            entries, primary_keys = self._state.entries(self._index, (low, high), size, reverse)
-            if len(entries) < size:
-                low = high
-            elif reverse:
-                high = entries[-1]
-            else:
-                low = entries[-1] + b"\0"
-            self._entries.update(zip(primary_keys, entries, strict=True))
-            kept = self._keep(primary_keys)
-            if len(kept) >= count:
-                return entries[primary_keys.index(kept[count - 1])], (low, high)
-            count -= len(kept)
-            size = 2 * size if self._filters else min(2 * size, count + reverse)
-        return b"", (low, high)
+            entries, keys = self._next_entries(segments, keys, size, reverse)
+            self._lookups += len(entries)
+            if self._lookups > self._budget:
+                raise _TooCostly
+            if self._filters and entries:
+                entries = self._passing(entries)
+                size *= 2
+            elif count > self._budget:
+                size *= 2
+            self._found |= entries
+            found += entries
+        return found, keys
+
+    def _next_entries(
+        self, segments: Sequence[Segment], keys: Range, size: int, reverse: bool
+    ) -> tuple[Entries, Range]:
+        """Merges the segments into up to `size` next entries of a range. Also returns the rest of the range."""
+        low, high = keys  # narrowed to what all segments have covered
+        found: Entries = {}
+        sources = 0
+        for (first, last), prefix, stored in reversed(segments) if reverse else segments:
+            first, last = max(first, low), min(last, high)
+            if first >= last:
+                continue
+            if stored:
+                at = len(prefix)
+                first, last = (
+                    stored + first[at:],
+                    stored + last[at:] if last.startswith(prefix) else after_prefix(stored),
+                )
+            entries, primary_keys = self._state.entries(self._index, (first, last), size, reverse)
+            if not entries:
+                continue
+            if stored:
+                entries = [prefix + entry[len(stored) :] for entry in entries]
+            pairs: Entries = dict(zip(entries, primary_keys, strict=True))
+            skipped = b""
+            if stored and not prefix:
+                pairs = {entry: key for entry, key in pairs.items() if not self._excluded_prefix(entry)}
+                self._lookups += (len(entries) - len(pairs) + PROBED_PER_ROW - 1) // PROBED_PER_ROW
+                skipped = self._excluded_prefix(entries[-1])
+            if len(entries) == size and reverse:
+                low = max(low, skipped or entries[-1])
+            elif len(entries) == size:
+                high = min(high, after_prefix(skipped) if skipped else entries[-1] + b"\0")
+            found |= pairs
+            sources += 1
+        if sources > 1:
+            entries = sorted([entry for entry in found if low <= entry < high], reverse=reverse)
+            if len(entries) > size:
+                low, high = (entries[size - 1], high) if reverse else (low, entries[size - 1] + b"\0")
+            found = {entry: found[entry] for entry in entries[:size]}
+        return found, (keys[0], low) if reverse else (high, keys[1])
+
+    def _excluded_prefix(self, entry: bytes) -> bytes:
+        """The beginning of an entry up to a stand-in that the filters rule out. Empty if it has none."""
+        at = len(self._path.prefix)
+        for allowed in self._path.stand_ins:
+            key = entry[at : (at := key_end(entry, at))]
+            if key in (MISSING_KEY, NULL_KEY) and key not in allowed:
+                return entry[:at]
+        return b""
 
     def _compare(self, rivals: Rivals, entries: int) -> None:
         if self._lookups:
@@ -133,44 +222,21 @@ class _SortedRead:
         if estimates.cheapest(self._env, min(entries, self._budget)) is not None:
             raise _TooCostly
 
-    def _keep(self, keys: list[bytes]) -> list[bytes]:
-        """Keeps the rows that pass, and returns their keys."""
-        self._lookups += len(keys)
-        if self._lookups > self._budget or self._bytes > MAX_HELD_BYTES:
-            raise _TooCostly
-        rows = self._state.rows(keys)
-        if self._filters and rows:
-            self._state.pin()
-            kept, has_failed = _test_rows(self._filters, list(rows.values()))
-            self._needs_sort |= has_failed  # whose input passes the filters again
+    def _passing(self, entries: Entries) -> Entries:
+        """Keeps the rows that pass, or on which a filter fails: the query raises that if it needs the row."""
+        rows = self._state.rows(list(entries.values()))
+        self._state.pin()
+        kept, has_failed = self._required.keep_texts(self._filters, list(rows.values()))
+        self._needs_sort |= has_failed  # whose input passes the filters again
+        if len(kept) < len(entries):
             passed = set(kept)
             rows = {key: row for key, row in rows.items() if row in passed}
+            entries = {entry: key for entry, key in entries.items() if key in rows}
+        self._hold(rows)
+        return entries
+
+    def _hold(self, rows: dict[bytes, bytes]) -> None:
+        if self._bytes > MAX_HELD_BYTES:
+            raise _TooCostly
         self._bytes += sum(map(len, rows.values()))
-        self._found |= rows
-        return list(rows)
-
-
-def passing_rows(filters: Sequence[RowFilter], texts: list[bytes]) -> list[bytes]:
-    """Returns the rows that pass. So does one on which a filter fails: the query raises that when it tests the row."""
-    return _test_rows(filters, texts)[0]
-
-
-def _test_rows(filters: Sequence[RowFilter], texts: list[bytes]) -> tuple[list[bytes], bool]:
-    """Returns `passing_rows`, and whether a filter has failed."""
-    has_failed = False
-    for one in filters:
-        rows = row_decoder(one.reads() if len(texts) >= MIN_ROWS_FOR_PARTIAL_DECODING else None)(texts)
-        try:
-            kept = set(map(id, one.keep(rows)))
-        except ReqlError:
-            has_failed = True
-            kept = {id(row) for row in rows if _passes_or_fails(one, row)}
-        texts = [text for text, row in zip(texts, rows, strict=True) if id(row) in kept]
-    return texts, has_failed
-
-
-def _passes_or_fails(row_filter: RowFilter, row: Any) -> bool:
-    try:
-        return bool(row_filter.keep([row]))
-    except ReqlError:
-        return True
+        self._rows |= rows

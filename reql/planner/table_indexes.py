@@ -3,34 +3,44 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
 
 from rewinddb.model.catalog import Index, Table
 from rewinddb.model.index_function import IndexFunction
 from rewinddb.reql.compilation.index_functions import index_function
-from rewinddb.reql.planner.conditions import FieldPath, Subject, element_of, field_path, field_subject, index_subject
-from rewinddb.reql.syntax.ids import Term
-
-_MAKE_ARRAY: Final = int(Term.MAKE_ARRAY)
+from rewinddb.reql.planner.conditions import (
+    FieldPath,
+    Subject,
+    array_subject,
+    components,
+    element_of,
+    field_path,
+    field_subject,
+    index_subject,
+)
 
 
 class TableIndexes:
     """The subjects of a table's primary key and usable indexes, and the top-level `fields` that contain some.
 
     `by_subject` has the indexes that a restriction of each subject may narrow, with their own subjects, by ID.
+    `by_part` likewise has those that may be sorted by it.
     """
 
-    __slots__ = ("_functions", "_table", "by_subject", "fields", "indexes", "primary", "subjects")
+    __slots__ = ("_functions", "_table", "by_part", "by_subject", "fields", "primary", "subjects")
 
     def __init__(self, table: Table) -> None:
         self._table = table
         self._functions: dict[int, IndexFunction] = {}
         self.primary = field_subject(table.primary_key)
         found = ((index, index_subject(index)) for index in table.indexes.values())
-        self.indexes = [(index, subject) for index, subject in found if subject]
         subjects = {self.primary}
         self.by_subject: dict[Subject, dict[int, tuple[Index, Subject]]] = {}
-        for index, subject in self.indexes:
+        self.by_part: dict[Subject, dict[int, tuple[Index, Subject]]] = {}
+        for index, subject in found:
+            if not subject:
+                continue
+            for part in () if index.definition.get("multi") else (subject, *components(subject)):
+                self.by_part.setdefault(part, {})[index.index_id] = index, subject
             for leading in (subject, element_of(subject), *components(subject)[:1]):
                 self.by_subject.setdefault(leading, {})[index.index_id] = index, subject
             subjects |= {subject, element_of(subject), *(one for one in components(subject) if one.__class__ is tuple)}
@@ -45,15 +55,16 @@ class TableIndexes:
         return [key for [key] in function.stored_keys_of(function.decoder(function.fields)(rows))]
 
 
-def components(subject: Subject) -> Sequence[Subject]:
-    """The elements of a compound index's subject; empty for any other."""
-    return subject[1:] if subject[0] == _MAKE_ARRAY else ()
+def fields_subject(paths: Sequence[FieldPath]) -> Subject:
+    """The subject of an index on one field, or of a compound index on several."""
+    parts = [field_subject(*path) for path in paths]
+    return parts[0] if len(parts) == 1 else array_subject(parts)
 
 
-def index_on_field(table: Table, path: FieldPath) -> str | None:
-    """The name of an index whose function selects just this field."""
-    if path == (table.primary_key,):
+def index_on_fields(table: Table, *paths: FieldPath) -> str | None:
+    """The name of an index whose function selects just these fields."""
+    if paths == ((table.primary_key,),):
         return table.primary_key
-    subject = field_subject(*path)
+    subject = fields_subject(paths)
     plain = (index for index in table.indexes.values() if not index.definition.get("multi"))
     return next((index.name for index in plain if index_subject(index) == subject), None)

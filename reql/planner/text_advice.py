@@ -95,7 +95,7 @@ def _for_conditions(db: str, table: str, predicate: Any) -> IndexSuggestion | No
     condition = pattern_condition(predicate) if is_pattern else function_condition(predicate)
     restricted = key_sets(condition, _PatternOperands() if is_pattern else _TextOperands())
     for path, plan in hypothetical_plans(restricted):
-        if plan.paths[0].ranges:
+        if plan.paths[0].ranges and not plan.is_broad:
             subject = field_subject(*path)
             found = [one for one in comparisons(condition) if one.subject == subject]
             return _with_lookup(IndexSuggestion(db, table, ".".join(path), path), restricted[subject], found)

@@ -13,6 +13,7 @@ from rewinddb.model.errors import Path
 from rewinddb.model.index_function import Fields
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.partial_decoding import fields_read
+from rewinddb.reql.streams.row_steps import RowStep, function_step
 from rewinddb.reql.syntax.output_size import growth_of
 
 Rows = list[Any]
@@ -27,12 +28,14 @@ class Operation:
     Attributes:
         expands: One row may produce any number of rows, so `expand` yields them in chunks.
         keeps_rows: The operation only filters or groups; its output rows are its input rows.
+        nests_rows: It is a join: each output row has its input row in the field `left`.
         pairs_stored_rows: Each output row holds at most two unmodified stored rows, so its size needs no check.
     """
 
     __slots__ = ("func", "kind", "path")
     expands = False
     keeps_rows = False
+    nests_rows = False
     pairs_stored_rows = False
 
     def __init__(self, kind: str, path: Path, func: Any = None) -> None:
@@ -44,6 +47,10 @@ class Operation:
     def is_deterministic_filter(self) -> bool:
         """Whether it only filters, and a row passes or not regardless of when, and how often, it is tested."""
         return False
+
+    def step(self, env: Env) -> RowStep | None:
+        """Describes it, if it maps each row to one row and has no effects."""
+        return None
 
     def apply(self, env: Env, rows: Rows) -> Any:
         raise NotImplementedError
@@ -77,6 +84,9 @@ class MapRows(Operation):
 
     def apply(self, env: Env, rows: Rows) -> Rows:
         return self.func.each(rows)  # type: ignore[no-any-return]
+
+    def step(self, env: Env) -> RowStep | None:
+        return function_step(self.func.compiled_body, self.func.slots, env.params)
 
     def reads(self) -> Fields | None:
         return fields_read(self.func)

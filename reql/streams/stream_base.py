@@ -127,8 +127,10 @@ class Stream(Value):
         if not self.operations:
             self.expect(rows)
 
-    def narrow(self, row_filter: Any) -> None:
-        """Hints that only the rows which pass a `plan.RowFilter` matter, so that the source may skip others."""
+    @property
+    def left_input(self) -> Stream | None:
+        """For a join that is not an operation, the stream whose rows it has in the field `left`."""
+        return None
 
     def set_chunk_size(self, chunk_size: ChunkSize) -> None:
         """Limits the chunk size of this stream and of its input streams."""

@@ -27,6 +27,7 @@ from rewinddb.reql.runtime.values import Table, TableSlice
 from rewinddb.reql.streams.row_sources import FIRST_CHUNK, MAX_CHUNK, IteratorStream, Rows, Stream, chunked
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node
+from rewinddb.reql.tables.filtered_scans import FilteredScan
 
 FIRST_ENTRIES: Final = 64  # first chunk of an index scan or a bounded range, so that a short one needs no second
 MIN_WANTED: Final = 4  # first chunk of a planned read that may stop early
@@ -178,7 +179,7 @@ def _geospatial_error(name: str) -> ReqlError:
     )
 
 
-class RangeScan(Stream):
+class RangeScan(FilteredScan):
     """A scan in primary key or secondary index order. Implements `RangeSource`.
 
     `part` is the requested slice, for `changes`. With filters, it may skip rows that cannot pass (`planner`).
@@ -191,25 +192,25 @@ class RangeScan(Stream):
         "_limit",
         "_low",
         "_planned",
-        "_request",
         "ends",
         "is_reverse",
         "may_wait",
         "part",
-        "source",
     )
+    source: StoredTable
     has_texts = True
     is_stored = True
     growth = 4  # factor by which each chunk is larger than the last
 
     def __init__(self, source: StoredTable, bounds: Range, part: TableSlice, first_chunk: int) -> None:
-        super().__init__()
-        self.source = source
+        super().__init__(source)
         self.part = part
         self.is_reverse = part.sorting < 0
         self.ends: Callable[[], bool] | None = None
         self.may_wait = True  # whether other queries may run while a chunk is loaded from the disk
         self._limit = first_chunk
+        self._planned: PlannedRead | None = None
+        self._has_scanned = False
         self.restrict(*bounds)
 
     @property
@@ -230,38 +231,29 @@ class RangeScan(Stream):
         self._low, self._high = low, high
         self._done = low >= high
         self._expanding.clear()
-        self._request: ScanRequest | None = None  # until it is known that the scan reads all the rest
-
-    def is_plannable(self, env: Env) -> bool:
-        """Whether the planner is on, and the scan has no operations but filters."""
-        return env.world.plans_filters and self._has_only_filters()
-
-    def _has_only_filters(self) -> bool:
-        return len(self.operations) == (0 if self._request is None else len(self._request.filters))
-
-    def _open_request(self) -> ScanRequest:
-        if self._request is None:
-            self._request = ScanRequest()
-            self._planned: PlannedRead | None = None
-            self._has_scanned = False
-        return self._request
-
-    def narrow(self, row_filter: RowFilter) -> None:
-        if self._has_only_filters():
-            self._open_request().filters.append(row_filter)
+        self._may_plan = False
 
     def expect_output(self, rows: int) -> None:
         super().expect_output(rows)
         if self._request is not None and rows <= FIRST_ENTRIES:
             self._request.wanted = rows
+        elif self._request is None and self.operations and all(one.kind == "map" for one in self.operations):
+            self._limit = min(self._limit, max(rows, FIRST_CHUNK))
 
     def source_texts(self, env: Env) -> list[bytes] | None:
-        if self._request is not None:
-            return self._planned_texts(env, self._request)
-        return self._scan_chunk(env) if self._may_read(env) else None
+        if self._request is None:
+            return self._scan_chunk(env) if self._may_read(env) else None
+        if self._failure is not None:
+            raise self._failure
+        if env.is_live:
+            with self._depending_on_matches(env):
+                return self._requested_texts(env, self._request)
+        return self._requested_texts(env, self._request)
 
-    def _planned_texts(self, env: Env, request: ScanRequest) -> list[bytes] | None:
-        """Ignores `ends`, since parallel scans would read all the rows that the plan skips."""
+    def _requested_texts(self, env: Env, request: ScanRequest) -> list[bytes] | None:
+        """A plan ignores `ends`, since parallel scans would read all the rows that it skips."""
+        if not self._may_plan:
+            return self._scan_chunk(env) if self._may_read(env) else None
         if self._done:
             return None
         self.source.prepare_read(env)
@@ -271,13 +263,13 @@ class RangeScan(Stream):
                 return self._scan_chunk(env)
             self._adopt(request, *self._plan(env, request))
         if self._planned is None or self._done:
-            self._request = None
-            return self.source_texts(env)
+            self._may_plan = False
+            return self._requested_texts(env, request)
         self._limit = limit = min(self._limit, self.chunk_size.rows, self.source.traffic.chunk_rows)
         chunk = self._planned.chunk(env, (self._low, self._high), limit, self.is_reverse)
         if chunk is None:
             if self._planned.is_abandoned:
-                self._request = self._planned = None
+                self._may_plan, self._planned = False, None
                 request.advise(env, self.source)
             return self._scan_chunk(env)
         rows, last = chunk
@@ -344,7 +336,7 @@ class RangeScan(Stream):
         self._limit = min(limit * self.growth, MAX_CHUNK)
 
     def is_over(self) -> bool:
-        return self._done and not self._expanding
+        return self._done and not self._expanding and self._failure is None
 
     def is_exhausted(self) -> bool:
         return self.part.is_empty
@@ -358,26 +350,36 @@ class TableScan(RangeScan):
     def __init__(self, source: StoredTable, bounds: Range, part: TableSlice) -> None:
         super().__init__(source, bounds, part, FIRST_CHUNK if bounds is ALL_KEYS else FIRST_ENTRIES)
 
-    def narrow_sort(self, filters: Sequence[RowFilter], order: Order | None) -> None:
-        """Hints that its rows are sorted and then filtered, and that only the first matter. It must be plannable."""
+    def narrow_sort(self, filters: Sequence[RowFilter], order: Order | None) -> bool:
+        """Hints that its rows are sorted and then filtered, and that only the first matter. The planner must be on.
+
+        Returns whether a plan may skip rows. If so, the scan applies those filters, and see `raise_failure`.
+        """
         request = self._open_request()
         request.filters += filters
         if not self.is_reverse and not self.part.bounded and all(one.is_repeatable for one in request.filters):
             request.order = order
+        if not request.may_skip_rows(self.source):
+            return False
+        self._keep_failing_rows(filters)
+        return True
 
     def sorted_texts(self, env: Env) -> list[bytes] | None:
         """Ends the scan and returns the first rows of `narrow_sort` in order, if a plan can. It must be unread."""
         request = self._request
-        if request is None or request.order is None or self._planned is not None:
+        if request is None or request.order is None or self._planned is not None or not self._may_plan:
             return None
         self.source.prepare_read(env)
-        bounds, planned = self._plan(env, request)
+        if env.is_live:
+            with self._depending_on_matches(env):
+                bounds, planned = self._plan(env, request)
+        else:
+            bounds, planned = self._plan(env, request)
         if isinstance(planned, RowList) and planned.sorted_rows is not None:
             self._done = True
             return planned.sorted_rows
         self._adopt(request, bounds, planned)
-        if planned is None:
-            self._request = None
+        self._may_plan = planned is not None
         return None
 
     def _scans_first(self, env: Env, request: ScanRequest) -> bool:

@@ -53,9 +53,11 @@ from rewinddb.reql.syntax.traits import (
     SIZE_SCALAR,
     SORTS_BY_FIELD,
 )
-from rewinddb.reql.tables.stored_tables import TableScan
+from rewinddb.reql.tables.stored_tables import RangeScan, TableScan
 from rewinddb.reql.terms.fields import ABSENT, each_or, fields_of, func_or_field, subject_of
+from rewinddb.reql.terms.filter_placement import add_filter
 from rewinddb.reql.terms.predicates import Predicate
+from rewinddb.reql.terms.sequences import Filter
 
 _NUMBERS: Final = frozenset({int, float})
 
@@ -136,10 +138,11 @@ class CountMatching(Terminal):
     "count",
     "1..2",
     grouped="stream",
+    needs_path=True,
     traits=FORBIDS_WRITES | AGGREGATES | INLINABLE | FINDS_ROWS | SIZE_SCALAR,
     lifts=range(1, 2),
 )
-def count(env: Env, value: Any, *conditions: Any) -> Any:
+def count(env: Env, value: Any, *conditions: Any, path: Path) -> Any:
     """Counts all rows, or those that satisfy a function or equal a value. For other datums, returns their size."""
     if not conditions:
         return _count_all(env, value)
@@ -147,7 +150,8 @@ def count(env: Env, value: Any, *conditions: Any) -> Any:
     if isinstance(condition, Func):
         predicate = Predicate(condition)
         stream = as_stream(env, value)
-        stream.narrow(predicate)
+        if (isinstance(stream, RangeScan) or stream.left_input is not None) and not stream.grouped:
+            return run_terminal(env, add_filter(env, stream, Filter(predicate, path), predicate), Count())
         return run_terminal(env, stream, CountMatching(predicate.keep, predicate.reads()))
     datum = convert_argument(as_datum, env, condition, 1)
 
@@ -379,7 +383,11 @@ def _extreme(id: Term, name: str, sign: int) -> None:
                 return _end_of_index(env, value, None, name, sign, path)
             stream = as_stream(env, value)
             if isinstance(stream, TableScan) and stream.is_plannable(env) and func and (subject := subject_of(func)):
-                stream.narrow_sort((), Order(subject, sign > 0, 1, skips_missing=True))
+                stream.narrow_sort((), Order([(subject, sign > 0)], 1, skips_missing=True))
+                found = run_terminal(env, stream, Extreme(func, name, sign))
+                if stream.has_failing_rows:
+                    stream.raise_failure(env, [found])
+                return found
             return run_terminal(env, stream, Extreme(func, name, sign))
         if func is not None:
             fail(f"Cannot provide both a function and an index to {name}.")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from itertools import chain
 from typing import Any, Final
 
@@ -73,20 +73,31 @@ class RightSide:
         self._is_planned = False
         self._lookup: tuple[StoredTable, JoinLookup, FunctionCondition] | None = None
 
-    def candidates(self, condition: Condition, left_row: Any) -> Iterable[Rows]:
-        """Returns the chunks of rows that may match a left row: through an index if it can, else all."""
+    def matches(self, condition: Condition, left_row: Any) -> Iterator[Rows]:
+        """Yields the rows that match a left row. It finds them through an index if it can, else compares all."""
         env = self._env
         if not self._is_planned:
             self._is_planned = True
             self._plan(condition)
-        if self._lookup is not None:
-            source, lookup, required = self._lookup
-            source.prepare_read(env)
-            env.slots[condition().slots[0]] = left_row
-            if (texts := lookup.rows(required.key_sets(env))) is not None:
-                env.maybe_yield()
-                return map(decode_all, chunked(texts))
-        return self.chunks()
+        if self._lookup is None:
+            for rows in self.chunks():
+                yield _matching_rows(env, condition(), left_row, rows)
+            return
+        source, lookup, required = self._lookup
+        source.prepare_read(env)
+        env.slots[condition().slots[0]] = left_row
+        if required.is_refuted(env):
+            lookup.report_no_partner()
+            return
+        restricted = required.key_sets(env)
+        texts = lookup.rows(restricted)
+        env.maybe_yield()
+        for rows in self.chunks() if texts is None else map(decode_all, chunked(texts)):
+            try:
+                found = _matching_rows(env, condition(), left_row, rows)
+            except ReqlError:  # it counts only for the rows that a lookup would find
+                found = _matching_rows(env, condition(), left_row, lookup.test(restricted).admitted(rows))
+            yield found
 
     def _plan(self, condition: Condition) -> None:
         env = self._env
@@ -156,9 +167,7 @@ def _join(id: Term, name: str, pairs_of: Callable[[Any, Condition, RightSide], P
                     error.path = nodes[0].path if error.at == 0 else path
                 raise
             pairs = _PairBuilder(env, nodes[2], RightSide(env, nodes[1], path), pairs_of)
-            kind = (
-                _StoredPairs if stream.is_stored and stream.keeps_texts() and nodes[1].term == Term.TABLE else ConcatMap
-            )
+            kind = _StoredPairs if stream.is_stored and stream.keeps_texts() and nodes[1].term == Term.TABLE else _Pairs
             operation = kind(pairs.func(path), path)
             return convert_at_path(materialize_if_array, env, stream.add(operation), path)
 
@@ -166,7 +175,12 @@ def _join(id: Term, name: str, pairs_of: Callable[[Any, Condition, RightSide], P
         return Node(run, id, path, raw, determinism, arguments=nodes)
 
 
-class _StoredPairs(ConcatMap):
+class _Pairs(ConcatMap):
+    __slots__ = ()
+    nests_rows = True
+
+
+class _StoredPairs(_Pairs):
     __slots__ = ()
     pairs_stored_rows = True
 
@@ -194,8 +208,8 @@ class _PairBuilder:
 
 
 def _matching(env: Env, condition: Condition, right: RightSide, left_row: Any) -> Iterator[Rows]:
-    for rows in right.candidates(condition, left_row):
-        yield [{"left": left_row, "right": row} for row in _matching_rows(env, condition(), left_row, rows)]
+    for rows in right.matches(condition, left_row):
+        yield [{"left": left_row, "right": row} for row in rows]
 
 
 def _matching_rows(env: Env, func: Func, left_row: Any, rows: Rows) -> Rows:
@@ -263,6 +277,10 @@ class EqJoin(Stream):
     @property
     def scan(self) -> Any:
         return self.inner.scan
+
+    @property
+    def left_input(self) -> Stream:
+        return self.inner
 
     def set_chunk_size(self, chunk_size: ChunkSize) -> None:
         super().set_chunk_size(chunk_size)

@@ -42,6 +42,7 @@ from rewinddb.reql.streams.row_sources import (
     over_groups,
     preserve_selection,
 )
+from rewinddb.reql.streams.row_steps import RowStep, term_step
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import (
     MISSING,
@@ -54,6 +55,8 @@ from rewinddb.reql.syntax.nodes import (
 from rewinddb.reql.syntax.output_size import constant_growth, growth_of
 from rewinddb.reql.syntax.registry import ALWAYS, NEVER, TERMS, Converter, fail, has_trait, special
 from rewinddb.reql.syntax.traits import FIRST, NAMES_FIELDS, RETURNS_PARTS
+from rewinddb.reql.terms.filter_placement import add_filter
+from rewinddb.reql.terms.predicates import Presence
 
 MAP: Final = "map"  # on a sequence, returns the result for each object
 FILTER: Final = "filter"  # keeps the objects for which it is true; preserves a selection
@@ -232,10 +235,18 @@ class ObjectTermPlan:
             as_bool, env, self.no_recurse.run(env), self.no_recurse.path
         ):
             raise self.too_deep()
-        stream = as_stream(env, value).add(ForEachObject(self, env, leading))
-        if self.poly == FILTER:
-            return preserve_selection(value, stream, env)
-        return materialize_if_array(env, stream)
+        stream, operation = as_stream(env, value), ForEachObject(self, env, leading)
+        if self.poly != FILTER:
+            return materialize_if_array(env, stream.add(operation))
+        is_stored = (stream.is_stored or stream.left_input is not None) and not stream.grouped
+        if is_stored and not self.is_spread and (presence := Presence.of(env, self.nodes[1:])) is not None:
+            return preserve_selection(value, add_filter(env, stream, operation, presence), env)
+        return preserve_selection(value, stream.add(operation), env)
+
+    @property
+    def is_spread(self) -> bool:
+        """Whether the object and further arguments come from `r.args`."""
+        return self.nodes[0].term == Term.ARGS
 
     def too_deep(self) -> ReqlQueryLogicError:
         return ReqlQueryLogicError(f"Cannot perform {self._spec.name} on a sequence of sequences.", self.path)
@@ -332,6 +343,10 @@ class ForEachObject(Operation):
         ):
             return frozenset(names)
         return None
+
+    def step(self, env: Env) -> RowStep | None:
+        plan = self._plan
+        return None if plan.is_spread else term_step(plan.id, plan.nodes[1:], env.params)
 
     def growth(self, env: Env) -> float:
         body = self._plan.row_body

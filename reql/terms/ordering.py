@@ -103,12 +103,14 @@ class OrderBy(Node):
             _require_sort_key(sort_keys)
             needed = needed_rows(env, self.consumers or (), may_be_hoisted=self.determinism != NEVER)
             is_strict = env.array_limit < env.world.array_limit  # the query has asked for the error of a large sort
-            if part is not None and isinstance(stream, TableScan) and stream.is_plannable(env) and not is_strict:
-                if needed.is_counted and all(map(_is_field_name, sort_keys)):
+            planned = None
+            if isinstance(stream, TableScan) and env.world.plans_filters and not is_strict:
+                if part is not None and needed.is_counted and not stream.steps and all(map(_is_field_name, sort_keys)):
                     Plan((Rule.UNSORTED_COUNT,)).report(env, stream.source)
                     return Selection(part.table, stream)
-                _narrow(env, stream, sort_keys, needed)
-            stream = _sorted(env, stream, sort_keys, None if needed.filters else needed.limit)
+                planned = _planned_sort(env, stream, sort_keys, needed)
+            count = None if needed.filters or needed.has_steps else needed.limit
+            stream = _sorted(env, stream, sort_keys, count) if planned is None else planned
         if part is not None:
             return Selection(part.table, stream)
         return [*stream.rows(env)] if stream.is_array or not stream.is_exhausted() else stream
@@ -137,28 +139,61 @@ def _is_field_name(sort_key: SortKey) -> bool:
     return isinstance(sort_key.func, FieldFunc) and sort_key.func.key.__class__ is str
 
 
-def _narrow(env: Env, scan: TableScan, sort_keys: list[SortKey], needed: NeededRows) -> None:
+def _planned_sort(env: Env, scan: TableScan, sort_keys: list[SortKey], needed: NeededRows) -> Stream | None:
+    """Returns the needed rows in order. Returns None if no plan skips any: the sort is then that of RethinkDB."""
+    if scan.steps and not _steps_keep_fields(env, scan, sort_keys, needed):
+        return None
+    if not scan.narrow_sort(needed.filters, None if needed.limit is None else _order(sort_keys, needed.limit)):
+        return None
+    steps = scan.take_steps()
     if needed.filters:
         Plan((Rule.FILTER_BEFORE_SORT,)).report(env, scan.source)
-    order = None
-    if needed.limit is not None and (subject := subject_of(sort_keys[0].func)):
-        order = Order(subject, sort_keys[0].descending, needed.limit, len(sort_keys) > 1)
-    scan.narrow_sort(needed.filters, order)
+    if needed.limit is not None and (steps or needed.has_steps):
+        Plan((Rule.LIMIT_BEFORE_STEP,)).report(env, scan.source)
+    stream = _sorted(env, scan, sort_keys, needed.limit, counts_all=False)
+    if scan.has_failing_rows:
+        rows = list(stream.rows(env))
+        scan.raise_failure(env, rows)
+        stream = ArrayStream(rows)
+    for step in steps:
+        stream.add(step)
+    return stream
 
 
-def _sorted(env: Env, stream: Stream, sort_keys: list[SortKey], count: int | None) -> Stream:
+def _steps_keep_fields(env: Env, scan: TableScan, sort_keys: list[SortKey], needed: NeededRows) -> bool:
+    """Whether the sort and the filters after it give the same result before the scan's steps."""
+    reads = [fields_of([sort_key.func for sort_key in sort_keys]), *(one.reads() for one in needed.filters)]
+    return all((step := one.step(env)) is not None and all(map(step.keeps_all, reads)) for one in scan.steps)
+
+
+def _order(sort_keys: list[SortKey], limit: int) -> Order | None:
+    keys = []
+    for func, is_descending in sort_keys:
+        if not (subject := subject_of(func)):
+            break
+        keys.append((subject, is_descending))
+    return Order(keys, limit, len(keys) < len(sort_keys)) if keys else None
+
+
+def _sorted(env: Env, stream: Stream, sort_keys: list[SortKey], count: int | None, counts_all: bool = True) -> Stream:
     """All rows in order, or the first `count` of them."""
     check_batch_options(env)
     reads = fields_of([sort_key.func for sort_key in sort_keys]) if stream.keeps_texts() else None
     sorting = SortState(sort_keys, count) if reads is None else TextSortState(sort_keys, count, reads)
+    sorting.counts_all = counts_all
     read_all(env, stream, sorting)
     return sorting.rows()
 
 
 class SortState:
-    """The state of an in-memory sort; a `StreamConsumer`. `count` limits it to the first rows."""
+    """The state of an in-memory sort; a `StreamConsumer`. `count` limits it to the first rows.
+
+    Attributes:
+        counts_all: The array limit applies to all rows, as in RethinkDB, and not only to those that it keeps.
+    """
 
     is_full = False
+    counts_all = True
 
     def __init__(self, sort_keys: list[SortKey], count: int | None) -> None:
         self._sort_keys = sort_keys
@@ -178,9 +213,16 @@ class SortState:
 
     def _pass(self, env: Env, count: int) -> None:
         self._passed += count
-        check_array_size(env, self._passed)
+        limit = None if self.counts_all or not self._sorter.is_plain else self._count
+        check_array_size(env, self._passed if limit is None else min(self._passed, limit))
 
     def part(self, env: Env) -> SortState | None:
+        part = self._new_part()
+        if part is not None:
+            part.counts_all = self.counts_all
+        return part
+
+    def _new_part(self) -> SortState | None:
         return SortState(self._sort_keys, self._count)
 
     def partial_result(self, env: Env) -> tuple[int, list[Any]]:
@@ -226,7 +268,7 @@ class TextSortState(SortState):
     def rows(self) -> Stream:
         return TextArrayStream(self._presorted or self._sorter.rows())
 
-    def part(self, env: Env) -> SortState | None:
+    def _new_part(self) -> SortState | None:
         if self._count is None or self._count > MAX_PARALLEL_TOP_N:
             return None
         return TextSortState(self._sort_keys, self._count, self._reads)

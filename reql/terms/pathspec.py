@@ -33,6 +33,12 @@ def parse_paths(raw: Any) -> PathSpec:
     return specs[0] if len(specs) == 1 else specs
 
 
+def top_level_names(spec: PathSpec) -> frozenset[str]:
+    if isinstance(spec, list):
+        return frozenset(name for one in spec for name in top_level_names(one))
+    return frozenset((spec,) if isinstance(spec, str) else spec)
+
+
 def _expect_object(datum: Any) -> None:
     if not d.is_object(datum):
         d.expect(datum, "OBJECT")

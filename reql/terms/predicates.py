@@ -14,15 +14,18 @@ from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlEmptyUserError, ReqlError, ReqlNonExistenceError
 from rewinddb.model.index_function import Fields
-from rewinddb.reql.planner.conditions import Subject, field_subject, pattern_condition
+from rewinddb.reql.context.env import Env
+from rewinddb.reql.planner.conditions import Subject, field_subject, pattern_condition, presence_condition
 from rewinddb.reql.planner.key_sets import KeySets, Operands, flat_key_sets, key_sets
 from rewinddb.reql.planner.predicate_keys import FunctionCondition
 from rewinddb.reql.planner.table_indexes import TableIndexes
 from rewinddb.reql.runtime.partial_decoding import fields_read
 from rewinddb.reql.runtime.row_code import USE_FALLBACK
-from rewinddb.reql.runtime.values import DATUM_TYPES, ConstantFunc, Func, NativeFunc, yielding_rows
+from rewinddb.reql.runtime.values import DATUM_TYPES, ConstantFunc, Func, NativeFunc, as_datum, yielding_rows
 from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.nodes import Node, combined_determinism
 from rewinddb.reql.syntax.registry import CONSTANT_NOW
+from rewinddb.reql.terms.pathspec import has_paths, parse_paths, top_level_names
 
 Default = Callable[[], bool]
 
@@ -171,6 +174,54 @@ class Predicate:
             return self._default()
         except ReqlEmptyUserError:
             raise error from None
+
+
+class Presence:
+    """The `RowFilter` of `has_fields` on stored rows."""
+
+    __slots__ = ("_key_sets", "_paths", "_spec")
+    is_repeatable = True
+    is_lookup = False
+
+    def __init__(self, paths: list[Any]) -> None:
+        """Raises ReqlError if the arguments are no paths."""
+        self._paths = paths
+        self._spec = parse_paths(paths)
+        self._key_sets: KeySets | None = None
+
+    @classmethod
+    def of(cls, env: Env, arguments: Sequence[Node]) -> Presence | None:
+        """Returns None unless the arguments are deterministic and valid."""
+        if combined_determinism(arguments) or len(arguments) > env.array_limit:
+            return None
+        try:
+            paths = [as_datum(env, node.run(env)) for node in arguments if node.term != Term.ARGS]
+            return cls(paths) if len(paths) == len(arguments) else None
+        except ReqlError:  # the term raises it when it runs
+            return None
+
+    def mentions(self, known: TableIndexes) -> bool:
+        return not known.subjects.isdisjoint(self._required())
+
+    def is_implied_by(self, subjects: Sequence[Subject]) -> bool:
+        return False
+
+    def key_sets(self) -> KeySets:
+        return dict(self._required())
+
+    def _required(self) -> KeySets:
+        if self._key_sets is None:
+            self._key_sets = key_sets(presence_condition(self._paths), Operands())
+        return self._key_sets
+
+    def alternatives(self) -> list[list[KeySets]]:
+        return []
+
+    def reads(self) -> Fields | None:
+        return top_level_names(self._spec)
+
+    def keep(self, rows: list[Any]) -> list[Any]:
+        return [row for row in rows if has_paths(row, self._spec)]
 
 
 def _constant_body(func: Func) -> Any:

@@ -58,6 +58,7 @@ from rewinddb.reql.syntax.traits import (
     SIZE_OF_FIRST,
 )
 from rewinddb.reql.tables.stored_tables import RangeScan
+from rewinddb.reql.terms.filter_placement import add_filter
 from rewinddb.reql.terms.predicates import Predicate
 
 # ---- map -------------------------------------------------------------------------------------------------------
@@ -319,8 +320,7 @@ def _filter(env: Env, value: Any, condition: Any, nodes: Sequence[Node], path: P
             Plan((Rule.EMPTY_FILTER,)).report(env, stream.source)
             stream.path = path
             return preserve_selection(value, stream, env)
-        stream.narrow(predicate)
-        return preserve_selection(value, stream.add(Filter(predicate, path, default_func)), env)
+        return preserve_selection(value, add_filter(env, stream, Filter(predicate, path, default_func), predicate), env)
     except ReqlError as error:
         if error.path is None:
             error.path = producer_path(env, nodes[0]) if nodes and error.at == 0 else path

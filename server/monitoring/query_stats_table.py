@@ -18,7 +18,7 @@ from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.index_suggestion import IndexSuggestion
 from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.reql.context.query_stats import QueryStats, ShapeStats
-from rewinddb.reql.planner.table_indexes import index_on_field
+from rewinddb.reql.planner.table_indexes import index_on_fields
 from rewinddb.server.monitoring.member_rpc import CallMembers
 from rewinddb.server.system_tables import Row, RowChange, SystemTable, SystemTables
 
@@ -34,6 +34,7 @@ class IndexAdvice(msgspec.Struct, frozen=True):
         field: The names that lead to the field in a row.
         index: A name that the table does not use yet.
         query: Creates the index, in the Python driver's syntax.
+        more_fields: The further fields of a compound index, each like `field`.
     """
 
     db: str
@@ -41,6 +42,7 @@ class IndexAdvice(msgspec.Struct, frozen=True):
     field: tuple[str, ...]
     index: str
     query: str
+    more_fields: tuple[tuple[str, ...], ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class QueryStatsRow(msgspec.Struct, frozen=True):
@@ -147,7 +149,7 @@ def _to_row(id: str, totals: ShapeStats, servers: list[str], catalog: Catalog) -
 def _advice(found: IndexSuggestion, catalog: Catalog) -> IndexAdvice | None:
     """Returns None once the index exists, or the table is gone."""
     table = found.find_table(catalog)
-    if table is None or index_on_field(table, found.path) is not None:
+    if table is None or index_on_fields(table, *found.paths) is not None:
         return None
     index = found.unused_name(table)
-    return IndexAdvice(found.db, found.table, found.path, index, found.creation_text(index))
+    return IndexAdvice(found.db, found.table, found.path, index, found.creation_text(index), found.more_paths)

@@ -86,7 +86,7 @@ class IndexedHistory(ChainHistory):
                     entries = sindex.entries_of_rows(list(rows), joint_decoder([sindex])(list(rows.values())))
                     expected = {key[PREFIX_BYTES:]: value for key, value in entries.items()}
                     assert _as_dict(found.entries(index.index_id)) == expected, index.name
-                    assert found.index_mark(index.index_id) >= sindex.mark and found.knows_omitted_rows(index.index_id)
+                    assert found.index_mark(index.index_id) >= sindex.mark and found.knows_omitted_rows(index)
 
 
 def _as_dict(blocks):

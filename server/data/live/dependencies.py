@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Hashable, Iterable
 from enum import Enum
-from typing import Generic, TypeVar
+from typing import Final, Generic, NamedTuple, TypeVar
 
+from rewinddb.model.index_function import Decode
 from rewinddb.model.key_splits import Range
-from rewinddb.reql.feeds.routing import RangeSet
+from rewinddb.reql.compilation.index_functions import row_decoder
+from rewinddb.reql.feeds.routing import RangeSet, equality_prefix
 from rewinddb.reql.feeds.shared_change import RowChange
+from rewinddb.reql.planner.conditions import FieldPath
+from rewinddb.reql.planner.key_sets import Equalities
 from rewinddb.server.data.attempt import Conflict
 from rewinddb.server.data.overlay import PRIMARY, EntriesOf
 
@@ -23,7 +26,30 @@ class Whole(int, Enum):
     ROWS = 2
 
 
-Dependency = bytes | tuple[int, Range] | Whole
+class Values(NamedTuple):
+    """The rows whose fields have these values, which are encoded as by `equality_prefix`."""
+
+    paths: tuple[FieldPath, ...] = ()
+    encoded: bytes = b""
+
+    @classmethod
+    def of(cls, equalities: Equalities) -> Values:
+        paths = tuple(sorted(equalities))
+        return cls(paths, b"".join([equalities[path] for path in paths]))
+
+
+ANY_ROW: Final = Values()
+
+
+class EntryRange(NamedTuple):
+    """The rows that have an entry in a range of an index, and certain values."""
+
+    index_id: int
+    keys: Range
+    values: Values
+
+
+Dependency = bytes | EntryRange | Whole
 """What was read of a table: the row with a primary key, a range of the entries of an index, or more."""
 
 
@@ -36,8 +62,8 @@ class TableDependencies(Generic[_Q]):
     def __init__(self, entries_of: EntriesOf) -> None:
         self._entries_of = entries_of
         self._queries: dict[Dependency, set[_Q]] = {}
-        self._ranges: dict[int, RangeSet] = {}  # by index ID
-        self._range_counts: Counter[int] = Counter()
+        self._ranges: dict[tuple[FieldPath, ...], dict[bytes, dict[int, RangeSet]]] = {}  # by `Values` and index ID
+        self._decode: Decode | None = None  # of the fields in `_ranges`
 
     def add(self, query: _Q, dependencies: Iterable[Dependency]) -> None:
         known = self._queries
@@ -46,12 +72,14 @@ class TableDependencies(Generic[_Q]):
                 known[dependency].add(query)
                 continue
             known[dependency] = {query}
-            if isinstance(dependency, tuple):
-                index_id, keys = dependency
-                if index_id not in self._ranges:
-                    self._ranges[index_id] = RangeSet()
-                self._ranges[index_id].add(keys)
-                self._range_counts[index_id] += 1
+            if isinstance(dependency, EntryRange):
+                index_id, keys, (paths, encoded) = dependency
+                if paths not in self._ranges:
+                    self._ranges[paths], self._decode = {}, None
+                by_index = self._ranges[paths].setdefault(encoded, {})
+                if index_id not in by_index:
+                    by_index[index_id] = RangeSet()
+                by_index[index_id].add(keys)
 
     def discard(self, query: _Q, dependencies: Iterable[Dependency]) -> None:
         for dependency in dependencies:
@@ -65,28 +93,47 @@ class TableDependencies(Generic[_Q]):
         matches: list[Dependency] = [change.key, Whole.ROWS]
         if change.old is None or change.new is None:
             matches.append(Whole.COUNT)
-        for index_id, ranges in self._ranges.items():
-            for entry in self._entries(index_id, change):
-                for keys in ranges.containing(entry):
-                    matches.append((index_id, keys))
+        for text in (change.old, change.new) if self._ranges else ():
+            if text is not None:
+                matches += self._ranges_of(change.key, text)
         return [query for match in matches if match in self._queries for query in self._remove(match)]
 
-    def _entries(self, index_id: int, change: RowChange) -> set[bytes]:
-        if index_id == PRIMARY:
-            return {change.key}
-        entries: set[bytes] = set()
+    def _ranges_of(self, key: bytes, text: bytes) -> list[EntryRange]:
+        """Returns the ranges that contain a row."""
+        found = []
+        row = None
+        entries = {PRIMARY: [key]}
+        for paths, by_values in self._ranges.items():
+            if paths and row is None:
+                if self._decode is None:
+                    self._decode = row_decoder(frozenset(path[0] for known in self._ranges for path in known))
+                [row] = self._decode([text])
+            encoded = equality_prefix(row, paths)
+            if encoded is None or encoded not in by_values:
+                continue
+            for index_id, ranges in by_values[encoded].items():
+                if index_id not in entries:
+                    entries[index_id] = self._entries(index_id, key, text)
+                for entry in entries[index_id]:
+                    found += [EntryRange(index_id, keys, Values(paths, encoded)) for keys in ranges.containing(entry)]
+        return found
+
+    def _entries(self, index_id: int, key: bytes, text: bytes) -> list[bytes]:
         try:
-            for row in filter(None, (change.old, change.new)):
-                entries.update(self._entries_of(index_id, change.key, row))
+            return self._entries_of(index_id, key, text)
         except Conflict:  # the index was dropped, which makes all queries of the table stale
-            return set()
-        return entries
+            return []
 
     def _remove(self, dependency: Dependency) -> set[_Q]:
-        if isinstance(dependency, tuple):
-            index_id, keys = dependency
-            self._ranges[index_id].remove(keys)
-            self._range_counts[index_id] -= 1
-            if not self._range_counts[index_id]:
-                del self._ranges[index_id], self._range_counts[index_id]
+        if isinstance(dependency, EntryRange):
+            index_id, keys, (paths, encoded) = dependency
+            by_values = self._ranges[paths]
+            ranges = by_values[encoded][index_id]
+            ranges.remove(keys)
+            if ranges.is_empty:
+                del by_values[encoded][index_id]
+                if not by_values[encoded]:
+                    del by_values[encoded]
+                if not by_values:
+                    del self._ranges[paths]
         return self._queries.pop(dependency)

@@ -8,12 +8,12 @@ from typing import Final
 from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError
 from rewinddb.model.key_splits import Range
 from rewinddb.reql.context.responses import QueryAborted
+from rewinddb.reql.planner.key_sets import Equalities, merged
 from rewinddb.server.data.attempt import END
-from rewinddb.server.data.live.dependencies import Dependency, Whole
+from rewinddb.server.data.live.dependencies import ANY_ROW, Dependency, EntryRange, Values, Whole
 from rewinddb.server.data.overlay import PRIMARY
 from rewinddb.server.data.ports import LiveRows, SnapshotRows
 from rewinddb.server.data.read_only_data import ReadOnlyData
-from rewinddb.server.data.read_set import merge_ranges
 
 MAX_DEPENDENCIES: Final = 2000  # keys, or ranges of one index; with more, a query depends on all rows of the table
 
@@ -22,6 +22,7 @@ class RecordingData(ReadOnlyData):
     """Reads the live state until `pin`, which must precede any other work of the server. Short runs need no view.
 
     The catalog is always the live one, so a run is void if a table that it has read was redefined meanwhile.
+    Implements `planner.dependencies.DependencyRecorder`.
 
     Attributes:
         lacks_index: Whether it has found an index that was not ready.
@@ -36,7 +37,9 @@ class RecordingData(ReadOnlyData):
         self._view: SnapshotRows | None = None
         self._max_rows = self._rows_left = max_rows
         self._read: dict[int, set[Dependency]] = {}  # by table ID
-        self._ranges: dict[tuple[int, int], list[Range]] = {}  # by table ID and index ID
+        self._ranges: dict[tuple[int, int], list[EntryRange]] = {}  # by table ID and index ID
+        self._values = ANY_ROW
+        self._trial: list[tuple[int, EntryRange]] | None = None  # with their table IDs
         self.get, self.get_many, self.count, self.scan_rows = self._get, self._get_many, self._count, self._scan_rows
         self.scan_index_chunk, self.scan_index_rows = self._scan_index_chunk, self._scan_index_rows
 
@@ -50,10 +53,23 @@ class RecordingData(ReadOnlyData):
         if self._view is not None:
             self._view.close()
         for (table_id, index_id), ranges in self._ranges.items():
-            ends = merge_ranges(ranges)
-            for at in range(0, len(ends), 2):
-                self._read[table_id].add((index_id, (ends[at], ends[at + 1])))
+            by_values: dict[Values, list[Range]] = {}
+            for one in ranges:
+                by_values.setdefault(one.values, []).append(one.keys)
+            for values, keys in by_values.items():
+                self._read[table_id].update([EntryRange(index_id, one, values) for one in merged(keys)])
         return {table_id: {Whole.ROWS} if Whole.ROWS in read else read for table_id, read in self._read.items()}
+
+    def require(self, equalities: Equalities) -> None:
+        self._values = Values.of(equalities) if equalities else ANY_ROW
+
+    def begin_trial(self) -> None:
+        self._trial = []
+
+    def end_trial(self, is_used: bool) -> None:
+        ranges, self._trial = self._trial or [], None
+        for table_id, entries in ranges if is_used else ():
+            self._add_range(table_id, entries)
 
     def index_ready(self, index_id: int) -> bool:
         is_ready = self._rows.index_ready(index_id)
@@ -68,7 +84,7 @@ class RecordingData(ReadOnlyData):
         return self._rows.get(table_id, key)
 
     def _get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
-        self._record(table_id, keys, len(keys))
+        self._record(table_id, keys if self._trial is None else (), len(keys))
         return self._rows.get_many(table_id, keys)
 
     def _count(self, table_id: int) -> int:
@@ -105,11 +121,19 @@ class RecordingData(ReadOnlyData):
         return next(one.table_id for one in tables for index in one.indexes.values() if index.index_id == index_id)
 
     def _record_range(self, table_id: int, index_id: int, keys: Range, rows: int) -> None:
-        ranges = self._ranges.setdefault((table_id, index_id), [])
-        is_full = len(ranges) >= MAX_DEPENDENCIES
-        self._record(table_id, (Whole.ROWS,) if is_full else (), rows)
-        if keys[0] < keys[1] and not is_full:
-            ranges.append(keys)
+        self._ranges.setdefault((table_id, index_id), [])
+        self._record(table_id, (), rows)
+        if keys[0] < keys[1] and self._trial is None:
+            self._add_range(table_id, EntryRange(index_id, keys, self._values))
+        elif keys[0] < keys[1] and self._trial is not None:
+            self._trial.append((table_id, EntryRange(index_id, keys, self._values)))
+
+    def _add_range(self, table_id: int, entries: EntryRange) -> None:
+        ranges = self._ranges[table_id, entries.index_id]
+        if len(ranges) < MAX_DEPENDENCIES:
+            ranges.append(entries)
+        else:
+            self._read[table_id].add(Whole.ROWS)
 
     def _record(self, table_id: int, dependencies: Sequence[Dependency], rows: int) -> None:
         read = self._read.setdefault(table_id, set())

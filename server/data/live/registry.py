@@ -25,7 +25,7 @@ from rewinddb.reql.feeds.live import LiveFeed, LiveResult
 from rewinddb.reql.feeds.shared_change import RowChange
 from rewinddb.reql.feeds.streams import FeedOptions
 from rewinddb.reql.terms.live import LiveRead
-from rewinddb.server.data.live.dependencies import Dependency, TableDependencies
+from rewinddb.server.data.live.dependencies import Dependency, EntryRange, TableDependencies
 from rewinddb.server.data.live.query import LiveLimits, LiveMemory, LiveQuery, QueryKey
 from rewinddb.server.data.live.run import LiveRun
 from rewinddb.server.data.live.scheduler import LiveScheduler
@@ -36,6 +36,7 @@ from rewinddb.storage.machine import Machine
 QUERY_BYTES: Final = 3000  # the memory of a query without its text, dependencies and results
 TEXT_GROWTH: Final = 8  # the memory of a parsed query, as a multiple of its text
 DEPENDENCY_BYTES: Final = 400
+VALUES_BYTES: Final = 1000  # for the ranges of an index that are for rows with certain values
 INDEX_RETRY_S: Final = 0.25  # between runs that fail while an index is being built
 
 
@@ -277,5 +278,7 @@ class LiveQueries:
 def _size(query: LiveQuery) -> int:
     size = QUERY_BYTES + TEXT_GROWTH * sum(map(len, query.key))
     for read in query.dependencies.values():
-        size += DEPENDENCY_BYTES * len(read) + sum([3 * len(one[1][0]) for one in read if isinstance(one, tuple)])
+        ranges = [one for one in read if isinstance(one, EntryRange)]
+        size += DEPENDENCY_BYTES * len(read) + sum([3 * len(one.keys[0]) + len(one.values.encoded) for one in ranges])
+        size += VALUES_BYTES * len({(one.index_id, one.values) for one in ranges if one.values.paths})
     return size

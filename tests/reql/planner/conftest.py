@@ -13,9 +13,14 @@ SMALL_BUDGETS = {
 }
 
 
-@pytest.fixture(params=[SMALL_BUDGETS, {}], ids=["small budgets", "default budgets"])
-def budgets(request, monkeypatch):
-    """With small budgets, plans take snapshots, alternate with the scan and are abandoned."""
-    for module, values in request.param.items():
+def use_small_budgets(monkeypatch):
+    """Plans then take snapshots, alternate with the scan and are abandoned."""
+    for module, values in SMALL_BUDGETS.items():
         for name, value in values.items():
             monkeypatch.setattr(module, name, value)
+
+
+@pytest.fixture(params=["small budgets", "default budgets"])
+def budgets(request, monkeypatch):
+    if request.param == "small budgets":
+        use_small_budgets(monkeypatch)

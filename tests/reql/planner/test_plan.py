@@ -61,6 +61,10 @@ def predicates(rng):
         (x % 3 == B) & compare(A, y),
         r.row["s"].match(pattern),
         r.row["tags"].default([]).contains(x),
+        A.ne(rng.choice([None, x])) & compare(A, y),
+        r.row.has_fields("t") & (x % 3 == B),
+        r.row["s"].match(pattern).ne(None),
+        compare(r.expr([B, r.row["t"]]), [x % 3, time(y)]),
     ]
 
 
@@ -87,6 +91,11 @@ def queries(rng, is_stable):
     yield table.order_by(r.desc("id")).limit(3)
     yield table.filter(r.row["s"].match("^abb") | (r.row["id"] == 1))
     yield table.order_by("a").count()
+    yield table.filter(r.expr([B, A]) > [1, 5]).order_by("b", r.desc("a")).without("s").limit(3)
+    yield table.pluck("id", "a").filter({"a": 1})
+    yield table.eq_join(lambda row: row["id"].floor(), T)["left"].filter({"a": 1})
+    yield table.eq_join(lambda row: row["id"].floor(), T).filter({"left": {"a": 1}})
+    yield r.expr([None]).outer_join(T, lambda value, row: value == row["id"])
     for field in ("a", "id"):
         left = r.expr([1, 2, *rng.sample(VALUES, 4)])
         join = rng.choice([left.inner_join, left.outer_join])
@@ -170,8 +179,10 @@ def test_atomic_query_sees_its_own_omitted_row_and_conflicts_with_that_of_anothe
     assert world.run(T.insert({"id": "own", "a": None}).do(lambda _: first), atomic=True) == "own"
     writes = [T.insert({"id": "other"})]
     write_at_yields(world, lambda: writes and world.run(writes.pop()))
-    world.run(first.do(lambda key: T.get(50).update({"first": key})), atomic=True)
-    assert world.run(T.get(50)["first"]) == "other"
+    world.run(
+        first.do(lambda key: T.get(50).update({"first": key, "n": r.range(300).count()}, non_atomic=True)), atomic=True
+    )
+    assert not writes and world.run(T.get(50)["first"]) == "other"
 
 
 @pytest.mark.parametrize("query", [T.order_by("a").limit(2), T.filter(A < 1)], ids=["sort", "open range"])

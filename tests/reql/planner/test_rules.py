@@ -70,12 +70,19 @@ def random_condition(rng, depth=0):
     x, y, z = (r.expr(rng.choice(pool)) for _ in range(3))
     low, high = rng.choice([r.gt, r.ge]), rng.choice([r.lt, r.le])
     bounds = {name: rng.choice(["open", "closed"]) for name in ("left_bound", "right_bound") if rng.random() < 0.5}
-    listed = rng.sample(VALUES, 9)
+    listed, length = rng.sample(VALUES, 9), rng.randint(1, 3)
+    paths = rng.choice(["a", ["a", "b"], {"a": "c"}, {"a": {"epoch_time": True}}, {"a": {}}])
     choices = [
         lambda row: subject(row) == x,
         lambda row: x == subject(row),
         lambda row: r.eq(subject(row), r.args([x, y])),
         lambda row: subject(row) != x,
+        lambda row: ~(subject(row).default(z) == x),
+        lambda row: subject(row).ne(None) & high(subject(row), x),
+        lambda row: row.has_fields(paths),
+        lambda row: subject(row).has_fields("c"),
+        lambda row: low(r.expr([row["a"], row["b"]]), [x, y, z][:length]),
+        lambda row: r.expr([row["b"], row["id"]]) == [x, y, z][:length],
         lambda row: low(subject(row), x),
         lambda row: high(subject(row), x),
         lambda row: low(subject(row), x) & high(subject(row), y),
@@ -234,8 +241,8 @@ def large():
         (T.filter((B == 1) & (A >= 100) & (A < 160)).count(), "by a", 364),  # 64 of them between two attempts
         (T.filter(lambda row: {}).order_by("s").count(), "", 0),
         (T.order_by("at").skip(5).limit(5), "at", 10),
-        (T.order_by(r.desc("at"))[2], "at", 4),
-        (T.order_by(r.desc("b")).limit(3), "by b", 7),  # both ends of a tie of 3,000 rows
+        (T.order_by(r.desc("at"))[2], "at", 3),
+        (T.order_by(r.desc("b")).limit(3), "by b", 3),  # the beginning of a tie of 3,000 rows
         (T.order_by(r.desc("id")).limit(3), "id", 3),
         (T.filter({"a": 3}).order_by(r.desc("at")).limit(2), "by a", 5),
         (T.order_by("at").filter({"a": 3}), "by a", 5),

@@ -18,6 +18,7 @@ from rewinddb.server.data.live.query import LiveLimits
 from rewinddb.server.data.live.registry import LiveQueries
 from tests.reql.feeds.test_resume import erase
 from tests.reql.feeds.test_subscribers import CONTINUE, STOP, Server
+from tests.reql.planner.conftest import use_small_budgets
 
 T, U = r.table("t"), r.table("u")
 LIMITS = LiveLimits(rows=1000, result_bytes=10_000, memory_bytes=1 << 20)
@@ -52,6 +53,9 @@ class LiveServer(Server):
 
     def rows_read(self):
         return sum(stats.rows_read for stats in self.world.query_stats.snapshot() if "changes" in stats.query)
+
+    def runs(self):
+        return sum(stats.calls for stats in self.world.query_stats.snapshot() if "changes" in stats.query)
 
     def open_as(self, user, query):
         """Returns the cursor of a live query."""
@@ -116,6 +120,10 @@ def random_query(rng):
             T.order_by(index=r.desc("a")).limit(2),
             T.order_by(index="id").limit(3),
             T.order_by(rng.choice([r.asc, r.desc])("a")).limit(2),
+            T.filter({"n": value}).order_by(rng.choice([r.asc, r.desc])("a")).limit(2),
+            T.filter({"b": value % 2}).order_by(r.desc("a"), "n").pluck("id", "n").limit(2),
+            T.has_fields("a").filter({"n": value}),
+            T.filter(r.expr([r.row["n"], r.row["a"]]) > [value, 1]).order_by("n", "a").limit(2),
             T.union(U),
         ]
     )
@@ -138,6 +146,7 @@ def random_write(rng):
     table, key = rng.choice([(T, rng.randrange(12)), (T, rng.randrange(12)), (U, rng.randrange(4))])
     row = {"id": key, "n": rng.randrange(4), "tags": rng.sample(range(4), 2)}
     row |= rng.choice([{}, {"a": None}, *({"a": value} for value in range(4))])
+    row |= rng.choice([{}, {"b": None}, {"b": 0}, {"b": 1}])
     return table.get(key).replace(None if rng.random() < 0.25 else row)
 
 
@@ -149,6 +158,8 @@ def test_results_are_those_of_the_plain_query_in_order(server, monkeypatch, seed
     monkeypatch.setattr(run, "MAX_CHANGE_BYTES", rng.choice([0, 1 << 20]))
     server.world.make_table("u", [])
     server.run([2, [T.update({"n": 0}), T.index_create("tags", multi=True)]])
+    server.run(T.index_create("pair", [r.row[rng.choice("nb")], r.row["a"]]))
+    server.run(T.index_wait())
     queries = [random_query(rng) for _ in range(6)]
     states, pending = [list(map(server.run, queries))], []
 
@@ -177,6 +188,43 @@ def test_results_are_those_of_the_plain_query_in_order(server, monkeypatch, seed
     machine = server.world.machine
     assert (server.live.count, server.live.memory.used_bytes, machine.store.open_views) == (0, 0, 0)
     assert not machine.watched
+
+
+@pytest.mark.parametrize("indexes", [["at"], ["user", "at"], ["both"]], ids="+".join)
+@pytest.mark.parametrize("seed", range(3))
+def test_page_runs_only_for_the_rows_of_its_user(server, monkeypatch, indexes, seed):
+    if seed % 2:
+        use_small_budgets(monkeypatch)
+    rng, functions = random.Random(seed), {"both": [[r.row["user"], r.row["at"]]]}
+
+    def message(key):
+        values = {"user": rng.randrange(6), "at": rng.randrange(1000)}
+        return {"id": key} | {
+            name: None if rng.random() < 0.3 else one for name, one in values.items() if rng.random() < 0.9
+        }
+
+    rows = {key: message(key) for key in range(90)}
+    server.world.make_table("u", list(rows.values()))
+    for name in indexes:
+        server.run(U.index_create(name, *functions.get(name, ())))
+    direction = rng.choice([r.asc, r.desc])
+    pages = [U.filter({"user": user}).order_by(direction("at")).limit(3) for user in range(3)]
+    subscribers = [Subscriber(server, page) for page in pages]
+    for key in rng.choices(range(120), k=25):
+        old, rows[key], runs = rows.get(key, {}), message(key), server.runs()
+        server.run(U.get(key).replace(rows[key]))
+        assert [one.read()[-1] for one in subscribers] == list(map(server.run, pages))
+        assert server.runs() - runs <= len({old.get("user"), rows[key].get("user")} & {0, 1, 2})
+
+
+def test_plan_that_was_given_up_is_no_dependency(server):
+    server.world.make_table("u", [{"id": n, "a": n, "at": n} for n in range(900)])
+    server.run([2, [U.index_create("a"), U.index_create("at")]])
+    page = Subscriber(server, U.filter((r.row["a"] >= 0) & (r.row["a"] < 100)).order_by(r.desc("at")).limit(2)["id"])
+    server.run(U.insert({"a": 500, "at": 1000}))
+    assert (page.read(), server.runs()) == ([[99, 98]], 1)
+    server.run(U.insert({"id": "new", "a": 50, "at": 1000}))
+    assert page.read()[-1] == ["new", 99]
 
 
 def test_query_runs_once_for_all_subscribers_and_only_if_concerned(server):
