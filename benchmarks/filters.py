@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from functools import partial, reduce
 from pathlib import Path
@@ -31,6 +31,15 @@ BY_SCAN: Final = "scan"
 NEWEST: Final = TABLE.order_by(index=r.desc("at"))
 NEWEST_PAID: Final = TABLE.between([1], [2], index="paid_at").order_by(index=r.desc("paid_at"))
 
+COUPONS: Final = r.table("coupons")
+STATS: Final = r.db("rethinkdb").table("query_stats")
+NULL_PERCENT, MISSING_PERCENT = 30, 10  # of each of the fields `owner`, `due`, `rank` and `coupon`
+ROWS_PER_OWNER: Final = 100  # including those in which the field is null or missing
+DUE: Final = r.row["due"]
+SOON, CURSOR = r.epoch_time(100), r.epoch_time(2000)
+LATEST: Final = TABLE.order_by(index=r.desc("due"))
+OWNED: Final = TABLE.between([7, r.minval], [7, r.maxval], index="owner_due")
+
 
 class Case(NamedTuple):
     """Filters, and the queries that they are compared with."""
@@ -39,7 +48,7 @@ class Case(NamedTuple):
     filters: list[Any]
     references: list[Any]
     reference_name: str
-    skips_rethinkdb: bool = False  # which compares each row with each of many values
+    skips_rethinkdb: bool = False  # which compares each row with each of many values, or fails on nulls
 
 
 def _half(field: str) -> Any:
@@ -74,6 +83,88 @@ def _chain(count: int) -> Case:
     planned = TABLE.filter(lambda row: reduce(r.or_, [row["customer"] == one for one in range(count)]))
     return _shape(f"`or` of {count}", planned, _customer(*range(count)), skips_rethinkdb=True)
 
+
+def _after_cursor(name: str, condition: Any) -> Case:
+    explicit = TABLE.between([2, CURSOR], r.maxval, index="rank_due", left_bound="open").order_by(index="rank_due")
+    return _shape(name, TABLE.filter(condition).order_by("rank", "due").limit(PAGE), explicit.limit(PAGE))
+
+
+def _coupon_of(order: Any, coupon: Any) -> Any:
+    return order["coupon"].default(None) == coupon["id"]
+
+
+def _label(row: Any) -> Any:
+    return {"label": row["code"].add("!")}
+
+
+OPTIONAL_CASES: Final = (
+    _shape("first field of a compound index", TABLE.filter({"owner": 7}), OWNED),
+    _shape(
+        "`!= None` and a bound", TABLE.filter(DUE.ne(None) & (DUE < SOON)), TABLE.between(r.minval, SOON, index="due")
+    ),
+    _shape(
+        "`has_fields` and a bound",
+        TABLE.has_fields("due").filter(DUE < SOON),
+        TABLE.between(r.minval, SOON, index="due"),
+    ),
+    _shape(
+        "`has_fields` and an equality", TABLE.has_fields("due").filter({"customer": 7}), _customer(7).has_fields("due")
+    ),
+    _shape(
+        "`during` on nulls",
+        TABLE.filter(DUE.during(r.epoch_time(0), SOON)),
+        TABLE.between(r.epoch_time(0), SOON, index="due"),
+        skips_rethinkdb=True,
+    ),
+    _shape(
+        "sorted page without nulls",
+        TABLE.filter(DUE.ne(None)).order_by("due").limit(PAGE),
+        TABLE.order_by(index="due").limit(PAGE),
+    ),
+    _shape(
+        "sorted page of an optional equality",
+        TABLE.filter({"owner": 7}).order_by(r.desc("due")).limit(PAGE),
+        OWNED.order_by(index=r.desc("owner_due")).limit(PAGE),
+    ),
+    _shape(
+        "two sort keys",
+        TABLE.order_by(r.desc("rank"), r.desc("due")).limit(PAGE),
+        TABLE.order_by(index=r.desc("rank_due")).limit(PAGE),
+    ),
+    _shape(
+        "an equality and two sort keys",
+        TABLE.filter({"paid": 1}).order_by(r.desc("rank"), r.desc("due")).limit(PAGE),
+        TABLE.between([1], [2], index="paid_rank_due").order_by(index=r.desc("paid_rank_due")).limit(PAGE),
+    ),
+    _after_cursor("cursor as an array", lambda row: r.expr([row["rank"], row["due"]]) > [2, CURSOR]),
+    _after_cursor("cursor as an `or`", lambda row: (row["rank"] > 2) | ((row["rank"] == 2) & (row["due"] > CURSOR))),
+    _shape(
+        "`pluck` before a limit",
+        TABLE.order_by(r.desc("due")).pluck("id", "due").limit(PAGE),
+        LATEST.limit(PAGE).pluck("id", "due"),
+    ),
+    _shape(
+        "`merge` before a limit",
+        TABLE.order_by(r.desc("due")).merge(_label).limit(PAGE),
+        LATEST.limit(PAGE).merge(_label),
+    ),
+    _shape("`without` before a filter", TABLE.without("note").filter({"customer": 7}), _customer(7).without("note")),
+    _shape(
+        "filter after a join",
+        TABLE.eq_join("coupon", COUPONS).filter({"left": {"customer": 7}}),
+        _customer(7).eq_join("coupon", COUPONS),
+    ),
+    _shape(
+        "join with null keys",
+        TABLE.between(0, 40).inner_join(COUPONS, _coupon_of),
+        TABLE.between(0, 40).eq_join("coupon", COUPONS),
+    ),
+    _unsuited("most rows by `!= None`", lambda field: TABLE.filter(r.row[field].ne(None)).count(), "due"),
+    _unsuited("most rows by `has_fields`", lambda field: TABLE.has_fields(field).count(), "due"),
+    _unsuited(
+        "most rows after `pluck`", lambda field: TABLE.pluck("id", field).filter(r.row[field] >= 0).count(), "total"
+    ),
+)
 
 CASES: Final = (
     Case(
@@ -142,27 +233,43 @@ CASES: Final = (
     _unsuited(
         "sorted page without a match", lambda field: TABLE.filter({"note": ""}).order_by(field).limit(1), "total"
     ),
+    *OPTIONAL_CASES,
 )
 
 
-def fill(server: Endpoint, rows: int) -> None:
-    """Creates the table. The fields whose names end with `_copy` have no index."""
+def _optional(number: Any, prime: int, fields: dict[str, Any]) -> Any:
+    """The fields, or nulls, or none of them. Each prime chooses other rows."""
+    draw = number * number % prime % 100
+    return r.branch(draw < NULL_PERCENT, dict.fromkeys(fields), draw < NULL_PERCENT + MISSING_PERCENT, {}, fields)
 
-    def order(number: Any) -> dict[str, Any]:
+
+def fill(server: Endpoint, rows: int) -> None:
+    """Creates the tables. The fields whose names end with `_copy` have no index."""
+
+    def order(number: Any) -> Any:
         spread = number * STRIDE
         values = {"paid": spread % 2, "total": spread % 100}
         copies = {f"{name}_copy": value for name, value in values.items()}
         serial = spread % rows
         values |= {"serial": serial, "at": r.epoch_time(serial), "code": (serial + 1_000_000).coerce_to("string")}
-        return {"id": number, "customer": spread % (rows // ROWS_PER_CUSTOMER), "note": "x" * 200, **values, **copies}
+        row = {"id": number, "customer": spread % (rows // ROWS_PER_CUSTOMER), "note": "x" * 200, **values, **copies}
+        return r.expr(row).merge(
+            _optional(number + 5000, 100_003, {"owner": spread % (rows // ROWS_PER_OWNER)}),
+            _optional(number + 6000, 100_019, dict.fromkeys(("due", "due_copy"), r.epoch_time(serial))),
+            _optional(number + 7000, 100_043, {"rank": number % 3}),
+            _optional(number + 8000, 100_049, {"coupon": number % 5000}),
+        )
 
     with app_user.connect(server.port) as conn:
-        r.table_create("orders", durability="soft").run(conn)
+        for name in ("orders", "coupons"):
+            r.table_create(name, durability="soft").run(conn)
+        COUPONS.insert(r.range(5000).map(lambda number: {"id": number})).run(conn)
         for start in range(0, rows, INSERTED_AT_ONCE):
             TABLE.insert(r.range(start, min(rows, start + INSERTED_AT_ONCE)).map(order)).run(conn)
-        for name in ("customer", "paid", "total", "serial", "at", "code"):
+        for name in ("customer", "paid", "total", "serial", "at", "code", "due"):
             TABLE.index_create(name).run(conn)
-        TABLE.index_create("paid_at", [r.row["paid"], r.row["at"]]).run(conn)
+        for name in ("paid_at", "owner_due", "rank_due", "paid_rank_due"):
+            TABLE.index_create(name, [r.row[field] for field in name.split("_")]).run(conn)
         TABLE.index_wait().run(conn)
     server.wait_until_idle()
 
@@ -172,12 +279,26 @@ def median_ms(server: Endpoint, queries: list[Any], seconds: float) -> tuple[flo
     return (closed_loop.run(server.port, server.pid, bodies, 1, seconds).p50_ms,)
 
 
+def rows_read(server: Endpoint, query: Any) -> int:
+    with app_user.connect(server.port) as conn:
+        STATS.delete().run(conn)
+        result = query.run(conn)
+        if isinstance(result, Iterable):
+            list(result)
+        rows: int = STATS.sum("rows_read").run(conn)
+        return rows
+
+
 def measure(case: Case, servers: list[Endpoint], seconds: float, rounds: int) -> list[str | float]:
-    """Returns the time, its ratio to that of the reference, and RethinkDB's time. Its scans get only one round."""
+    """Returns the time, its ratio to that of the reference, the rows that both read, and RethinkDB's time.
+
+    Its scans get only one round.
+    """
     sides = {"planned": case.filters, "reference": case.references}
     measures = {name: partial(median_ms, servers[0], queries, seconds) for name, queries in sides.items()}
     [planned_ms], [reference_ms] = in_turns(measures, rounds).values()
-    cells: list[str | float] = [planned_ms, f"{planned_ms / reference_ms:.1f}"]
+    rows = " / ".join(f"{rows_read(servers[0], queries[0]):,}" for queries in sides.values())
+    cells: list[str | float] = [planned_ms, f"{planned_ms / reference_ms:.1f}", rows]
     cells += ["" if case.skips_rethinkdb else median_ms(other, case.filters, seconds)[0] for other in servers[1:]]
     return cells
 
@@ -186,16 +307,18 @@ def measure(case: Case, servers: list[Endpoint], seconds: float, rounds: int) ->
 @click.option("--rows", "sizes", type=click.IntRange(5000), multiple=True, default=(10_000, 100_000), show_default=True)
 @click.option("--seconds", default=0.03, show_default=True, help="The duration of one measurement.")
 @click.option("--rounds", default=15, show_default=True)
-def main(sizes: tuple[int, ...], seconds: float, rounds: int) -> None:
+@click.option("--only", "patterns", multiple=True, help="Measure only the cases whose names contain this text.")
+def main(sizes: tuple[int, ...], seconds: float, rounds: int, patterns: tuple[str, ...]) -> None:
+    cases = [case for case in CASES if not patterns or any(pattern in case.name for pattern in patterns)]
     names, columns = products(), ["query", "compared with"]
-    lines: list[list[str | float]] = [[case.name, case.reference_name] for case in CASES]
+    lines: list[list[str | float]] = [[case.name, case.reference_name] for case in cases]
     for rows in sizes:
-        columns += [f"{rows:,} rows: ms", "ratio", *(f"{name}, ms" for name in names[1:])]
+        columns += [f"{rows:,} rows: ms", "ratio", "rows read", *(f"{name}, ms" for name in names[1:])]
         with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
             servers = [stack.enter_context(running(name, Path(directory, name), CACHE_MB)) for name in names]
             for server in servers:
                 fill(server, rows)
-            for case, line in zip(CASES, lines, strict=True):
+            for case, line in zip(cases, lines, strict=True):
                 line.extend(measure(case, servers, seconds, rounds))
     print_columns(*columns)
     for line in lines:

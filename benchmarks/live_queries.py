@@ -25,6 +25,8 @@ from integration import census
 from rewinddb.app.server_process import ServerProcess
 
 ORDERS, ITEMS, UNWATCHED = map(r.table, ("orders", "items", "unwatched"))
+MESSAGES, UNREAD = map(r.table, ("messages", "unread"))
+MESSAGES_PER_USER: Final = 40
 JOINED_ROWS: Final = 20
 JOINS: Final = 20  # that one write concerns
 SUBSCRIBERS: Final = 500
@@ -119,6 +121,32 @@ class Benchmark:
                 lambda: self._ask(*[touch(UNWATCHED, 0)] * WRITES),
             )
 
+    def pages(self, count: int, indexes: dict[str, Any], description: str) -> None:
+        """Each user has a page of messages, and another user gets new ones. Some users and times are null."""
+
+        def message(key: Any) -> Any:
+            user, at = r.branch(key * 7 % 97 < 29, None, key % count), r.branch(key * 11 % 89 < 27, None, key)
+            return {"id": key, "user": user, "at": at}
+
+        def insert(table: Any) -> list[bytes]:
+            return [encode(table.insert({"user": -1, "at": None if at % 10 < 3 else 1e9 + at})) for at in range(WRITES)]
+
+        with app_user.connect(self._server.port) as conn:
+            for table, name in (MESSAGES, "messages"), (UNREAD, "unread"):
+                r.table_create(name).run(conn)
+                table.insert(r.range(count * MESSAGES_PER_USER if table is MESSAGES else 1).map(message)).run(conn)
+                r.expr([table.index_create(*index) for index in indexes.items()]).run(conn)
+                table.index_wait().run(conn)
+            pages = (MESSAGES.filter({"user": user}).order_by(r.desc("at")).limit(20) for user in range(count))
+            with self._open(page.changes(live=True) for page in pages):
+                self._compare(
+                    f"An unrelated insert beside {count:,} live pages, with {description}",
+                    "the write alone",
+                    lambda: self._ask(*insert(MESSAGES)),
+                    lambda: self._ask(*insert(UNREAD)),
+                )
+            r.expr([r.table_drop("messages"), r.table_drop("unread")]).run(conn)
+
     def subscribers(self) -> None:
         with (
             self._open([ITEMS.get(0).changes(live=True)] * SUBSCRIBERS) as live,
@@ -176,6 +204,9 @@ def main(rows: int, queries: int, rounds: int, seconds: float) -> None:
             benchmark.sums(rows, seconds)
             for count in 100, queries:
                 benchmark.unrelated_writes(count)
+            user, at = r.row["user"], r.row["at"]
+            benchmark.pages(min(1000, queries), {"user": user, "at": at}, "two indexes")
+            benchmark.pages(min(1000, queries), {"page": [user, at]}, "a compound index")
             server.stop()
         with ServerProcess(Path(directory, "data"), "--readers=0", command=census.COMMAND) as server:
             Benchmark(server, rounds).memory(min(1000, rows // JOINED_ROWS))

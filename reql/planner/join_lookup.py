@@ -13,7 +13,7 @@ from rewinddb.reql.planner.conditions import Subject, components, field_path
 from rewinddb.reql.planner.estimates import is_one_key, row_count
 from rewinddb.reql.planner.index_state import IndexState
 from rewinddb.reql.planner.key_sets import KeySet, KeySets
-from rewinddb.reql.planner.plan import Plan, ScannedTable
+from rewinddb.reql.planner.plan import IndexPath, Plan, ScannedTable
 from rewinddb.reql.planner.reads import ALL_KEYS, MAX_HELD_BYTES, KeyList, OneKeyRead, PlannedRead
 from rewinddb.reql.planner.rewrites import Rule
 from rewinddb.reql.planner.row_tests import KeyTest
@@ -25,6 +25,7 @@ CHUNK_ROWS: Final = 64
 
 _TOLERATE_MISSING: Final = frozenset((Rule.FIELD_DEFAULT, Rule.CONDITION_DEFAULT, Rule.HAS_FIELDS))
 _NO_PARTNER: Final = Plan((Rule.NO_PARTNER,))
+_BY_PRIMARY_KEY: Final = Plan((Rule.JOIN_LOOKUP,), (IndexPath(None, []),))
 _ANY_KEY: Final = KeySet(frozenset((b"Bt",)))
 
 
@@ -54,6 +55,9 @@ class JoinLookup:
             if (plan := self._plan(subject, keys)) is not None:
                 used |= self._used(plan, subject, restricted)
         return KeyTest(used)
+
+    def report_primary(self) -> None:
+        _BY_PRIMARY_KEY.report(self._env, self._source)
 
     def report_no_partner(self) -> None:
         _NO_PARTNER.report(self._env, self._source)

@@ -121,7 +121,7 @@ class IndexPath:
     Attributes:
         omitted: The ranges of the omitted rows that are candidates too.
         is_one_key: The ranges are one key, whose entries are in primary key order, and nothing is omitted.
-        sorting: Is set in a plan with an order. Its one range is then in the list of its segments.
+        sorting: Is set in a plan with an order. Its ascending ranges are then in the list of its segments.
     """
 
     index: Index | None

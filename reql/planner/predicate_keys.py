@@ -28,7 +28,7 @@ from rewinddb.reql.syntax.registry import CONSTANT_NOW
 class FunctionCondition:
     """The condition of a compiled function whose last argument is the row. See `plan.RowFilter`."""
 
-    __slots__ = ("_condition", "_has_union", "_nodes", "_preconditions", "_subjects", "is_lookup")
+    __slots__ = ("_condition", "_has_union", "_is_one_equality", "_nodes", "_preconditions", "_subjects", "is_lookup")
 
     def __init__(self, raw: Any, body: Node, arity: int) -> None:
         self._condition = condition = function_condition(raw, arity)
@@ -39,6 +39,7 @@ class FunctionCondition:
         self._preconditions = preconditions(raw, arity) if arity > 1 else []
         self._nodes = _nodes_by_raw(body, set(map(id, [*operands(condition), *self._preconditions]))) if found else {}
         self._has_union = has_alternatives(condition) and (self._subjects is None or len(self._subjects) > 1)
+        self._is_one_equality = body.term == Term.EQ and len(body.arguments) == 2 and isinstance(condition, Comparison)
         self.is_lookup = not has_alternatives(condition) and all(one.operator == Term.EQ for one in found)
 
     @classmethod
@@ -54,6 +55,14 @@ class FunctionCondition:
     def mentions(self, subjects: frozenset[Subject]) -> bool:
         """Whether it may restrict one of the subjects."""
         return self._subjects is None or not self._subjects.isdisjoint(subjects)
+
+    def equated_with(self, subject: Subject) -> Node | None:
+        """If the predicate is nothing but `subject == operand`, returns the operand. It is the same for all rows."""
+        condition = self._condition
+        if not self._is_one_equality or not isinstance(condition, Comparison) or condition.default:
+            return None
+        node = self._nodes.get(id(condition.operand)) if condition.subject == subject else None
+        return None if node is None or node.determinism & ~CONSTANT_NOW else node
 
     def is_refuted(self, env: Env) -> bool:
         """Whether a join's predicate is false for the left row alone, as `left["a"] != None` may be."""

@@ -14,7 +14,17 @@ from rewinddb.model.index_function import COMPOUND_ABSENT, COMPOUND_OTHER, MISSI
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import after_prefix, prefix_range
 from rewinddb.reql.planner.conditions import Subject, components
-from rewinddb.reql.planner.key_sets import ANY_VALUE, HIGHEST, LOWEST, PRESENT, KeySets, hull, restrict
+from rewinddb.reql.planner.key_sets import (
+    ANY_VALUE,
+    HIGHEST,
+    LOWEST,
+    MAX_CASES,
+    PRESENT,
+    KeySets,
+    hull,
+    merged,
+    restrict,
+)
 from rewinddb.reql.planner.plan import IndexPath, Order, Plan, RowFilter, Segment, SortedPath
 from rewinddb.reql.planner.rewrites import Rule
 from rewinddb.reql.planner.rules import LISTS
@@ -105,26 +115,33 @@ def _plan(
     rules.append(Rule.COMPOUND_ORDER if path.prefix else Rule.INDEX_ORDER)
     if len(order.keys) > 1 and path.runs[-1][0] > 1:
         rules.append(Rule.SORT_KEYS)
-    low, high = _bounds(path, primary, restricted)
+    ranges = [_bounds(path, primary, restricted)]
     for cases in alternatives:
-        first, last = hull([_bounds(path, primary, case, restricted) for case in cases])
-        if first > low or last < high:
-            low, high = max(low, first), min(high, last)
+        allowed = merged([_bounds(path, primary, case, restricted) for case in cases])
+        overlaps = [(max(one[0], two[0]), min(one[1], two[1])) for one in ranges for two in allowed]
+        overlaps = [(low, high) for low, high in overlaps if low < high]
+        if overlaps != ranges:
+            ranges = overlaps if len(overlaps) <= MAX_CASES else [hull(overlaps)]
             rules.append(Rule.CURSOR)
-    return Plan(rules, (IndexPath(index, [(low, high)], sorting=path),), filters, order)
+    return Plan(rules, (IndexPath(index, ranges, sorting=path),), filters, order)
 
 
 def _bounds(path: SortedPath, primary: Subject, restricted: KeySets, others: KeySets | None = None) -> Range:
     """The range of the entries whose parts have these keys, or for parts without any those of `others`."""
     prefix = path.prefix
     for at, part in enumerate((*path.parts, primary)):
-        if at == len(path.parts) and path.prefix:
-            prefix += b"\0"  # the end of the array
         keys = restricted.get(part) or (others or {}).get(part)
         if keys is None:
-            return prefix + MISSING_KEY, prefix + HIGHEST
-        if not (key := keys.single_key):
-            low, high = hull([*map(prefix_range, keys.keys), *keys.ranges])
-            return prefix + low, prefix + high
-        prefix += key
-    return prefix_range(prefix)
+            break
+        begin = prefix + b"\0" if at == len(path.parts) and path.prefix else prefix  # after the end of an array
+        if key := keys.single_key:
+            prefix = begin + key
+            continue
+        low, high = hull([*map(prefix_range, keys.keys), *keys.ranges])
+        if low == high:
+            return LOWEST, LOWEST
+        is_lowest = low == MISSING_KEY or (low == LOWEST and part == primary)  # so that the ranges of cases touch
+        return prefix if is_lowest else begin + low, after_prefix(
+            prefix
+        ) if high == HIGHEST and prefix else begin + high
+    return prefix_range(prefix) if prefix else (b"", HIGHEST)

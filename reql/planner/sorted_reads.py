@@ -21,6 +21,7 @@ from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.conditions import field_path
 from rewinddb.reql.planner.estimates import Estimates, max_sorted_lookups
 from rewinddb.reql.planner.index_state import IndexState
+from rewinddb.reql.planner.key_sets import hull
 from rewinddb.reql.planner.plan import Plan, ScannedTable, Segment
 from rewinddb.reql.planner.reads import MAX_HELD_BYTES, RowList, other_plans
 from rewinddb.reql.planner.restrictions import Restrictions
@@ -72,7 +73,7 @@ class _SortedRead:
         assert plan.order is not None and path.index is not None and path.sorting is not None
         self._env, self._source, self._state, self._plan = env, source, state, plan
         self._index, self._path, self._limit = path.index, path.sorting, plan.order.limit
-        self._required, self._rivals = required, rivals
+        self._required, self._rivals, self._ranges = required, rivals, path.ranges
         self._filters = [one for one in plan.filters if not one.is_implied_by(path.sorting.fixed)]
         self._budget = max_sorted_lookups(env, source)
         self._lookups = self._bytes = 0
@@ -86,9 +87,9 @@ class _SortedRead:
         path, limit = self._path, self._limit
         if limit > self._budget:
             raise _TooCostly
-        last = self._read_run(0, self._plan.paths[0].ranges[0], limit)
+        last = self._read_run(0, hull(self._ranges), limit)
         if path.unordered is not None and self._may_have_unordered(last):
-            count = len(self._found)
+            count, self._ranges = len(self._found), [path.unordered]
             self._read_range([Segment(path.unordered)], path.unordered, self._budget + 1, limit, False)
             self._needs_sort |= len(self._found) > count
         keys = list(self._found.values()) if self._needs_sort else self._in_order()[:limit]
@@ -103,7 +104,10 @@ class _SortedRead:
         *runs, (_, is_descending) = self._path.runs
         entries = sorted(self._found, reverse=is_descending)
         for count, is_descending in reversed(runs):
-            ties = {entry: self._tie(entry, count) for entry in entries}
+            if count == len(self._path.parts):  # only the primary key follows
+                ties = {entry: entry.removesuffix(key) for entry, key in self._found.items()}
+            else:
+                ties = {entry: self._tie(entry, count) for entry in entries}
             entries.sort(key=ties.__getitem__, reverse=is_descending)
         return [self._found[entry] for entry in entries]
 
@@ -152,18 +156,29 @@ class _SortedRead:
                 self._compare(self._rivals, max(FIRST_PROBE, PROBED_PER_ROW * (self._lookups + size)))
                 self._next_probe = PROBED_PER_ROW * self._lookups + FIRST_PROBE // 2
             size = min(size, self._source.traffic.chunk_rows, self._budget - self._lookups + 1)
-            entries, keys = self._next_entries(segments, keys, size, reverse)
+            entries, keys = self._next_allowed(segments, keys, size, reverse)
             self._lookups += len(entries)
             if self._lookups > self._budget:
                 raise _TooCostly
             if self._filters and entries:
-                entries = self._passing(entries)
-                size *= 2
-            elif count > self._budget:
+                read, entries = len(entries), self._passing(entries)
+                size *= 1 + (len(entries) < read)
+            if count > self._budget:
                 size *= 2
             self._found |= entries
             found += entries
         return found, keys
+
+    def _next_allowed(
+        self, segments: Sequence[Segment], keys: Range, size: int, reverse: bool
+    ) -> tuple[Entries, Range]:
+        """Like `_next_entries`, but skips what lies between the ranges of the plan."""
+        for first, last in reversed(self._ranges) if reverse else self._ranges:
+            low, high = max(first, keys[0]), min(last, keys[1])
+            if low < high:
+                entries, (low, high) = self._next_entries(segments, (low, high), size, reverse)
+                return entries, (keys[0], high) if reverse else (low, keys[1])
+        return {}, (keys[0], keys[0])
 
     def _next_entries(
         self, segments: Sequence[Segment], keys: Range, size: int, reverse: bool

@@ -25,7 +25,7 @@ class PlannerFilter(Operation):
     """Applies a filter that the planner has copied or derived from a later one."""
 
     __slots__ = ("_filter",)
-    keeps_rows = True
+    keeps_rows = is_deterministic_filter = True
 
     def __init__(self, row_filter: RowFilter, path: Path = ()) -> None:
         super().__init__("filter", path)

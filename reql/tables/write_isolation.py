@@ -103,5 +103,6 @@ def cannot_see_own_writes(stream: Stream) -> bool:
     This holds for reads in primary key order, since a write cannot change a row's key.
     """
     return isinstance(stream, (TableScan, PrimaryKeyLookup)) and all(
-        operation.func is not None and not operation.func.determinism & ~CONSTANT_NOW for operation in stream.operations
+        operation.is_deterministic_filter if operation.func is None else not operation.func.determinism & ~CONSTANT_NOW
+        for operation in stream.operations
     )

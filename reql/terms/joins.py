@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from rewinddb.model import order
 from rewinddb.model.datum import dumps, expect, loads, merge, merge_plain
-from rewinddb.model.errors import THE_TERM, Path, ReqlCompileError, ReqlError
+from rewinddb.model.errors import THE_TERM, Path, ReqlCompileError, ReqlError, ReqlQueryLogicError
 from rewinddb.model.index_function import Decode
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
@@ -62,7 +62,7 @@ class RightSide:
     If it only reads tables, its rows are cached as long as they fit within the array limit.
     """
 
-    __slots__ = ("_cached", "_env", "_is_planned", "_lookup", "_may_cache", "_node", "_path")
+    __slots__ = ("_cached", "_env", "_is_planned", "_key", "_lookup", "_may_cache", "_node", "_path")
 
     def __init__(self, env: Env, node: Node, path: Path) -> None:
         self._env = env
@@ -72,13 +72,34 @@ class RightSide:
         self._may_cache = _only_reads(node)
         self._is_planned = False
         self._lookup: tuple[StoredTable, JoinLookup, FunctionCondition] | None = None
+        self._key: Node | None = None  # computes the primary key of the only right row that can match
 
-    def matches(self, condition: Condition, left_row: Any) -> Iterator[Rows]:
-        """Yields the rows that match a left row. It finds them through an index if it can, else compares all."""
+    def partners(self, condition: Condition, left_row: Any) -> Rows | None:
+        """Fast path of `matches` for an equality with the primary key. Returns None if it does not apply."""
         env = self._env
         if not self._is_planned:
             self._is_planned = True
             self._plan(condition)
+        if self._key is None or self._lookup is None:
+            return None
+        source, lookup, _ = self._lookup
+        env.slots[condition().slots[0]] = left_row
+        try:
+            key = self._key.run(env)
+            if key is None:
+                lookup.report_no_partner()
+                return []
+            if key.__class__ not in (str, int, float):
+                return None
+            text = source.get(env, key)
+        except ReqlQueryLogicError:  # the predicate raises it, or the value is no primary key
+            return None
+        lookup.report_primary()
+        return [] if text is None else [loads(text)]
+
+    def matches(self, condition: Condition, left_row: Any) -> Iterator[Rows]:
+        """Yields the rows that match a left row: through an index if it can, else of all. Call `partners` first."""
+        env = self._env
         if self._lookup is None:
             for rows in self.chunks():
                 yield _matching_rows(env, condition(), left_row, rows)
@@ -109,6 +130,7 @@ class RightSide:
             required = FunctionCondition.of(condition(), arity=2) if row_count(env, source) else None
             if required is not None and required.mentions(source.indexes().subjects):
                 self._lookup = source, JoinLookup(env, source), required
+                self._key = required.equated_with(source.indexes().primary)
 
     def chunks(self) -> Iterator[Rows]:
         env = self._env
@@ -227,13 +249,21 @@ def _matching_rows(env: Env, func: Func, left_row: Any, rows: Rows) -> Rows:
 
 
 def _inner(env: Env, condition: Condition, right: RightSide) -> Pairs:
-    return lambda row: IteratorStream(_matching(env, condition, right, row))
+    def pairs(row: Any) -> Rows | Stream:
+        found = right.partners(condition, row)
+        if found is None:
+            return IteratorStream(_matching(env, condition, right, row))
+        return [{"left": row, "right": found[0]}] if found else found
+
+    return pairs
 
 
 def _outer(env: Env, condition: Condition, right: RightSide) -> Pairs:
+    inner = _inner(env, condition, right)
+
     def pairs(row: Any) -> Rows:
-        found = to_list(env, IteratorStream(_matching(env, condition, right, row)))
-        return found or [{"left": row}]
+        found = inner(row)
+        return (found if found.__class__ is list else to_list(env, found)) or [{"left": row}]
 
     return pairs
 

@@ -240,6 +240,7 @@ class ObjectTermPlan:
             return materialize_if_array(env, stream.add(operation))
         is_stored = (stream.is_stored or stream.left_input is not None) and not stream.grouped
         if is_stored and not self.is_spread and (presence := Presence.of(env, self.nodes[1:])) is not None:
+            operation.presence = presence
             return preserve_selection(value, add_filter(env, stream, operation, presence), env)
         return preserve_selection(value, stream.add(operation), env)
 
@@ -318,7 +319,7 @@ def _gather_names(spec: Any, names: set[str]) -> bool:
 class ForEachObject(Operation):
     """Applies the term to every row of a stream. `func` is its single-row form, which `changes` inspects."""
 
-    __slots__ = ("_body", "_env", "_for_object", "_leading", "_plan")
+    __slots__ = ("_body", "_env", "_for_object", "_leading", "_plan", "presence")
 
     def __init__(self, plan: ObjectTermPlan, env: Env, leading: tuple[Any, ...]) -> None:
         func = NativeFunc(env, self._one, 1, plan.path, plan.row_determinism)
@@ -328,6 +329,7 @@ class ForEachObject(Operation):
         self._leading = leading
         self._for_object: ForObject | None = None
         self._body = None if leading else plan.row_body
+        self.presence: Presence | None = None  # the arguments of `has_fields`, if they are known
 
     @property
     def keeps_rows(self) -> bool:  # type: ignore[override]
@@ -383,6 +385,8 @@ class ForEachObject(Operation):
         if poly == SKIP_MAP:
             return self._skip_map(rows)
         if poly == FILTER:
+            if self.presence is not None and (kept := self.presence.keep_plain(rows)) is not None:
+                return kept
             return [row for row in yielding_rows(env, rows) if self._holds(row)]
         if not rows:
             return rows

@@ -85,7 +85,7 @@ class Predicate:
 
     def _keep_flat(self, rows: list[Any], fields: list[tuple[str, Any]]) -> list[Any]:
         """Fast path for patterns of strings and numbers. Excludes booleans, which Python equates with 0 and 1."""
-        if not {dict}.issuperset(map(type, rows)) or any(map(contains, rows, repeat(d.PTYPE_KEY))):
+        if not _are_plain_objects(rows):
             return [row for row in rows if self.holds(row)]
         for key, expected in fields:
             rows = [row for row in rows if row.get(key) == expected]
@@ -221,7 +221,20 @@ class Presence:
         return top_level_names(self._spec)
 
     def keep(self, rows: list[Any]) -> list[Any]:
-        return [row for row in rows if has_paths(row, self._spec)]
+        kept = self.keep_plain(rows)
+        return [row for row in rows if has_paths(row, self._spec)] if kept is None else kept
+
+    def keep_plain(self, rows: list[Any]) -> list[Any] | None:
+        """Fast path for names of top-level fields, in plain objects. Returns None for anything else."""
+        if not {str}.issuperset(map(type, self._paths)) or not _are_plain_objects(rows):
+            return None
+        for name in self._paths:
+            rows = [row for row in rows if row.get(name) is not None]
+        return rows
+
+
+def _are_plain_objects(rows: list[Any]) -> bool:
+    return {dict}.issuperset(map(type, rows)) and not any(map(contains, rows, repeat(d.PTYPE_KEY)))
 
 
 def _constant_body(func: Func) -> Any:

@@ -95,6 +95,7 @@ def test_compound_index_sorts_its_omitted_rows_by_their_components():
     world = SmallWorld()
     world.make_table("t", [{"id": -at} | pair for at, pair in enumerate(pairs)] + [{"id": 1, "a": 1, "b": 1}])
     world.run(T.index_create("pair", [r.row["a"], r.row["b"]]))
+    world.run(T.index_wait())
     store, prefix, expected = world.machine.store, sindex_prefix(INDEX_ID), [-at for at in range(len(pairs))]
     assert (listed(store), listed(store, reverse=True), listed(store, limit=6)) == (
         expected,

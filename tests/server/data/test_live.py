@@ -220,9 +220,11 @@ def test_page_runs_only_for_the_rows_of_its_user(server, monkeypatch, indexes, s
 def test_plan_that_was_given_up_is_no_dependency(server):
     server.world.make_table("u", [{"id": n, "a": n, "at": n} for n in range(900)])
     server.run([2, [U.index_create("a"), U.index_create("at")]])
+    server.run(U.index_wait())
     page = Subscriber(server, U.filter((r.row["a"] >= 0) & (r.row["a"] < 100)).order_by(r.desc("at")).limit(2)["id"])
+    runs = server.runs()
     server.run(U.insert({"a": 500, "at": 1000}))
-    assert (page.read(), server.runs()) == ([[99, 98]], 1)
+    assert (page.read(), server.runs()) == ([[99, 98]], runs)
     server.run(U.insert({"id": "new", "a": 50, "at": 1000}))
     assert page.read()[-1] == ["new", 99]
 
