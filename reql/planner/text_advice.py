@@ -106,6 +106,8 @@ def _with_lookup(suggestion: IndexSuggestion, keys: KeySet, found: list[Comparis
     """Adds the arguments of `get_all` or `between`, if the comparisons have that form."""
     if not keys.ranges:
         values = [_keys(one) for one in found if one.operator in (Term.EQ, Term.CONTAINS)]
+        if not values:  # the field is compared as an element of an array
+            return suggestion
         listed = [int(Term.ARGS), [[int(Term.MAKE_ARRAY), values]]]
         return replace(suggestion, equals=values[0] if len(values) == 1 else listed)
     for one in found if Rule.VALUE_LIST not in keys.rules else ():

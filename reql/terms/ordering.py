@@ -110,7 +110,7 @@ class OrderBy(Node):
                     return Selection(part.table, stream)
                 planned = _planned_sort(env, stream, sort_keys, needed)
             count = None if needed.filters or needed.has_steps else needed.limit
-            stream = _sorted(env, stream, sort_keys, count) if planned is None else planned
+            stream = _sort_state(env, stream, sort_keys, count).sort(env, stream) if planned is None else planned
         if part is not None:
             return Selection(part.table, stream)
         return [*stream.rows(env)] if stream.is_array or not stream.is_exhausted() else stream
@@ -150,7 +150,10 @@ def _planned_sort(env: Env, scan: TableScan, sort_keys: list[SortKey], needed: N
         Plan((Rule.FILTER_BEFORE_SORT,)).report(env, scan.source)
     if needed.limit is not None and (steps or needed.has_steps):
         Plan((Rule.LIMIT_BEFORE_STEP,)).report(env, scan.source)
-    stream = _sorted(env, scan, sort_keys, needed.limit, counts_all=False)
+    sorting = _sort_state(env, scan, sort_keys, needed.limit)
+    sorting.counts_all = False
+    sorting.is_moved = bool(steps) or (needed.limit is not None and (needed.has_steps or bool(needed.filters)))
+    stream = sorting.sort(env, scan)
     if scan.has_failing_rows:
         rows = list(stream.rows(env))
         scan.raise_failure(env, rows)
@@ -175,14 +178,11 @@ def _order(sort_keys: list[SortKey], limit: int) -> Order | None:
     return Order(keys, limit, len(keys) < len(sort_keys)) if keys else None
 
 
-def _sorted(env: Env, stream: Stream, sort_keys: list[SortKey], count: int | None, counts_all: bool = True) -> Stream:
-    """All rows in order, or the first `count` of them."""
+def _sort_state(env: Env, stream: Stream, sort_keys: list[SortKey], count: int | None) -> SortState:
+    """Sorts all rows, or finds the first `count` of them."""
     check_batch_options(env)
     reads = fields_of([sort_key.func for sort_key in sort_keys]) if stream.keeps_texts() else None
-    sorting = SortState(sort_keys, count) if reads is None else TextSortState(sort_keys, count, reads)
-    sorting.counts_all = counts_all
-    read_all(env, stream, sorting)
-    return sorting.rows()
+    return SortState(sort_keys, count) if reads is None else TextSortState(sort_keys, count, reads)
 
 
 class SortState:
@@ -190,10 +190,12 @@ class SortState:
 
     Attributes:
         counts_all: The array limit applies to all rows, as in RethinkDB, and not only to those that it keeps.
+        is_moved: Its input or `count` is due to an index, which another process may not know yet, or any more.
     """
 
     is_full = False
     counts_all = True
+    is_moved = False
 
     def __init__(self, sort_keys: list[SortKey], count: int | None) -> None:
         self._sort_keys = sort_keys
@@ -207,6 +209,10 @@ class SortState:
             self._pass(env, len(rows))
             self._sorter.add_rows(rows, rows)
 
+    def sort(self, env: Env, stream: Stream) -> Stream:
+        read_all(env, stream, self)
+        return self.rows()
+
     def rows(self) -> Stream:
         """All rows in order."""
         return ArrayStream(self._sorter.rows())
@@ -217,7 +223,7 @@ class SortState:
         check_array_size(env, self._passed if limit is None else min(self._passed, limit))
 
     def part(self, env: Env) -> SortState | None:
-        part = self._new_part()
+        part = None if self.is_moved else self._new_part()
         if part is not None:
             part.counts_all = self.counts_all
         return part
