@@ -94,7 +94,7 @@ class _Advisor:
 
     def for_filters(self, wanted: int) -> Paths | None:
         """The best single field, or else the equalities together with one range."""
-        candidates = [((path,), plan) for path, plan in hypothetical_plans(self._restricted)]
+        candidates: list[tuple[Paths, Plan]] = [((path,), plan) for path, plan in hypothetical_plans(self._restricted)]
         if len(together := (*self._equal, *self._ranged[:1])) > 1:
             candidates += [(together, plan) for plan in filter_plans(hypothetical_indexes(together), self._restricted)]
         best, fewest = None, inf
