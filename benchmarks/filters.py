@@ -280,7 +280,7 @@ def median_ms(server: Endpoint, queries: list[Any], seconds: float) -> tuple[flo
 
 
 def rows_read(server: Endpoint, query: Any) -> int:
-    with app_user.connect(server.port) as conn:
+    with r.connect("127.0.0.1", server.port) as conn:  # as `admin`, who may reset the statistics
         STATS.delete().run(conn)
         result = query.run(conn)
         if isinstance(result, Iterable):
