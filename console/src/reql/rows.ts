@@ -312,6 +312,7 @@ export interface IndexAdvice {
   field: string[];
   index: string;
   query: string;
+  more_fields?: string[][];
 }
 
 export interface IndexChange {
@@ -346,6 +347,7 @@ export interface IndexSuggestion {
   equals: unknown;
   low: Bound | null;
   high: Bound | null;
+  more_paths?: string[][];
 }
 
 export interface Inventory {
