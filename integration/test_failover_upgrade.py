@@ -11,6 +11,7 @@ from integration.releases import OTHER_BUILD, Release
 from integration.standby_kit import Standby
 from integration.test_failover import STATE, TABLE, issues, on, promote, put
 from rewinddb.app.server_process import COMMAND
+from rewinddb.model.features import SWITCHOVER
 
 pytestmark = pytest.mark.release
 
@@ -42,7 +43,8 @@ def test_old_failover_test_is_a_warning_that_one_command_settles(tmp_path):
         conn, server = members[0].connect(), members[0].process
         issue = wait_until(lambda: issues(conn).get("cluster_has_rival"), "the warning")
         assert not issue["critical"] and STATE["state"].run(conn) == "current"
-        wait_until(lambda: "older_members" not in issues(conn), "the members' features")
+        outdated = SYSTEM.table("members").filter(lambda member: ~member["features"].contains(SWITCHOVER))
+        wait_until(lambda: outdated.is_empty().run(conn), "the last member's report of its features")
         on(server, "promote", "--discard", issue["info"]["cluster_id"])
         wait_until(lambda: "cluster_has_rival" not in issues(conn), "the end of the warning")
         shipped(conn)
