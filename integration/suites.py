@@ -47,6 +47,8 @@ The only test of a guarantee about data does not belong here. A single case can 
 REAL_STARTS = (
     # Startup, shutdown, packaging, and the resources of a process
     "test_conversion.py::test_probes*",
+    "test_clean_stop.py*",
+    "test_daemon.py*",
     "test_deploy.py*",
     "test_dist.py*",
     "test_guides.py*",
