@@ -49,7 +49,7 @@ def test_csv_cells_stay_text(conn, page):
     assert [row["'=name"] for row in reversed(texts)] == [*(f"'{text}" for text in FORMULAS), 'a,"b"\nc;=1', "Jürgen"]
     assert other == {"id": "-1.5", "'=name": "", "late": '{"a":[1]}', "at": "2026-03-01T12:00:00.000+01:00"}
     run(browser, "r.range(3).group(n => n.mod(2)).count()")
-    browser.until(".results [role=status]", "^one value")
+    browser.until(".results [role=status]", "^2 groups")
     groups = csv_rows(download(browser, "text=Save CSV"))
     assert groups == [{"group": "0", "reduction": "2"}, {"group": "1", "reduction": "1"}]
 
