@@ -25,13 +25,25 @@ def test_vault_on_s3(start, tmp_path, s3):  # noqa: F811
     conn = server.connect()
     add_vault(conn, f"s3://{BUCKET}/one", options_file=str(file))
     use_a_vault(conn)
-    preview = done(conn, "erasures", table="test.t", keys=["last"], purge=True, dry_run=True)
-    assert [one["where"] for one in preview["remains"]] == ["vault main"]  # the bucket may keep versions
     server.stop()  # it replaces its lease, which would vanish between the listing and the read
     assert "hunter" not in server.output
     objects = client.list_objects_v2(Bucket=BUCKET, Prefix="one/")["Contents"]
     assert any("/images/" in entry["Key"] for entry in objects) and any("/log/" in entry["Key"] for entry in objects)
     assert not any(b"hunter" in client.get_object(Bucket=BUCKET, Key=entry["Key"])["Body"].read() for entry in objects)
+
+
+@pytest.mark.extended
+def test_purge_names_the_bucket_that_may_keep_versions(start, tmp_path, s3):  # noqa: F811
+    options, _ = s3
+    server = start()
+    file = tmp_path / "options.json"
+    file.write_text(json.dumps(options))
+    conn = server.connect()
+    r.table_create("t").run(conn)
+    add_vault(conn, f"s3://{BUCKET}/purged", options_file=str(file))
+    preview = done(conn, "erasures", table="test.t", keys=[1], purge=True, dry_run=True)
+    [kept] = preview["remains"]
+    assert kept["where"] == "vault main" and "noncurrent versions" in kept["until"]
 
 
 def test_vault_on_s3_with_credentials_from_the_environment(start, tmp_path, s3, monkeypatch):  # noqa: F811
