@@ -11,7 +11,7 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 EXECUTABLE = ("sh", "console", "python")
 """The languages that are run. In `console`, only the lines with a prompt are commands."""
-SHOWN_ONLY = ("text", "json", "yaml", "javascript", "typescript", "nginx", "caddyfile")
+SHOWN_ONLY = ("text", "diff", "json", "yaml", "javascript", "typescript", "nginx", "caddyfile")
 """Not run by `test_guides.py`. `integration/test_drivers_js.py` runs the programs of docs/javascript.md."""
 
 BLOCK = re.compile(
