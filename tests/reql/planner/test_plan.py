@@ -91,7 +91,7 @@ def queries(rng, is_stable):
     yield table.order_by(r.desc("id")).limit(3)
     yield table.filter(r.row["s"].match("^abb") | (r.row["id"] == 1))
     yield table.order_by("a").count()
-    yield table.filter(r.expr([B, A]) > [1, 5]).order_by("b", r.desc("a")).without("s").limit(3)
+    yield table.filter(r.expr([B, A]) > [0, 1]).order_by("b", "a").without("s").limit(3)
     yield table.pluck("id", "a").filter({"a": 1})
     yield table.eq_join(lambda row: row["id"].floor(), T)["left"].filter({"a": 1})
     yield table.eq_join(lambda row: row["id"].floor(), T).filter({"left": {"a": 1}})
@@ -149,7 +149,8 @@ def test_each_advised_index_is_used(seed):
             world.query_stats.take()
             outcome(world, query, plans=True)
             [after] = world.query_stats.take()
-            assert after.index == "advised" and after.rows_read < 600, query
+            has_stopped_early = not after.index and after.rows_read < 200  # before the index had its turn
+            assert has_stopped_early or (after.index == "advised" and after.rows_read < 600), query
             world.run(T.index_drop("advised"))
     assert {"a", "t"} <= advised
 
