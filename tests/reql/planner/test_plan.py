@@ -93,7 +93,7 @@ def queries(rng, is_stable):
     yield table.order_by("a").count()
     yield table.filter(r.expr([B, A]) > [0, 1]).order_by("b", "a").without("s").limit(3)
     yield table.pluck("id", "a").filter({"a": 1})
-    yield table.eq_join(lambda row: row["id"].floor(), T)["left"].filter({"a": 1})
+    yield table.has_fields("a").filter(A.ne(None)).order_by("a").limit(2)
     yield table.eq_join(lambda row: row["id"].floor(), T).filter({"left": {"a": 1}})
     yield r.expr([None]).outer_join(T, lambda value, row: value == row["id"])
     for field in ("a", "id"):
