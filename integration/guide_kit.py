@@ -5,6 +5,7 @@ still names a host or a default port, or starts a program that could change this
 """
 
 import ast
+import io
 import os
 import re
 import shlex
@@ -19,6 +20,7 @@ from rethinkdb import r
 from integration import DEADLINE_S, ROOT
 from integration.cluster_kit import branch_port_flags, free_port, wait_until
 from rewinddb.app.server_process import ServerProcess
+from tests.manual.outputs import matches
 
 PROGRAMS = {"rewinddb", "cat", "chmod", "cp", "echo", "jq", "ls", "mkdir", "openssl"}
 ADDRESS = re.compile(r"\b(?!file:|s3:)\w+://\S*|\b2[89]01\d\b|\bhost=|--(?:advertise|peers) +[^ -]")
@@ -61,6 +63,7 @@ class Guide:
         self.page, self.directory, self.cleanup = page, directory, cleanup
         self.output = ""  # of the last command
         self.result = None  # of the last Python expression
+        self._printed = ""  # by the last Python block, until another block follows
         self._s3_port = free_port()
         self._environment = os.environ | {
             "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
@@ -141,7 +144,7 @@ class Guide:
         else:
             assert words[0] in {*PROGRAMS, *self._functions}, f"examples may not run `{words[0]}`: see PROGRAMS"
             done = self._bash(command, machine)
-            self.output = done.stdout + done.stderr
+            self.output = done.stdout
             assert done.returncode == 0, f"{command}\n{self.output}"
         return self.output
 
@@ -152,13 +155,15 @@ class Guide:
             cwd=machine.directory,
             env=machine.environment,
             stdin=subprocess.DEVNULL,
-            capture_output=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
             text=True,
             timeout=DEADLINE_S,
             check=False,
         )
 
     def _run_block(self, block):
+        printed, self._printed = self._printed, ""
         if block.language == "test":
             self._python(block.code, block.line)
         elif block.file:
@@ -166,10 +171,19 @@ class Guide:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(self._localize(block.code), encoding="utf-8")
         elif block.is_run and block.language == "python":
+            stream = io.StringIO()
+            self.names["print"] = partial(print, file=stream)
             self._python(self._localize(block.code), block.line)
+            self._printed = stream.getvalue()
         elif block.is_run:
-            for machine, command in block.commands():
-                self.sh(command, machine)
+            for machine, command, shown in block.transcript():
+                self._check_output(block, "\n".join(shown), self.sh(command, machine))
+        elif block.language == "text" and printed:
+            self._check_output(block, block.code, printed)
+
+    def _check_output(self, block, shown, real):
+        if block.is_output_checked and shown:
+            assert matches(shown, real), f"The page shows:\n{shown}\nThe output is:\n{real}"
 
     def _python(self, code, line):
         """A failed write raises no exception, so the value of each top-level expression is checked."""

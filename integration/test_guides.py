@@ -9,7 +9,7 @@ import pytest
 from integration import DEADLINE_S
 from integration.guide_kit import Guide
 from integration.server_watch import expect_exit
-from tests.manual.code_blocks import parse, read_blocks, written_pages
+from tests.manual.code_blocks import OUTPUTS_CHECKED, parse, read_blocks, written_pages
 
 PAGES = [page for page in written_pages() if any(block.is_run for block in read_blocks(page))]
 
@@ -34,6 +34,9 @@ def test_wrong_examples_fail(tmp_path, monkeypatch, request):
         with pytest.raises(AssertionError, match=message):
             guide.run([block])
         guide.run([replace(block, reason_not_run="it is wrong")])
+    for example in ("```console\n$ echo 1 row\n2 rows\n```", "```python\nprint(1)\n```\n```text\n2\n```"):
+        with pytest.raises(AssertionError, match="The page shows"):
+            guide.run(parse(f"{OUTPUTS_CHECKED}\n{example}"))
 
 
 def test_demo():

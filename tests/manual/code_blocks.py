@@ -21,6 +21,7 @@ BLOCK = re.compile(
     re.MULTILINE | re.DOTALL,
 )
 PAGE_NOT_RUN = re.compile(r"^<!-- page not run: (.+) -->$", re.MULTILINE)
+OUTPUTS_CHECKED = "<!-- outputs checked -->"
 PROMPT = re.compile(r"(\w*)\$ ")
 
 
@@ -32,6 +33,7 @@ class Block:
     code: str
     reason_not_run: str | None
     file: str | None
+    is_output_checked: bool
 
     @property
     def is_run(self):
@@ -39,14 +41,22 @@ class Block:
 
     def commands(self):
         """Yields (machine, command) for a shell block. The machine is the name before a prompt, or ""."""
-        lines = iter(self.code.splitlines())
-        for command in lines:
-            prompt = PROMPT.match(command) if self.language == "console" else None
-            if not command or (self.language == "console" and not prompt):
-                continue
-            while not _is_complete(command):
-                command += "\n" + next(lines)
-            yield (prompt[1], command[prompt.end() :]) if prompt else ("", command)
+        for machine, command, _ in self.transcript():
+            yield machine, command
+
+    def transcript(self):
+        """Returns (machine, command, the lines of output that are shown after it) for each command."""
+        steps, lines = [], iter(self.code.splitlines())
+        for line in lines:
+            prompt = PROMPT.match(line) if self.language == "console" else None
+            if line and (prompt or self.language != "console"):
+                command = line[prompt.end() :] if prompt else line
+                while not _is_complete(command):
+                    command += "\n" + next(lines)
+                steps.append((prompt[1] if prompt else "", command, []))
+            elif line and steps:
+                steps[-1][2].append(line)
+        return steps
 
 
 def _is_complete(command):
@@ -65,7 +75,8 @@ def parse(text):
         end = match.end()
         group, language = ("hidden", "test") if match["hidden"] is not None else ("code", match["language"])
         line = text.count("\n", 0, match.start(group)) + 1
-        blocks.append(Block(line, heading, language, match[group], match["reason"] or page_reason, match["file"]))
+        reason = match["reason"] or page_reason
+        blocks.append(Block(line, heading, language, match[group], reason, match["file"], OUTPUTS_CHECKED in text))
     return blocks
 
 

@@ -10,6 +10,7 @@ from rewinddb.cli.main import main
 from rewinddb.cli.restore import restore_point_in_time
 from rewinddb.conf.settings import load
 from tests.manual.code_blocks import BLOCK, EXECUTABLE, SHOWN_ONLY, parse, read_blocks, written_pages
+from tests.manual.outputs import matches
 from tests.manual.reference import ROOT
 
 # From `rewinddb` or the deployment guide's `rdb` to the end of the code span, line or shell command.
@@ -65,3 +66,11 @@ def test_documented_settings_are_valid(tmp_path):
 def test_commands_span_lines_and_omit_output():
     [block] = parse("```console\n$ one \\\n  two\nit's output\nb$ jq '.\n.' # it's a comment\n```")
     assert list(block.commands()) == [("", "one \\\n  two"), ("b", "jq '.\n.' # it's a comment")]
+
+
+def test_shown_output_may_differ_only_in_what_varies():
+    real = "test.menu as of log index 17 (2026-12-29T02:46:23.185Z)\n4 rows, 93 B in 1.06 seconds\nrestore successful\n"
+    assert matches("test.menu as of log index 9 (2026-03-01T12:00:00.000Z)\n4 rows, 1.2 KB in 1 second\n...", real)
+    assert matches("...\n4 rows, ...\nrestore successful", real)
+    assert not matches("...\n3 rows, ...\nrestore successful", real)
+    assert not matches("restore successful", real)

@@ -1,0 +1,29 @@
+"""Compares the output that a page of the manual shows with the real one."""
+
+import re
+
+VARYING = re.compile(
+    "|".join(
+        [
+            r"\d{8}T\d{6}Z-\d+-[0-9a-f]+",  # the name of a base backup
+            r"(?:\d+ +)?\d{4}-\d\d-\d\d[T ][\d:.]+Z?",  # a time, and in a table the ID before it
+            r"\b[0-9a-f]{8}[0-9a-f-]*\b",  # a UUID, its first part, or a key's ID
+            r"file://[^\s,)]+|taken by [^\s,]+",
+            r"\b(?:index|entry|entries|query|undo)[ :]\d+(?: to \d+)?",
+            r"\b\d[\d.,]* (?:[KMG]?B|m?s|seconds?|rows?/s|objects?|(?:log )?(?:segments?|entries|entry))\b",
+        ]
+    )
+)
+"""What differs between runs and machines. Numbers of rows, tables and backups do not."""
+
+
+def _normalize(text):
+    lines = (" ".join(VARYING.sub("#", line).split()) for line in text.splitlines())
+    return "".join(f"{line}\n" for line in lines if line)
+
+
+def matches(shown, real):
+    """Spacing is ignored. A line of three dots stands for any lines, and elsewhere they stand for a part of a line."""
+    lines = _normalize(shown).splitlines(keepends=True)
+    patterns = (r"(?:.*\n)*" if line == "...\n" else re.escape(line).replace(r"\.\.\.", ".*") for line in lines)
+    return re.fullmatch("".join(patterns), _normalize(real)) is not None
