@@ -21,65 +21,69 @@ not_in_nav: |
   docs/decisions/0*
 nav:
   - Overview: README.md
+  - Contents: docs/contents.md
   - Start:
       - Installation: docs/install.md
       - Quick start: docs/quick-start.md
-  - Develop:
-      - JavaScript and TypeScript: docs/javascript.md
-      - Query and shell: docs/shell.md
-      - Query statistics: docs/query-statistics.md
-      - Testing your application: docs/testing.md
-  - Concepts:
       - Architecture: docs/architecture.md
       - Guarantees: docs/guarantees.md
-      - Atomic queries: docs/atomic-queries.md
-      - Live queries: docs/live-queries.md
+  - Build applications:
+      - JavaScript and TypeScript: docs/javascript.md
+      - Query and shell: docs/shell.md
+      - Web console: docs/console.md
       - Filters and indexes: docs/filters.md
       - Schemas: docs/schemas.md
       - Unique indexes: docs/unique-indexes.md
       - Row expiry: docs/row-expiry.md
-      - Clocks: docs/clocks.md
-      - Glossary: docs/glossary.md
-  - Backup and recovery:
+      - Atomic queries: docs/atomic-queries.md
+      - Changefeeds: docs/changefeeds.md
+      - Live queries: docs/live-queries.md
+      - Query statistics: docs/query-statistics.md
+      - Branches: docs/branches.md
+      - Testing your application: docs/testing.md
+  - Fix mistakes:
+      - Choose a recovery method: docs/choose-a-recovery.md
+      - Query history: docs/query-history.md
+      - Undo a query: docs/undo.md
+      - Time-travel queries: docs/time-travel-queries.md
+      - Point-in-time recovery: docs/point-in-time-recovery.md
+      - Restore into another server: docs/restore-into.md
+  - Protect data:
       - Continuous backup: docs/backup.md
-      - Incremental backups: docs/incremental-backups.md
       - Vaults: docs/vaults.md
+      - Incremental backups: docs/incremental-backups.md
       - Retention: docs/retention.md
       - Verification: docs/verification.md
-      - Point-in-time recovery: docs/point-in-time-recovery.md
-      - Undo a query: docs/undo.md
-      - Erase rows from the past: docs/erasure.md
-      - Query history: docs/query-history.md
-      - Audit log: docs/audit-log.md
-      - Restore into another server: docs/restore-into.md
-      - Time-travel queries: docs/time-travel-queries.md
-      - Branches: docs/branches.md
-      - Disaster recovery: docs/disaster-recovery.md
       - Standby and failover: docs/standby.md
+      - Disaster recovery: docs/disaster-recovery.md
+      - Erase rows from the past: docs/erasure.md
   - Operate:
       - Deployment: docs/deployment.md
-      - Upgrading: docs/upgrading.md
       - Running a server: docs/operations.md
-      - Reader processes: docs/readers.md
       - Replication and failover: docs/cluster.md
-      - Users and authentication: docs/users.md
-      - Security: SECURITY.md
+      - Sizing: docs/sizing.md
+      - Reader processes: docs/readers.md
+      - Scaling out: docs/scaling-out.md
+      - Clocks: docs/clocks.md
       - Monitoring: docs/monitoring.md
       - Alerts: docs/alerts.md
       - Server log and slow queries: docs/server-log.md
-      - Sizing: docs/sizing.md
-      - Scaling out: docs/scaling-out.md
-      - Web console: docs/console.md
-      - Reverse proxy: docs/reverse-proxy.md
+      - Upgrading: docs/upgrading.md
       - Troubleshooting: docs/troubleshooting.md
+  - Secure:
+      - Users and authentication: docs/users.md
+      - Security: SECURITY.md
+      - Reverse proxy: docs/reverse-proxy.md
+      - Audit log: docs/audit-log.md
   - Migrate from RethinkDB:
-      - Choose a method: docs/migration.md
+      - Choose a migration method: docs/migration.md
       - Dump, restore and import: docs/dump-and-restore.md
       - Live replication: docs/live-replication.md
       - Proxy mode: docs/proxy-mode.md
       - Cutover and rollback: docs/cutover.md
       - RethinkDB's command line: docs/rethinkdb-options.md
   - Reference:
+      - Glossary: docs/glossary.md
       - Commands: docs/commands.md
       - JSON output: docs/json-output.md
       - Settings: docs/settings.md
@@ -89,7 +93,6 @@ nav:
       - Issue types: docs/issues.md
       - Metrics: docs/metrics.md
       - Python API: docs/python-api.md
-      - Changefeeds: docs/changefeeds.md
       - Limits: docs/limits.md
       - ReQL compatibility: docs/compatibility.md
       - Differences from RethinkDB: docs/differences.md

@@ -170,7 +170,7 @@ def test_every_page_is_linked():
             f"{path.name})" in text or f"{path.name}#" in text for other, text in texts.items() if other != path
         )
         if path.name != "README.md" and not linked:
-            found.append(f"{location(path)}: link it from README.md")
+            found.append(f"{location(path)}: link it from docs/contents.md")
     assert_none(found)
 
 

@@ -87,7 +87,8 @@ def test_tests_named_in_the_guarantees_exist():
     assert [(file, test) for file, test in named if f"def {test}(" not in (ROOT / file).read_text()] == []
 
 
-@pytest.mark.parametrize("index", ["README.md", "mkdocs.yml"])
-def test_every_page_is_in_the_table_of_contents(index):
-    text = (ROOT / index).read_text(encoding="utf-8")
-    assert [path.name for path in sorted(DOCS.glob("*.md")) if f"docs/{path.name}" not in text] == []
+def test_contents_and_navigation_list_every_page_in_the_same_order():
+    contents = re.findall(r"^- \[.+\]\(([\w-]+\.md)\)$", (DOCS / "contents.md").read_text("utf-8"), re.MULTILINE)
+    navigation = re.findall(r": docs/([\w-]+\.md)$", (ROOT / "mkdocs.yml").read_text("utf-8"), re.MULTILINE)
+    assert navigation == ["contents.md", *contents]
+    assert sorted(navigation) == sorted(path.name for path in DOCS.glob("*.md"))
