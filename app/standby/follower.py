@@ -20,7 +20,7 @@ from rewinddb.app.standby.vault_watch import VaultWatch
 from rewinddb.backup.images.integrity import damaged_ancestor
 from rewinddb.backup.recovery.reading.history import History, vault_history
 from rewinddb.backup.service.erasure.member import PURGES
-from rewinddb.backup.vaults.format.base_state import BareState, BaseState
+from rewinddb.backup.vaults.format.manifest import BareState, BaseState
 from rewinddb.backup.vaults.format.plan import LogGap, NoBaseImage, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import NotInVault

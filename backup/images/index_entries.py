@@ -16,8 +16,7 @@ from typing import Final
 from rewinddb.backup.images.block_writer import BlockWriter, StoredBlock
 from rewinddb.backup.images.blocks import BlockContent, read_ahead, read_content
 from rewinddb.backup.images.rate_limit import RateLimit
-from rewinddb.backup.vaults.format.base_state import BaseState
-from rewinddb.backup.vaults.format.manifest import IndexImage, TableImage
+from rewinddb.backup.vaults.format.manifest import BaseState, IndexImage, TableImage
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import wrong_entries_name
 from rewinddb.backup.vaults.format.writable import WritableVault

@@ -14,8 +14,7 @@ from contextlib import contextmanager, suppress
 from typing import Final
 
 from rewinddb.backup.images.blocks import read_ahead, read_block
-from rewinddb.backup.vaults.format.base_state import BaseState
-from rewinddb.backup.vaults.format.manifest import ImageBlock, ImageManifest
+from rewinddb.backup.vaults.format.manifest import BaseState, ImageBlock, ImageManifest
 from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import (

@@ -135,20 +135,24 @@ class BackupService:
             check_time=server.log_time.check,
             is_branch=checkpoints.is_branch,
         )
+        self._create_restore_runners(server)
+        self._create_queues()
+
+    def _create_restore_runners(self, server: ServerContext) -> None:
+        context = self.context
         ports = RestorePorts(
             data=server.replica,
             fibers=server.fibers,
-            launcher=launcher,
+            launcher=self.launcher,
             compactions=COMPACTIONS,
             sleeper=context.sleeper,
             stall_s=context.stall_s,
             history=self.history,
-            in_thread=in_thread,
+            in_thread=context.in_thread,
         )
-        self.restores = RestoreRunner(ports, documents)
+        self.restores = RestoreRunner(ports, self.documents)
         self.restored_indexes = RestoredIndexBuilds(context, server.machine, self.restores.staged_entries)
         self.undos = UndoRunner(ports)
-        self._create_queues()
 
     def _create_queues(self) -> None:
         documents, seconds = self.documents, self.launcher.seconds

@@ -19,11 +19,11 @@ from rewinddb.reql.context.commit import RowBatch, Subscribe
 from rewinddb.reql.context.disk import Disk
 from rewinddb.reql.context.permissions import ADMIN, PermissionsCache
 from rewinddb.reql.context.responses import DoneCallback, Fibers, Response
-from rewinddb.reql.context.services import HttpFetcher, PolledFeeds, ScriptEngines, ScriptSession, Threads
 from rewinddb.reql.context.trace import Trace
 from rewinddb.reql.context.traffic import TableCounters
 
 if TYPE_CHECKING:
+    from rewinddb.reql.context.http_interface import HttpRequest, HttpResponse
     from rewinddb.reql.context.query_stats import Call, QueryStats
 
 T = TypeVar("T")
@@ -237,6 +237,36 @@ class SystemTables(Protocol):
         """Whether writes and up-to-date reads are possible."""
 
     def source(self, env: Env, name: str, identifier_format: str) -> TableSource | None: ...
+
+
+class PolledFeeds(Protocol):
+    """What a writer needs of the server's changefeeds. `feeds/hub.hub_of` returns all of it."""
+
+    def poll(self) -> None: ...
+    def written(self, table: str | None = None) -> None: ...
+
+
+class HttpFetcher(Protocol):
+    def fetch(self, env: Env, request: HttpRequest) -> HttpResponse:
+        """Raises HttpFailure."""
+
+
+class ScriptSession(Protocol):
+    """The JavaScript state of one query. The results are messages of `server/external/javascript_worker`."""
+
+    def evaluate(self, env: Env, source: str, timeout_ms: int, array_limit: int, /) -> list[Any]: ...
+    def call(
+        self, env: Env, source: str, calls: list[list[Any]], timeout_ms: int, array_limit: int, /
+    ) -> list[list[Any]]: ...
+
+
+class ScriptEngines(Protocol):
+    def session(self) -> ScriptSession: ...
+
+
+class Threads(Protocol):
+    def run(self, env: Env, work: Callable[[], T]) -> T:
+        """Runs a long call that releases the GIL off the reactor thread."""
 
 
 class World(Protocol):

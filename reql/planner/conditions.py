@@ -40,7 +40,7 @@ _BRACKET: Final = int(Term.BRACKET)
 _MAKE_ARRAY: Final = int(Term.MAKE_ARRAY)
 _SPREAD: Final = [int(Term.ARGS)]
 _CONVERSES: Final = ((Term.EQ, Term.EQ), (Term.LT, Term.GT), (Term.LE, Term.GE), (Term.GT, Term.LT), (Term.GE, Term.LE))
-INEQUALITIES: Final = frozenset((Term.LT, Term.LE, Term.GT, Term.GE))
+INEQUALITIES: Final = frozenset(operator for operator, converse in _CONVERSES if operator != converse)
 _PSEUDO_FIELDS: Final = ("epoch_time", "timezone", "coordinates", "crs")
 _GEOMETRY_TYPES: Final = ("Point", "LineString", "Polygon", "MultiPoint", "MultiLineString", "MultiPolygon")
 _SCALARS: Final = (str, int, float, bool, type(None))

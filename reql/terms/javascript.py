@@ -11,8 +11,7 @@ import orjson
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlInternalError, ReqlOpFailedError, ReqlQueryLogicError
-from rewinddb.reql.context.env import Env
-from rewinddb.reql.context.services import ScriptSession
+from rewinddb.reql.context.env import Env, ScriptSession
 from rewinddb.reql.runtime.values import NativeFunc, as_datum, as_number, as_string, check_array_size
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import NEVER, term

@@ -201,7 +201,7 @@ def imported(module):
 
 
 @pytest.mark.parametrize(
-    ("files", "extras"), [(SOURCES, ("sftp", "testing")), (TESTS, ("dev", "fuzz"))], ids=["sources", "tests"]
+    ("files", "extras"), [(SOURCES, ("sftp", "testing")), (TESTS, ("dev", "fuzz", "azure"))], ids=["sources", "tests"]
 )
 def test_imports_are_declared_dependencies(files, extras):
     """A package that happens to be there may be missing on the next machine."""

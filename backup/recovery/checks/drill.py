@@ -26,7 +26,7 @@ from rewinddb.backup.recovery.reading.history import vault_history
 from rewinddb.backup.recovery.restore.gap_report import gaps_at_restore
 from rewinddb.backup.recovery.restore.raw_source import RawSource
 from rewinddb.backup.vault_requests import DrillReport
-from rewinddb.backup.vaults.format.base_state import BaseState
+from rewinddb.backup.vaults.format.manifest import BaseState
 from rewinddb.backup.vaults.format.plan import LogEndsEarly, LogGap, ReplayPlan, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.vault_contents import VaultContents, list_contents
 from rewinddb.backup.vaults.format.writable import WritableVault

@@ -29,10 +29,16 @@ from rewinddb.backup.images.table_reader import read_rows, whole_table
 from rewinddb.backup.recovery.restore.raw_source import RawSource
 from rewinddb.backup.stores.store import PARTIAL_MARKER
 from rewinddb.backup.vault_requests import VerifySummary
-from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.chains import dependants
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
-from rewinddb.backup.vaults.format.manifest import ImageBlock, ImageManifest, SliceName, TableImage, parse_segment_name
+from rewinddb.backup.vaults.format.manifest import (
+    BaseState,
+    ImageBlock,
+    ImageManifest,
+    SliceName,
+    TableImage,
+    parse_segment_name,
+)
 from rewinddb.backup.vaults.format.plan import ReplayPlan, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.sealing import UnknownKey, content_hash
 from rewinddb.backup.vaults.format.segment_reader import SegmentReader

@@ -14,7 +14,7 @@ from rewinddb.backup.images.blocks import read_ahead, read_block
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.restore.index_build import check_and_build_indexes
-from rewinddb.backup.vaults.format.base_state import BaseState
+from rewinddb.backup.vaults.format.manifest import BaseState
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.storage.checkpoint_reader import CheckpointReader

@@ -22,8 +22,8 @@ from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import QueryScan
 from rewinddb.backup.recovery.reading.sources import HistorySpan
-from rewinddb.backup.vaults.format.base_state import BareState, BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.vaults.format.manifest import BareState, BaseState
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
 from rewinddb.model.effect import decode_stored, row_changes
 from rewinddb.model.effect_types import CreateDatabase, CreateTable, named

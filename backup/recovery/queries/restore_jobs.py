@@ -44,9 +44,9 @@ from rewinddb.backup.recovery.restore.entry_staging import EntryStaging, StagedT
 from rewinddb.backup.recovery.restore.gap_report import format_gap, format_gaps, resolve_target_time
 from rewinddb.backup.recovery.restore.rebuild import check_rows
 from rewinddb.backup.recovery.restore.row_chunks import table_chunks
-from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.log import TransformedLog
+from rewinddb.backup.vaults.format.manifest import BaseState
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint
 from rewinddb.backup.vaults.planning.recovery_target import MAX_TIME_MS, LogWalk, parse_recovery_target, resolve_stop
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport, ReplicationGap, extend_gaps

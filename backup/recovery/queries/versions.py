@@ -22,8 +22,8 @@ from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_eff
 from rewinddb.backup.recovery.reading.query_scan import QueryScan, ScannedEntry
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.target_scan import OLDER_TABLES_UNKNOWN, NotFoundAtTarget, OutsideHistory
-from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.key_filters import KeyFilter, key_hash
+from rewinddb.backup.vaults.format.manifest import BaseState
 from rewinddb.backup.vaults.format.row_filter import RowFilter, rows_of
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk, table_name
 from rewinddb.model import datum as d

@@ -15,10 +15,9 @@ from typing import Final
 from rewinddb.backup.images.blocks import BlockContent
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import SCRATCH_SETTINGS, CheckpointRows, ImageRows, RowReducer
-from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.log import Log, TransformedLog
-from rewinddb.backup.vaults.format.manifest import TableImage
+from rewinddb.backup.vaults.format.manifest import BaseState, TableImage
 from rewinddb.model.catalog import Table
 from rewinddb.model.effect import Effect, decode_stored, encode, packed_contents
 from rewinddb.model.effect_types import DeleteRow, PutRows, PutSystem, SingleRowEffect, named

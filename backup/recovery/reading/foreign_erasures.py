@@ -6,9 +6,9 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import Final
 
-from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
 from rewinddb.backup.vaults.format.log import Log
+from rewinddb.backup.vaults.format.manifest import BaseState
 from rewinddb.backup.vaults.format.row_filter import NO_ROWS
 from rewinddb.backup.vaults.format.vault_contents import InheritedLog
 from rewinddb.model.documents import replace

@@ -16,10 +16,9 @@ from rewinddb.backup.recovery.reading.joined_log import JoinedLog
 from rewinddb.backup.recovery.reading.local_log import CheckpointState, LocalLog, LocalLogInfo
 from rewinddb.backup.recovery.reading.log_entries import ForkedLog, VaultLog
 from rewinddb.backup.recovery.reading.sources import HistorySpan, RestoreSource
-from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
 from rewinddb.backup.vaults.format.log import Log
-from rewinddb.backup.vaults.format.manifest import ImageManifest
+from rewinddb.backup.vaults.format.manifest import BaseState, ImageManifest
 from rewinddb.backup.vaults.format.plan import IdleMark, ReplayPlan, StopPoint
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import HistoryListing, VaultContents, list_contents

@@ -20,8 +20,7 @@ from rewinddb.backup.images.image_loading import ImageLoader, Progress
 from rewinddb.backup.images.index_entries import read_entries
 from rewinddb.backup.images.table_reader import find_rows, read_contents, read_rows, reading_order, whole_table
 from rewinddb.backup.recovery.reading.checkpoints import lock_checkpoint
-from rewinddb.backup.vaults.format.base_state import BaseState
-from rewinddb.backup.vaults.format.manifest import TableImage
+from rewinddb.backup.vaults.format.manifest import BaseState, TableImage
 from rewinddb.backup.vaults.format.prefetch import prefetching
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.model.catalog import Catalog, Table

@@ -20,10 +20,9 @@ from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR, RETAINED_L
 from rewinddb.backup.recovery.reading.erased_rows import logged_erasures
 from rewinddb.backup.recovery.reading.image_rows import CheckpointRows
 from rewinddb.backup.recovery.reading.local_filters import LocalFilters
-from rewinddb.backup.vaults.format.base_state import LOG_START, BareState, BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.log import Entries, Log
-from rewinddb.backup.vaults.format.manifest import SliceName, TableImage
+from rewinddb.backup.vaults.format.manifest import LOG_START, BareState, BaseState, SliceName, TableImage
 from rewinddb.backup.vaults.format.row_filter import EntryRun, RowFilter, skip_runs
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.model.catalog import Catalog

@@ -12,11 +12,10 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Final
 
-from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.key_filters import decode_filter, filter_name
 from rewinddb.backup.vaults.format.log import Entries, Log
-from rewinddb.backup.vaults.format.manifest import SliceName
+from rewinddb.backup.vaults.format.manifest import BaseState, SliceName
 from rewinddb.backup.vaults.format.prefetch import map_ahead, prefetching
 from rewinddb.backup.vaults.format.row_filter import EntryRun, RowFilter, skip_runs
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple, cast
 
-from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.vaults.format.manifest import BaseState
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk, dropped_by, table_name
 from rewinddb.model.catalog import Table
 from rewinddb.model.catalog_changes import CatalogChange, ChangeDescriber

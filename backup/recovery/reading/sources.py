@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from rewinddb.backup.recovery.reading.image_rows import ImageRows
-from rewinddb.backup.vaults.format.base_state import BareState, BaseState
 from rewinddb.backup.vaults.format.log import Entries, Log
+from rewinddb.backup.vaults.format.manifest import BareState, BaseState
 from rewinddb.backup.vaults.format.plan import ReplayPlan
 from rewinddb.backup.vaults.format.row_filter import RowFilter
 from rewinddb.model.catalog import Catalog

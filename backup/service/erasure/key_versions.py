@@ -12,7 +12,7 @@ from rewinddb.backup.recovery.reading.image_rows import ImageRows
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY
 from rewinddb.backup.recovery.reading.sources import HistorySpan
-from rewinddb.backup.vaults.format.base_state import BaseState
+from rewinddb.backup.vaults.format.manifest import BaseState
 from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.model.effect import payload_row_changes
 from rewinddb.server.jobs.pipe import SimplePipe

@@ -12,8 +12,7 @@ from dataclasses import dataclass
 from itertools import takewhile
 from typing import Final
 
-from rewinddb.backup.vaults.format.base_state import LOG_START, BaseState
-from rewinddb.backup.vaults.format.manifest import SliceName
+from rewinddb.backup.vaults.format.manifest import LOG_START, BaseState, SliceName
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges, outermost
 from rewinddb.model.errors import RewindError
 

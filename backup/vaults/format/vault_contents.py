@@ -9,11 +9,11 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import NamedTuple, Self
 
-from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.chains import dependants, link_chains
 from rewinddb.backup.vaults.format.histories import LogHistory, find_histories
 from rewinddb.backup.vaults.format.manifest import (
     ArchivedSegment,
+    BaseState,
     ImageManifest,
     SliceName,
     decode,

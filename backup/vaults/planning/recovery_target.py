@@ -13,10 +13,9 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
-from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.log import Log
-from rewinddb.backup.vaults.format.manifest import ImageManifest
+from rewinddb.backup.vaults.format.manifest import BaseState, ImageManifest
 from rewinddb.backup.vaults.format.plan import LATEST, LogGap, ReplayPlan, StopPoint
 from rewinddb.backup.vaults.format.vault_contents import HistoryListing
 from rewinddb.backup.vaults.planning.clock_jumps import resolve_time

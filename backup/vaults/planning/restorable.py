@@ -10,9 +10,8 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from rewinddb.backup.vaults.format.base_state import BaseState
 from rewinddb.backup.vaults.format.erasure_list import ERASURES, read_erasures
-from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
+from rewinddb.backup.vaults.format.manifest import BaseState, ImageManifest, SliceName
 from rewinddb.backup.vaults.format.plan import (
     LogEndsEarly,
     LogGap,

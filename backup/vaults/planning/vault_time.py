@@ -9,8 +9,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from itertools import accumulate
 
-from rewinddb.backup.vaults.format.base_state import BaseState
-from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
+from rewinddb.backup.vaults.format.manifest import BaseState, ImageManifest, SliceName
 from rewinddb.backup.vaults.format.plan import IdleMark
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault
 from rewinddb.backup.vaults.format.vault_contents import list_marks, list_segments, read_segment

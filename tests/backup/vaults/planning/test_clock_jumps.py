@@ -8,8 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.backup.vaults.format.base_state import LOG_START
-from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
+from rewinddb.backup.vaults.format.manifest import LOG_START, ImageManifest, SliceName
 from rewinddb.backup.vaults.format.plan import IdleMark, LogEndsEarly, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.vault import NotInVault
 from rewinddb.backup.vaults.format.vault_contents import VaultContents
