@@ -101,12 +101,20 @@ class Guide:
         self._replacements[text] = replacement
 
     def ten_minutes_pass(self):
-        """From now on, "ten minutes ago" in the examples is the present time."""
+        """From now on, "ten minutes ago" in the examples is the present time, which is returned."""
         conn = self.names["conn"]
         time = r.now().to_epoch_time().run(conn) + 0.005  # shares its timestamp with no earlier or later write
         wait_until(lambda: r.now().to_epoch_time().run(conn) > time + 0.005, "a later timestamp")
-        self.replace("-10m", r.epoch_time(time).to_iso8601().run(conn))
+        target = r.epoch_time(time).to_iso8601().run(conn)
+        self.replace("-10m", target)
         self.replace("r.now() - 600", f"r.epoch_time({time})")
+        return target
+
+    def follow_backup_guide(self):
+        """Adds the vault of docs/backup.md and takes a backup, for pages that tell the reader to do that first."""
+        if not r.db("rethinkdb").table("vaults").filter({"name": "main"}).count().run(self.names["conn"]):
+            self.sh("rewinddb vault add main file://$HOME/backups")
+        self.sh("rewinddb backup")
 
     def last_query_id(self):
         return r.db("rethinkdb").table("writes").get(["-1h", "latest"])["writes"][0]["query"].run(self.names["conn"])

@@ -20,6 +20,15 @@ def test_examples(page, tmp_path, monkeypatch, request):
     Guide(page, tmp_path, monkeypatch, request.addfinalizer).run(read_blocks(page))
 
 
+def test_pages_can_be_followed_on_one_server(tmp_path, monkeypatch, request):
+    """No page takes a name that an earlier one has used. Outputs differ here, as they include earlier data."""
+    guide = Guide("README.md", tmp_path, monkeypatch, request.addfinalizer)
+    names = "quick-start schemas live-queries time-travel-queries backup retention verification point-in-time-recovery"
+    for page in ["README.md", *(f"docs/{name}.md" for name in names.split())]:
+        guide.page = page
+        guide.run([replace(block, is_output_checked=False) for block in read_blocks(page)])
+
+
 def test_wrong_examples_fail(tmp_path, monkeypatch, request):
     guide = Guide("README.md", tmp_path, monkeypatch, request.addfinalizer)
     guide.run(parse("```python\nr.table_create('t').run(conn)\n```"))
