@@ -17,7 +17,7 @@ def file(tmp_path, monkeypatch):
     return tmp_path / "pid"
 
 
-@pytest.mark.parametrize("left", ["", "not a number", "999999999\n", "9" * 30, OWN])
+@pytest.mark.parametrize("left", ["", "not a number", "999999999\n", "9" * 30, pytest.param(OWN, id="own")])
 def test_file_of_a_crashed_server_is_replaced(file, left):
     file.write_text(left)
     with pid_file(str(file)):
