@@ -51,6 +51,17 @@ def test_advised_index_is_created_and_then_used(conn, people, page):
     assert browser.errors() == []
 
 
+def test_advised_compound_index_has_all_its_fields(conn, people, page):
+    people.insert([{"id": n, "age": 20 + n, "floor": n % 10} for n in range(30, 3000)]).run(conn)
+    people.filter({"floor": 6}).order_by("age").limit(2).run(conn)
+    browser = page("queries?order=rows_read")
+    browser.until(".advice", r"An index on floor, age would")
+    browser.click("text=Create the index")
+    browser.until_gone(".advice")
+    people.index_wait("floor_age").run(conn)
+    assert people.get_all([6, 56], index="floor_age")["id"].coerce_to("array").run(conn) == [36]
+
+
 def test_user_sees_only_own_queries(server, conn, people, page):
     SYSTEM.table("users").insert({"id": "eve", "password": "right"}).run(conn)
     r.db("test").grant("eve", {"read": True}).run(conn)

@@ -8,22 +8,25 @@ import { notify, notifyError } from './controls';
 /** field: the names that lead to the indexed field. */
 type Advice = Omit<IndexAdvice, 'query'>;
 
-export function CreateIndex({
-  advice: { db, table, index, field },
-  onCreated,
-}: {
-  advice: Advice;
-  onCreated: () => void;
-}) {
+/** The paths of the indexed fields. A compound index has several. */
+const pathsOf = ({ field, more_fields }: Advice): string[][] => [field, ...(more_fields ?? [])];
+
+/** The indexed fields as text, such as `user, sent.at`. */
+export const fieldsOf = (advice: Advice): string =>
+  pathsOf(advice)
+    .map(path => path.join('.'))
+    .join(', ');
+
+export function CreateIndex({ advice, onCreated }: { advice: Advice; onCreated: () => void }) {
+  const { db, table, index } = advice;
+  const keyOf = (row: Term) => {
+    const fields = pathsOf(advice).map(path => path.reduce((part, name) => part(name), row));
+    return fields.length === 1 ? fields[0] : fields;
+  };
   const [isBusy, setBusy] = useState(false);
   const create = (): void => {
     setBusy(true);
-    fetchNow(
-      r
-        .db(db)
-        .table(table)
-        .indexCreate(index, (row: Term) => field.reduce((part, name) => part(name), row)),
-    )
+    fetchNow(r.db(db).table(table).indexCreate(index, keyOf))
       .then(() => {
         notify(`Building the index ${index} of ${db}.${table}.`);
         onCreated();

@@ -1,7 +1,7 @@
 // The statistics per query shape, with the index that each uses or lacks.
 import { count, seconds } from '../format';
 import { Pill } from '../components/controls';
-import { CreateIndex } from '../components/create_index';
+import { CreateIndex, fieldsOf } from '../components/create_index';
 import type { QueryStatsRow } from '../reql/rows';
 
 const duration = (value: number): string => (value < 0.01 ? `${(value * 1000).toFixed(2)} ms` : seconds(value));
@@ -52,7 +52,7 @@ export function Shapes({ rows, order, onChanged }: { rows: QueryStatsRow[]; orde
               {row.advice && (
                 <div class="row wrap advice">
                   <span>
-                    An index on <code>{row.advice.field.join('.')}</code> would avoid the scan of {row.advice.db}.
+                    An index on <code>{fieldsOf(row.advice)}</code> would avoid the scan of {row.advice.db}.
                     {row.advice.table}.
                   </span>
                   <CreateIndex advice={row.advice} onCreated={onChanged} />
