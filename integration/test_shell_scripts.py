@@ -137,6 +137,9 @@ def test_deliberate_scripts_are_not_refused(server, conn, table):
 
 SKIPPED = {
     f"{DRY_RUN}for key in (0, 3):\n    apply(t.get(key).delete())": "`delete` in line 5 (2 times).",
+    "for key in (0, 3):\n    q = t.get(key).delete()\n    q if True else q.run()": "`delete` in line 3 (2 times).",
+    "[q.run() if False else q for q in [t.delete()]]": "`delete` in line 2.",
+    "def go(q):\n    q.run()\nt.delete() if True else go(t.delete())": "`delete` in line 4.",
     f"{DRY_RUN}def wipe():\n    return apply(t.delete())\nwipe()": "`delete` in line 5.",
     "plan = []\ndef add(q):\n    plan.append(q)\n    return q\nif True:\n    add(t.delete())": "`delete` in line 7.",
     "queue = [t.delete(), r.table_drop('t')]\nqueue.pop()": "`delete` in line 2, `table_drop` in line 2.",

@@ -15,17 +15,38 @@ FUNCTIONS: Final = (ast.FunctionDef, ast.Lambda)
 _WRITE_METHODS: Final = {kind.statement for kind in WRITES} | {"do", "branch", "expr", "pluck", "without"}
 
 
-def result_calls(value: ast.AST) -> Iterator[ast.Call]:
-    """Yields the calls whose results are the value of an expression, or its elements."""
+def result_parts(value: ast.AST) -> Iterator[ast.Call | ast.IfExp]:
+    """Yields the calls and conditional expressions whose results are the value of an expression, or its elements."""
     match value:
         case ast.Call(ast.Name("list" | "tuple"), [ast.GeneratorExp() as elements]):
-            yield from result_calls(elements)
+            yield from result_parts(elements)
         case ast.Call():
             yield value
         case ast.ListComp(inner) | ast.GeneratorExp(inner) | ast.DictComp(_, inner) | ast.Subscript(inner):
-            yield from result_calls(inner)
+            yield from result_parts(inner)
         case ast.List() | ast.Tuple() | ast.Dict() | ast.BoolOp() | ast.IfExp() | ast.Starred():
-            yield from (call for part in ast.iter_child_nodes(value) for call in result_calls(part))
+            yield from [value] if isinstance(value, ast.IfExp) else []
+            yield from (inner for part in ast.iter_child_nodes(value) for inner in result_parts(part))
+
+
+def skipped_branches(choice: ast.IfExp, functions: list[ast.FunctionDef | ast.Lambda]) -> Iterator[ast.expr]:
+    """Yields the branch that is a query which only the other branch runs, as in `q if dry_run else q.run()`."""
+    for branch, other in ((choice.body, choice.orelse), (choice.orelse, choice.body)):
+        for node in ast.walk(other):
+            match node:
+                case ast.Call(ast.Attribute(query, "run")):
+                    pass
+                case ast.Call(ast.Name(name), [query, *_]) if any(_is_runner(one, name) for one in functions):
+                    pass
+                case _:
+                    continue
+            if ast.dump(query) == ast.dump(branch):
+                yield branch
+
+
+def _is_runner(function: ast.FunctionDef | ast.Lambda, name: str) -> bool:
+    is_named = getattr(function, "name", "") == name
+    return is_named and any(isinstance(node, ast.Attribute) and node.attr == "run" for node in ast.walk(function))
 
 
 def return_roles(functions: list[ast.FunctionDef | ast.Lambda]) -> Iterator[tuple[ast.expr, Role]]:

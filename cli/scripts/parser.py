@@ -11,7 +11,14 @@ from traceback import walk_stack
 from types import CodeType
 from typing import Any, Final
 
-from rewinddb.cli.scripts.analysis import FUNCTIONS, result_calls, return_roles, tests_for_none, unread_values
+from rewinddb.cli.scripts.analysis import (
+    FUNCTIONS,
+    result_parts,
+    return_roles,
+    skipped_branches,
+    tests_for_none,
+    unread_values,
+)
 from rewinddb.model.errors import BadSetting
 
 SOURCE_NAME: Final = "<query>"
@@ -73,7 +80,12 @@ def _hooks(module: ast.Module, is_shell: bool) -> Iterator[tuple[Any, ...]]:
     yield from ((value, "optional") for value in tests_for_none(module))
     for node in ast.walk(module):
         if isinstance(node, ast.Expr) and (node in shown or not isinstance(node.value, ast.Constant)):
-            yield from ((call, "called", node in shown) for call in result_calls(node.value))
+            parts = list(result_parts(node.value))
+            choices = (part for part in parts if isinstance(part, ast.IfExp))
+            skipped = {branch for choice in choices for branch in skipped_branches(choice, functions)}
+            yield from ((branch, "skipped") for branch in skipped)
+            calls = (part for part in parts if isinstance(part, ast.Call) and part not in skipped)
+            yield from ((call, "called", node in shown) for call in calls)
             yield node.value, "statement", node in shown, node in shown or (is_shell and node not in nested)
         operation, operands = _python_operation(node)
         for operand in operands:

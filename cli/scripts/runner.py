@@ -84,6 +84,9 @@ class Script:
             raise refuse("This call returns a write, but the statement is not written as a query.", "Add .run().")
         return value
 
+    def skipped(self, value: Any) -> Any:
+        return None if contains(value, WRITES) else value
+
     def returned(self, value: Any, role: Role) -> Any:
         if isinstance(value, RqlQuery) and getattr(value, "_role", None) not in _KEPT and contains(value, WRITES):
             value._role, value._returned_by = role, sys._getframe(1).f_code
