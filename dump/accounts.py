@@ -53,10 +53,20 @@ def restore_accounts(
         count += 1
         written.add(name)
     rows = [row for row in manifest.permissions or [] if row.get("user") in written]
+    for row in manifest.permissions or []:
+        if row.get("user") in present - written - {_ADMIN} and _is_denial(row):
+            scope = ".".join(filter(None, (row["database"], row.get("table"))))
+            notify(f"NOTE: `{row['user']}` was denied permissions on {scope}, and that denial was not restored.")
     present = _existing_scopes(session) if rows else set()
     for row in rows:
         _grant(session, row, renames, present, notify, warn)
     return count
+
+
+def _is_denial(row: dict[str, Any]) -> bool:
+    """Whether a row of `permissions` withdraws a permission on a database or table that a wider grant may give."""
+    permissions = row.get("permissions")
+    return isinstance(row.get("database"), str) and isinstance(permissions, dict) and False in permissions.values()
 
 
 def _write_user(session: DriverSession, name: str, user: dict[str, Any], warn: Callable[[str], None]) -> None:

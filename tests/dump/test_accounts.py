@@ -164,6 +164,7 @@ def test_grants_keep_their_scope_and_apply_only_to_restored_users() -> None:
         {"database": "gone"},
     ]
     rows = [{"user": user, "permissions": {"write": True}, **scope} for user in ("ann", "bob") for scope in scopes]
+    rows.append({"user": "ann", "permissions": {"read": False}, "database": "old", "table": "orders"})
     renames = Renames.parse(["old=shop", "old.moved=logs.lines"])
     session = DriverSession(server.target)
     assert restore_accounts(session, DumpManifest({}, users, rows), renames, False, output.append, output.append) == 1
@@ -178,6 +179,7 @@ def test_grants_keep_their_scope_and_apply_only_to_restored_users() -> None:
     ]
     assert output == [
         "NOTE: the user `ann` exists and was not changed; --force replaces users.",
+        "NOTE: `ann` was denied permissions on old.orders, and that denial was not restored.",
         "NOTE: the permissions of `bob` on gone were left out: the archive does not hold it.",
     ]
 
