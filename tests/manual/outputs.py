@@ -8,9 +8,10 @@ VARYING = re.compile(
             r"\d{8}T\d{6}Z-\d+-[0-9a-f]+",  # the name of a base backup
             r"(?:\d+ +)?\d{4}-\d\d-\d\d[T ][\d:.]+Z?",  # a time, and in a table the ID before it
             r"\b[0-9a-f]{8}[0-9a-f-]*\b",  # a UUID, its first part, or a key's ID
-            r"(?:file://|\S*/etc/)[^\s,)]+|taken by [^\s,]+",
+            r"(?:(?:file|rethinkdb)://|\S*/etc/)[^\s)]+|taken by [^\s,]+",
             r"\b(?:index|entry|entries|query|undo)[ :]\d+(?: to \d+)?",
-            r"\b\d[\d.,]* (?:[KMG]?B|m?s|seconds?|rows?/s|objects?|(?:log )?(?:segments?|entries|entry))\b",
+            r"\b\d[\d.,]* (?:[KMG]?B|m?s|seconds?|(?:rows?|changes?)/s)\b",
+            r"\b\d[\d,]* (?:objects?|(?:log )?(?:segments?|entries|entry))\b",
         ]
     )
 )
