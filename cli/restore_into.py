@@ -14,18 +14,20 @@ from typing import Final, NoReturn
 
 from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault, retry_with_older_image
 from rewinddb.backup.service.restore.request import Affixes, rename_tables
+from rewinddb.backup.vaults.format.erasure_list import read_erasures
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.cli.admin_client import AdminClient, Row, system_table
 from rewinddb.cli.output import Output, RestoreProgressBar, format_missing_keys
 from rewinddb.cli.vault_arguments import VaultArguments, now_ms, parse_target_in_vault
-from rewinddb.dump.driver_client import ConnectionParams, r
+from rewinddb.dump.driver_client import ConnectionParams, DriverSession, r
 from rewinddb.migration.replication.worker.connect import find_reachable_server
-from rewinddb.migration.restore_into.rescue import Rescue, TableRescue
+from rewinddb.migration.restore_into.rescue import Rescue, TableRescue, read_erasure_list
 from rewinddb.migration.restore_into.restore import RemoteRestore, TablePlan
 from rewinddb.migration.restore_into.target_tables import TableAtTarget, tables_at
 from rewinddb.migration.restore_into.vault_tables import rebuilt_tables
 from rewinddb.model.datum import json_text
+from rewinddb.model.erasure import Erasure
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_time, plural
 from rewinddb.model.keys import key_from_bytes, primary_key_bytes
@@ -74,12 +76,20 @@ def rescue_into_remote(
         affixes = Affixes(*(request.get(name, "") for name in Affixes._fields))
         names = rename_tables([table.name for table in later], request["as"], affixes)
         follows_renames = not request["as"] and not any(affixes)
-        with closing(Rescue(destination, earlier, list(zip(later, names, strict=True)), follows_renames)) as rescue:
+        pairs, erasures = list(zip(later, names, strict=True)), _source_erasures(vault_args, server, request["to"])
+        with closing(Rescue(destination, earlier, pairs, follows_renames, erasures)) as rescue:
             try:
                 tables = rescue.run(request["dry_run"], output.warn)
             except KeyboardInterrupt:
                 raise ToolFailed("Interrupted.", "Run the same command again to write the rest.") from None
     _report_rescue(output, tables, remote.url, request["dry_run"])
+
+
+def _source_erasures(vault_args: VaultArguments, server: ConnectionParams, target: str) -> Sequence[Erasure]:
+    if (opened := vault_args.open_for(target, server)) is not None:
+        return read_erasures(opened.vault)
+    with closing(DriverSession(server)) as session:
+        return read_erasure_list(session)
 
 
 def _report_rescue(output: Output, tables: Sequence[TableRescue], url: str, is_dry: bool) -> NoReturn:
@@ -97,6 +107,7 @@ def _report_rescue(output: Output, tables: Sequence[TableRescue], url: str, is_d
         "state": "planned" if is_dry else "successful",
         "tables": [one.counts.as_plain() for one in tables],
         "conflicts": [{"table": table, "key": json.loads(json_text(key))} for table, key in conflicts],
+        "warnings": output.warnings,
     }
     output.done([*lines, *([] if is_dry else ["restore successful"])], document)
 

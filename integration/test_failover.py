@@ -17,6 +17,7 @@ from integration.cli import run_cli
 from integration.cluster_kit import wait_until
 from integration.standby_kit import Standby
 from integration.store_kit import BUCKET, s3  # noqa: F401  (a fixture)
+from rewinddb.app.standby.files import StandbyFiles
 
 TABLE = r.table("t")
 STATE = SYSTEM.table("succession")[0]
@@ -150,6 +151,38 @@ def test_successor_is_followed_and_restorable_without_a_backup_of_its_own(primar
     assert not result["lossless"] and STATE["claim"].run(conn) == 2 and TABLE.count().run(conn) == 2
 
 
+def test_erasure_in_a_rehearsal_costs_a_delayed_standby_no_row(primary, follow):
+    put(primary.connect(), "production", "kept")
+    shipped(primary.connect())
+    test, delayed = follow("test"), follow("delayed", "--delay", "1h")
+    on(primary, "demote")
+    _, conn = promote(test)
+    done(conn, "erasures", table="test.t", key="kept")
+    position = StandbyFiles(delayed.directory).checkpoint.read
+    wait_until(lambda: position().position.erased_index, "the erasure on the standby")
+    on(primary, "promote", "--discard", STATE["id"].run(conn))
+    wait_until(lambda: STATE["state"].run(conn) == "replaced", "the fence")
+    wait_until(lambda: not position().position.erased_index, "the standby's new restore")
+    on(primary, "demote")
+    result, conn = promote(delayed, "--to", "latest")
+    assert result["lossless"] and TABLE["id"].coerce_to("array").run(conn) == ["kept"]
+
+
+def test_promotion_without_the_vault_is_claimed_later_without_discarding_its_predecessor(
+    primary, follow, start, tmp_path
+):
+    on(primary, "demote")
+    on(primary, "promote")  # it now holds a claim
+    standby = follow("standby")
+    primary.kill()
+    away = (tmp_path / "vault").rename(tmp_path / "away")
+    _, conn = promote(standby, "--without-vault")
+    away.rename(tmp_path / "vault")
+    on(standby.process, "promote")
+    assert STATE["claim"].run(conn) == 2
+    assert_read_only(start("--readers", "0").connect())
+
+
 def test_first_backup_is_repeated_until_it_succeeds(start, follow, tmp_path, url):
     key, own_key, config = tmp_path / "key", tmp_path / "own key", tmp_path / "standby.yaml"
     run_cli("vault", "key", key)
@@ -202,6 +235,8 @@ def test_diverged_writes_are_rescued_where_the_successor_has_not_changed_the_row
     r.table("dropped").insert({"id": 1}).run(conn)
     r.table_create("new").run(conn)
     r.table("new").insert({"id": r.binary(b"\0")}).run(conn)
+    SYSTEM.table("erasures").insert({"table": "test.t", "key": "same"}).run(conn)
+    wait_until(lambda: SYSTEM.table("erasure_list").count().run(conn), "the erasure")
     primary.kill()
     away.rename(directory)
 
@@ -220,6 +255,7 @@ def test_diverged_writes_are_rescued_where_the_successor_has_not_changed_the_row
     def rescue(*source):
         into = ("--into", f"rethinkdb://admin@127.0.0.1:{standby.process.port}")
         result = json.loads(run_cli("restore", "--to", "latest", *since, *into, "--json", *source).stdout)
+        assert sum("erased 1 row of test.t" in warning for warning in result["warnings"]) == 1
         counts = [sum(table[name] for table in result["tables"]) for name in ("inserted", "changed", "deleted")]
         return counts, [(one["table"], one["key"]) for one in result["conflicts"]]
 

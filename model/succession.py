@@ -58,6 +58,10 @@ class Succession(Document, frozen=True, kw_only=True):
         return self.cluster_id if self.ancestry is None else self.ancestry.family
 
     @property
+    def predecessor(self) -> str:
+        return "" if self.ancestry is None else self.ancestry.predecessor
+
+    @property
     def role(self) -> Role:
         return "replaced" if self.replaced_by is not None else "demoted" if self.is_demoted else "current"
 

@@ -33,6 +33,8 @@ class Position(Struct, frozen=True, kw_only=True):
 
     Attributes:
         erased_index: the erasures up to this entry are applied, even if it lies ahead.
+        erased_by: the cluster that was current when erasures were last applied ahead of the log. If it is discarded,
+            the rows lack what it has erased.
         purge_index: the newest purge in the applied log.
         clean_index: the files hold nothing that a purge up to this entry removes.
     """
@@ -42,6 +44,7 @@ class Position(Struct, frozen=True, kw_only=True):
     raft_term: int
     time_ms: int
     erased_index: int = 0
+    erased_by: str = ""
     purge_index: int = 0
     clean_index: int = 0
 

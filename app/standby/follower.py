@@ -142,7 +142,7 @@ class Follower:
         if position.erased_index > max(erased.last_index, position.log_index):
             raise UnfitArchive(f"The erasure list in {self._watch.vault.url} is incomplete.", "Its server repairs it.")
         if erased.last_index > max(position.erased_index, reached_index):
-            self._rows.erase(erased)
+            self._rows.erase(erased, self._watch.current.cluster_id)
 
     def _replay_delayed(self, last: int) -> bool:
         """An entry is due by its timestamp, or once it has been in the vault for the delay: its clock may be wrong."""
@@ -204,7 +204,8 @@ class Follower:
         while images := [one for one in _usable(contents) if after < one.log_index <= (until or inf)]:
             due = [one for one in images if until or not self._delay_ms or one.time_ms <= self._due_ms()]
             image = due[-1] if due else images[0]
-            if not due and not is_purge and self._rows.position is not None and not self._finds_purge(history):
+            is_younger = (position := self._rows.position) is not None and image.time_ms > position.time_ms
+            if not due and not is_purge and is_younger and not self._finds_purge(history):
                 raise RewindError(
                     f"{obstacle.message if obstacle else 'Another history is now the current one.'} The standby keeps "
                     f"its rows until the base backup of {format_time(image.time_ms)} is as old as its delay.",
@@ -242,9 +243,9 @@ class Follower:
         self._searched_index = 0
         self._overdue_index, self._step_due_s, self.is_restoring = 0, -inf, True
         try:
-            self._rows.restore(
-                source, self._watch.erased.last_index, self._say, keeps_purge=self._watch.part is not None
-            )
+            watch = self._watch
+            erased_index, cluster_id = watch.erased.last_index, watch.current.cluster_id
+            self._rows.restore(source, erased_index, cluster_id, self._say, keeps_purge=watch.part is not None)
         finally:
             self.is_restoring = False
 

@@ -50,7 +50,9 @@ class ReplayedRows:
         self.position: Position | None = None
         self._revert()
 
-    def restore(self, source: RestoreSource, erased_index: int, say: Callable[[str], None], keeps_purge: bool) -> None:
+    def restore(
+        self, source: RestoreSource, erased_index: int, erased_by: str, say: Callable[[str], None], keeps_purge: bool
+    ) -> None:
         """Replaces all files by a restore. The old ones are kept until it is complete, if the disk has room.
 
         `keeps_purge` says that the old rows are of the same history, so the restore also satisfies their purge.
@@ -73,6 +75,7 @@ class ReplayedRows:
                 raft_term=rebuilt.raft_term,
                 time_ms=rebuilt.time_ms,
                 erased_index=erased_index,
+                erased_by=erased_by if erased_index > rebuilt.log_index else "",
                 clean_index=max(image.log_index, purge_index),
             )
             self._files.checkpoint.write(Checkpoint(directory.name, position))
@@ -108,12 +111,12 @@ class ReplayedRows:
         if errors:
             raise errors[0]
 
-    def erase(self, erased: ErasureList) -> None:
+    def erase(self, erased: ErasureList, erased_by: str) -> None:
         """Removes the rows that later entries erase."""
         with self._changing():
             self._flush_and_close()
             remove_erased(self._files.rows, erased, self._progress, wipes=True)
-            self._update(erased_index=erased.last_index)
+            self._update(erased_index=erased.last_index, erased_by=erased_by)
             self.save()
 
     def save_if_due(self) -> None:

@@ -214,6 +214,8 @@ class VaultWatch:
             one.archive.cluster_id == position.cluster_id and position.log_index <= (one.last_index or inf)
             for one in parts
         )
+        if position is not None and position.erased_by:
+            is_shared &= any(one.archive.cluster_id == position.erased_by for one in parts)
         following = (one for one in parts if position and position.log_index < (one.last_index or inf))
         self.part = part = next(following) if is_shared else None
         if part is None or part.last_index is None:

@@ -24,6 +24,7 @@ from rewinddb.migration.restore_into.target_tables import TableAtTarget
 from rewinddb.model import datum as d
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
 from rewinddb.model.errors import ToolFailed
+from rewinddb.model.formatting import plural
 from rewinddb.model.keys import key_from_bytes, primary_key_bytes
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
 
@@ -61,10 +62,18 @@ class TableRescue:
     skipped: int = 0
 
 
+def read_erasure_list(session: DriverSession) -> list[Erasure]:
+    if "RewindDB" not in server_version(session)[0]:
+        return []
+    query = r.db(SYSTEM_DATABASE).table(ERASURE_LIST.name)
+    return msgspec.convert(session.run("read the erasure list", query), list[Erasure])
+
+
 class Rescue:
     """`tables` pairs each table at the later target with its name at the destination. Methods raise ToolFailed.
 
-    With `follows_renames`, a table that the destination has renamed is found by its ID.
+    With `follows_renames`, a table that the destination has renamed is found by its ID. The rows of
+    `source_erasures` are hidden at both targets, so they can only be reported.
     """
 
     def __init__(
@@ -73,12 +82,14 @@ class Rescue:
         earlier: Sequence[TableAtTarget],
         tables: Sequence[tuple[TableAtTarget, TableName]],
         follows_renames: bool,
+        source_erasures: Sequence[Erasure],
     ) -> None:
         self._target = target
         self._session = DriverSession(target)
         self._earlier = earlier
         self._tables = tables
         self._follows_renames = follows_renames
+        self._source_erasures = source_erasures
 
     def run(self, is_dry: bool, warn: Callable[[str], None]) -> list[TableRescue]:
         """A dry run cannot tell which rows a constraint of the destination would refuse."""
@@ -102,7 +113,14 @@ class Rescue:
         listed = r.db(SYSTEM_DATABASE).table("table_config").pluck("id", "db", "name", "primary_key")
         configs = {TableName(one["db"], one["name"]): one for one in self._session.run("list tables", listed)}
         names = {config["id"]: name for name, config in configs.items()} if self._follows_renames else {}
-        erasures, dropped = self._erasures(), list(self._earlier)
+        erasures, dropped = read_erasure_list(self._session), list(self._earlier)
+        known, selected = {one.id for one in erasures}, {later.uuid for later, _ in self._tables}
+        for one in self._source_erasures:
+            if one.id not in known and any(uuid in selected for _, uuid in one.tables):
+                warn(
+                    f"The source erased {plural(len(one.keys.digests), 'row')} of {one.name} at log index "
+                    f"{one.log_index}. The keys are not recorded, so repeat that `rewinddb erase` at the destination."
+                )
         for later, name in self._tables:
             same = [one for one in dropped if one.uuid == later.uuid] or [
                 one for one in dropped if one.name == later.name
@@ -125,12 +143,6 @@ class Rescue:
             )
         for table in dropped:
             warn(f"{table.name} was dropped between the two targets. It is not dropped at the destination.")
-
-    def _erasures(self) -> list[Erasure]:
-        if "RewindDB" not in server_version(self._session)[0]:
-            return []
-        query = r.db(SYSTEM_DATABASE).table(ERASURE_LIST.name)
-        return msgspec.convert(self._session.run("read the erasure list", query), list[Erasure])
 
     def _rescue(self, table: TableRescue, is_dry: bool) -> None:
         later = table.counts.past.side

@@ -10,7 +10,7 @@ from rewinddb.backup.service.erasure.request import Remainder
 from rewinddb.backup.vaults.format.locations import canonical_scheme
 from rewinddb.backup.vaults.lifecycle.retention import DAY_MS, parse_policy
 from rewinddb.backup.vaults.planning.inventory import VaultListing
-from rewinddb.backup.vaults.planning.successors import base_url
+from rewinddb.backup.vaults.planning.successors import base_url, is_successor_location
 from rewinddb.conf.settings import Settings
 from rewinddb.model.formatting import format_size, plural
 from rewinddb.server.jobs.documents import Timestamp
@@ -47,6 +47,15 @@ def of_earlier_clusters(vault: VaultDocument) -> Iterator[Remainder]:
     if (url := base_url(vault.url)) != vault.url.rstrip("/"):
         what = f"the backups of earlier clusters in {url}"
         yield Remainder(where=f"vault {vault.name}", what=what, until=f"you delete them; keep {vault.url}")
+
+
+def warnings_of_earlier_clusters(vault: VaultDocument) -> Iterator[str]:
+    """A successor's erasures apply to its predecessors, but those of a copy do not apply to the original."""
+    for one in of_earlier_clusters(vault):
+        if is_successor_location(vault.url):
+            yield f"The bytes remain in {one.what}, although a restore from a predecessor leaves the rows out."
+        else:
+            yield f"A restore from {one.what} still returns the rows."
 
 
 def in_deleted_objects(vault: VaultDocument) -> Iterator[Remainder]:

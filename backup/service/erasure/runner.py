@@ -156,7 +156,7 @@ class ErasureRunner:
             warnings=[
                 *row.warnings,
                 *(f"Versions may be missing from the counts. {error}" for error in counted.errors if not past.unread),
-                *(f"A restore from {one.what} still returns the rows." for one in others),
+                *(warning for vault in vaults for warning in remains.warnings_of_earlier_clusters(vault)),
             ],
             remains=others + deleted if row.purge else list(self._remains()),
             lost_since=self._oldest_time(None if window is None else window.since_ms) if row.purge else None,

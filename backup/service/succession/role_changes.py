@@ -112,7 +112,9 @@ class RoleChanger:
         known = set(required)
         for view in views:
             required |= {one.cluster_id for one in view.relatives if one.is_rival}
-            required |= {view.newest.cluster_id} if view.newest else set()
+            earlier = {state.predecessor, *(one.cluster_id for one in view.relatives if one.is_predecessor)}
+            if (newest := view.newest) and (newest.number > state.number or newest.cluster_id not in earlier):
+                required.add(newest.cluster_id)
             known |= {*view.holders, *(one.cluster_id for one in view.relatives)}
         required.discard(state.cluster_id)
         if missing := sorted(one for one in required if not one.startswith(tuple(prefixes))):
@@ -128,7 +130,7 @@ class RoleChanger:
         state, newest = self._fence.state, view.newest
         noted = None if newest is None else ClaimName(state.family, newest.number, newest.cluster_id)
         discarded = tuple(one.cluster_id for one in view.relatives if not one.is_predecessor)
-        return VaultClaim(vault.ref, noted, Claim(state.ancestry.predecessor if state.ancestry else "", discarded))
+        return VaultClaim(vault.ref, noted, Claim(state.predecessor, discarded))
 
     # -- vaults
 

@@ -121,7 +121,8 @@ def _relatives(access: VaultAccess, succession: Succession) -> list[Relative]:
     open_at = partial(_open_at, access)
     if not nested_locations(access.url, open_at):
         return []
-    return find_relatives(succession.cluster_id, succession.family, list_cluster_archives(access.url, open_at))
+    archives = list_cluster_archives(access.url, open_at)
+    return find_relatives(succession.cluster_id, succession.family, archives, succession.predecessor)
 
 
 def _open_at(access: VaultAccess, url: str) -> Vault:

@@ -33,10 +33,16 @@ class Relative(Struct, frozen=True, kw_only=True):
         return self.last_index, self.end_ms
 
 
-def find_relatives(cluster_id: str, family: str, archives: Sequence[ClusterArchive]) -> list[Relative]:
-    """Copies are no relatives. A successor that is the first of its own family is one."""
+def find_relatives(
+    cluster_id: str, family: str, archives: Sequence[ClusterArchive], predecessor: str = ""
+) -> list[Relative]:
+    """Copies are no relatives. A successor that is the first of its own family is one.
+
+    `predecessor` is the ID of the cluster's own, which the vault does not show until the cluster has written to it.
+    """
     own = next((one for one in archives if one.cluster_id == cluster_id), None)
-    earlier = [] if own is None else predecessors(own, archives)
+    last = next((one for one in archives if one.cluster_id == predecessor), None) if predecessor else None
+    earlier = predecessors(own, archives) if own else [*predecessors(last, archives), last] if last else []
     discarded = discarded_ids(archives)
     return [
         Relative(
