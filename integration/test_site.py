@@ -18,7 +18,7 @@ FIRST_RESULTS = {
     "disaster recovery": "disaster-recovery",
     "replication": "live-replication",
     "quorum": "cluster",
-    "failover": "cluster",
+    "failover": "standby",
     "high availability": "cluster",
     "write-ahead": "architecture",
     "WAL": "architecture",
