@@ -51,6 +51,7 @@ class DeterministicWorld:
     array_limit = 100_000
     durability = "hard"
     runs_write_hooks = False
+    plans_filters = False
 
     def now_s(self) -> float:
         raise AssertionError("a deterministic function cannot read the clock")
