@@ -87,7 +87,7 @@ class Lifecycle:
         warn_about_open_port(server.settings, server.listener.port, server.clients.login.needs_password())
         if server.readers is not None:
             server.readers.begin()
-        server.branches.begin()
+        await server.branches.begin()
         server.is_started = True
 
     async def _write_initial_data(self) -> None:

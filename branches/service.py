@@ -122,8 +122,8 @@ class BranchService:
 
     # -- lifecycle
 
-    def begin(self) -> None:
-        """Loads the existing branches and removes incomplete ones. Raises OSError."""
+    async def begin(self) -> None:
+        """Loads the existing branches, opens their ports and removes incomplete ones. Raises OSError."""
         for folder in sorted(self._folder.iterdir()) if self._folder.exists() else ():
             if folder.suffix == REPLACED_SUFFIX and not folder.with_suffix("").exists():  # a reset was interrupted
                 folder = folder.rename(folder.with_suffix(""))
@@ -134,7 +134,16 @@ class BranchService:
                     self._add(folder, read_record(folder))
                 except Corrupt as error:
                     log.error("%s", error)
+        for branch in self:
+            try:
+                if not self._has_expired(branch):
+                    await self._open_port(branch)
+            except RewindError as error:
+                log.error("%s", error)
         self.tick()
+
+    def _has_expired(self, branch: Branch) -> bool:
+        return 0 < branch.record.ends_ms <= self._server.retention_ms()
 
     def tick(self) -> None:
         """Drops expired branches, retries ports that were taken, and measures disk usage."""
@@ -150,12 +159,11 @@ class BranchService:
         ensureDeferred(self._maintain()).addBoth(over)
 
     async def _maintain(self) -> None:
-        retention_ms = self._server.retention_ms()
         for branch in self:
-            name, ends_ms = branch.record.name, branch.record.ends_ms
+            name = branch.record.name
             if self._all.get(name) is not branch:  # dropped or reset during an earlier await
                 continue
-            if ends_ms and ends_ms <= retention_ms and name not in self._creating:
+            if self._has_expired(branch) and name not in self._creating:
                 log.info("dropping expired branch %s", name)
                 await self.drop(name)
             elif not branch.has_port:

@@ -58,7 +58,7 @@ class World:
                 launcher=None, history=None, in_thread=deferToThread, pause=succeed, now_ms=lambda: self.now_ms
             ),
         )
-        self.branches.begin()
+        return ensureDeferred(self.branches.begin())
 
     def link_rows(self, folder):
         if self.errors:
@@ -91,8 +91,8 @@ async def test_create_restart_and_drop(world):
     await world.branches.stop()
     (world.path / "branches" / "c.making").mkdir()
     (world.path / "branches" / "d-1234.dropped").mkdir()
-    world.begin()
-    assert next(iter(world.branches)).record == made.record
+    await world.begin()
+    assert next(iter(world.branches)).record == made.record and all(branch.has_port for branch in world.branches)
     assert world.files() == ["a", "b"]
     await world.branches.drop("a")
     assert world.files() == ["b"]
@@ -135,7 +135,7 @@ async def test_reset_uses_latest_lifetime(world, created_ms, kept_ms, ends_ms):
     await world.branches.create(BranchRequest(name="a", keep_ms=created_ms))
     await world.branches.keep("a", kept_ms)
     await world.branches.stop()
-    world.begin()
+    await world.begin()
     world.now_ms += 100
     assert (await world.branches.reset("a")).record.ends_ms == ends_ms
 
@@ -145,7 +145,7 @@ async def test_reset_is_refused_while_port_is_taken(world):
     before = (await world.branches.create(BranchRequest(name="a"))).record
     await world.branches.stop()
     with socket.create_server(("127.0.0.1", before.port)):
-        world.begin()
+        await world.begin()
         with pytest.raises(RewindError, match=str(before.port)):
             await world.branches.reset("a")
         assert (world.branches.named("a").record, world.files()) == (before, ["a"])
@@ -179,7 +179,7 @@ async def test_crash_during_reset_leaves_old_or_new_branch(world):
     (folder / "a").rename(folder / "a.replaced")  # between the two renames
     (folder / "a.making").mkdir()
     (folder / "b.replaced").mkdir()  # after both
-    world.begin()
+    await world.begin()
     assert ([branch.record for branch in world.branches], world.files()) == (records, ["a", "b"])
 
 
@@ -202,7 +202,7 @@ async def test_damaged_record_is_left_alone(world):
     await world.branches.create(BranchRequest(name="a"))
     await world.branches.stop()
     (world.path / "branches" / "a" / RECORD_FILE).write_text("{")
-    world.begin()
+    await world.begin()
     with pytest.raises(RewindError, match="damaged"):
         await world.branches.create(BranchRequest(name="a"))
     assert listed(world) == [] and world.files() == ["a"]
