@@ -22,7 +22,7 @@ SEED ?= 1
 ARGS ?=
 TESTS := tests -q -rfEs --cpu-report 20 -n $(CORES) --dist worksteal $(ARGS)
 # Integration tests need no reactor and mostly wait for servers, so they get more workers than there are cores.
-REAL := -q -rfEs -p no:twisted -o addopts=--import-mode=importlib -n $$((4 * $(CORES))) --maxprocesses 24 \
+REAL := -q -rfEs -p no:twisted -o addopts=--import-mode=importlib -n $$((3 * $(CORES))) --maxprocesses 24 \
 	--dist loadfile --no-loadscope-reorder --durations 15 --cpu-report 200
 ALONE := $(BIN)/pytest integration -q -p no:twisted -o addopts=--import-mode=importlib -m alone
 # Without cached bytecode, every process that a test starts would compile the source again.
