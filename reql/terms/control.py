@@ -405,15 +405,14 @@ def default(compiler: Compiler, raw: list[Any], path: Path) -> Node:
                 value = None
             if value is not None:
                 return value
-            argument: Any = None
         except ReqlNonExistenceError as error:
-            missing_error, argument = error, error.message
+            missing_error = error
         try:
             fallback = second.run(env)
             env.slots[taken_slot] = second
             if isinstance(fallback, Func):
                 env.slots[taken_slot] = _called(env, second)
-                return fallback.call(argument)
+                return fallback.call(None if missing_error is None else missing_error.message)
             return fallback
         except ReqlEmptyUserError:
             if missing_error is not None:
