@@ -146,7 +146,8 @@ def test_no_room_is_booked_twice_across_failovers(cluster):
             room = seats.count().run(conn)
             kind = list(is_free)[room % len(is_free)]
             booking = DELAY.do(lambda _: seats.insert({"id": [room, client], "room": room}))
-            done[kind] += r.branch(is_free[kind](room), booking, None).run(conn, atomic=True) is not None
+            if r.branch(is_free[kind](room), booking, None).run(conn, atomic=True) is not None:
+                done[kind] += 1
 
         return book
 

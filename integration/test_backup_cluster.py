@@ -148,7 +148,8 @@ def test_restore_reaches_all_members_and_a_new_leader_drops_leftovers(cluster, t
         r.table("t").insert(rows(1000), durability="soft").run(conn)
     whole = list(r.table("t").order_by(index="id").run(conn))
     done(conn)
-    behind = cluster.followers()[0]
+    leader, behind = cluster.leader(), cluster.followers()[0]  # a busy machine may have caused an election
+    conn = leader.connect()
     behind.kill()
     assert done(conn, "restores", to="latest", **{"as": {"test.t": "test.copy"}})["rows"] == 15_000
     behind.start()

@@ -200,7 +200,8 @@ def test_keys_stay_unique_and_rows_expire_across_failovers(tmp_path):
             counts.update(written=result["inserted"] + result["replaced"], refused=result["errors"])
 
     def audit(conn):
-        counts["duplicates"] += (T.count() - T["u"].distinct().count()).run(conn, atomic=True)
+        duplicates = (T.count() - T["u"].distinct().count()).run(conn, atomic=True)
+        counts["duplicates"] += duplicates
         counts["audits"] += 1
 
     def expire(conn):
