@@ -157,7 +157,7 @@ class ReplayedRows:
         if isinstance(put := named(effect), PutSystem) and put.collection == PURGES.name:
             self._update(purge_index=PURGES.decode(put.document).log_index)
 
-    def _update(self, **fields: int) -> None:
+    def _update(self, **fields: int | str) -> None:
         assert self.position is not None
         self.position = replace(self.position, **fields)
 
