@@ -63,7 +63,7 @@ FOUND_BY = {
     "reads_behind_followers": 4,
     "keeps_old_votes": 44,
     "hides_gathered_rows": 4,
-    "confirms_refused_writes": 64,
+    "confirms_refused_writes": 220,
     "proposes_gathered_writes_late": 4,
     "trusts_a_failed_sync": 22,
     "believes_the_page_cache": 22,
