@@ -2,17 +2,19 @@
  *
  * SLOW_READS_FILE names a file with the latency in microseconds, as a native 32-bit integer. It may change while the
  * server runs, and its largest value pauses all reads. RocksDB's compactions are exempt: they read sequentially, which
- * a real disk serves by reading ahead.
+ * a real disk serves by reading ahead. So are the files in /proc, which are on no disk.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
+#include <linux/magic.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/uio.h>
+#include <sys/vfs.h>
 #include <unistd.h>
 
 static const volatile uint32_t *latency_us;
@@ -26,11 +28,13 @@ __attribute__((constructor)) static void map_latency(void) {
     close(file);
 }
 
-static void delay(void) {
+static void delay(int file) {
     char thread[16] = "";
+    struct statfs file_system;
     if (latency_us == NULL || *latency_us == 0) return;
     prctl(PR_GET_NAME, thread);
     if (strncmp(thread, "rocksdb:", strlen("rocksdb:")) == 0) return;
+    if (fstatfs(file, &file_system) == 0 && file_system.f_type == PROC_SUPER_MAGIC) return;
     uint32_t latency;
     while ((latency = *latency_us) == UINT32_MAX) usleep(10000);
     usleep(latency);
@@ -40,7 +44,7 @@ static void delay(void) {
     ssize_t name(int file, Buffer buffer, Count count, Offset offset) {  \
         static __typeof__(name) *next;                                   \
         if (next == NULL) next = dlsym(RTLD_NEXT, #name);                \
-        delay();                                                         \
+        delay(file);                                                     \
         return next(file, buffer, count, offset);                        \
     }
 
