@@ -64,7 +64,7 @@ class Lifecycle:
         await self._separate()
         await server.succession.fence.check_at_startup()
         await self._write_initial_data()
-        await server.checkpoints.start_branch_history()
+        await server.checkpoints.start_history()
         await server.erasures.inherit(server.inherited.erasures)
         server.index_builds.wake()
         server.space.begin(server.node, server.replica)

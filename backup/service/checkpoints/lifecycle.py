@@ -152,10 +152,15 @@ class CheckpointManager:
     def is_branch(self) -> bool:
         return self._limits.is_branch
 
-    async def start_branch_history(self) -> None:
-        """Takes the checkpoint of a branch that has none, such as one of an earlier release. Call before `tick`."""
-        if self.is_branch and self._is_due(self._clocks.seconds()):
+    async def start_history(self) -> None:
+        """Takes a checkpoint if there is none and the log is incomplete, as after a restore or a conversion.
+
+        Call before `tick`, and before serving: a write that precedes the first checkpoint cannot be undone.
+        """
+        if not self.available and self._is_due(self._clocks.seconds()):
             await ensureDeferred(self._take()).addErrback(self._log_failure)
+            if self.available:
+                self._taken_s = self._clocks.seconds()
 
     @property
     def oldest(self) -> Checkpoint | None:

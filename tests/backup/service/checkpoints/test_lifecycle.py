@@ -4,7 +4,7 @@ import errno
 import os
 
 import pytest
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred, ensureDeferred, maybeDeferred
 
 from rewinddb.backup.recovery.reading.checkpoints import lock_checkpoint
 from rewinddb.backup.service.checkpoints import policy
@@ -258,6 +258,17 @@ def test_snapshot_invalidates_earlier_checkpoints(server):
     assert server.kept == [500]
     server.put(1)
     server.again()
+    assert server.kept == [500]
+
+
+def test_history_starts_before_the_first_write_if_the_log_is_incomplete(server):
+    ensureDeferred(server.checkpoints.start_history())
+    assert server.kept == [0]
+    server.install_snapshot(500)
+    ensureDeferred(server.checkpoints.start_history())
+    assert server.kept == [500]
+    server.put(1)
+    server.pass_time(60)
     assert server.kept == [500]
 
 
