@@ -30,7 +30,14 @@ The writer retries after checking its lease.
 
 def open_store(url: str, options: Mapping[str, Any]) -> tuple[ObjectStore, str]:
     """Returns the store and the vault's root path in it. Raises BadSetting or an error of the client library."""
-    from fsspec.core import url_to_fs  # type: ignore[import-untyped]  # takes 50 ms to import
+    if url.startswith("file:///") and "::" not in url:  # fsspec takes longer to import than most jobs take to run
+        root = url.removeprefix("file://").rstrip("/")
+        return DirectoryStore(root), root
+    return _open_with_fsspec(url, options)
+
+
+def _open_with_fsspec(url: str, options: Mapping[str, Any]) -> tuple[ObjectStore, str]:
+    from fsspec.core import url_to_fs  # type: ignore[import-untyped]
 
     from rewinddb.backup.stores.azure import AzureStore  # these import asyncio
     from rewinddb.backup.stores.fsspec_store import BoundedFileSystem, FsspecStore
