@@ -18,7 +18,14 @@ FORKABLE_PROGRAMS = (
     ("integration.pausing_server",),
 )
 """What follows `python -m`. These also work if all modules have been imported before them."""
-FORKABLE_PATCHES = {"fast_aging", "fast_compaction", "fast_standby", "patient_supervisor", "small_caches"}
+FORKABLE_PATCHES = {
+    "fast_aging",
+    "fast_compaction",
+    "fast_standby",
+    "patient_supervisor",
+    "promotion_steps",
+    "small_caches",
+}
 """The patches that do the same in every process: on import, they read no arguments and set no signal handlers."""
 STARTUP_VARIABLES = ("PYTHON", "SERVER_PATCHES", "LANG", "LC_", "TZ", "MALLOC_", "OPENSSL_", "SSL_", "HOME", "TMPDIR")
 """The prefixes of variables that take effect before or during the imports. A template has its forks' values."""

@@ -10,20 +10,26 @@ import uuid
 from contextlib import suppress
 from pathlib import Path
 
-STALL = Path(os.environ["PROMOTION_STALL"])
-FLAW = os.environ.get("FAILOVER_FLAW")
 CONSTANTS = {}
+
+
+def stall_file():
+    return Path(os.environ["PROMOTION_STALL"])
+
+
+def has_flaw(name):
+    return os.environ.get("FAILOVER_FLAW") == name
 
 
 def is_stalled(step):
     with suppress(FileNotFoundError):
-        return STALL.read_text() == step
+        return stall_file().read_text() == step
     return False
 
 
 def reach(step):
     while is_stalled(step):
-        STALL.with_suffix(".reached").touch()
+        stall_file().with_suffix(".reached").touch()
         time.sleep(0.02)
 
 
@@ -42,7 +48,7 @@ def change_claiming(module):
 
     def stalling(base, name, content):
         reach("bid" if name.is_bid else "claim")
-        write_claim(base, name._replace(is_bid=False) if FLAW == "bid" else name, content)
+        write_claim(base, name._replace(is_bid=False) if has_flaw("bid") else name, content)
         reach("after bid" if name.is_bid else "after claim")
 
     module.write_claim = stalling
@@ -56,8 +62,8 @@ def change_promotion(module):
 
 
 def change_fence(module):
-    if FLAW == "fence":
-        module.Fence.on_claim = lambda *arguments: None
+    on_claim = module.Fence.on_claim
+    module.Fence.on_claim = lambda *arguments: None if has_flaw("fence") else on_claim(*arguments)
 
 
 CHANGES = {
