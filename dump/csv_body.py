@@ -23,7 +23,7 @@ _LOOKAHEAD_CHARACTERS: Final = 1 << 20
 _COMPARED_ROWS: Final = 5  # below a possible second header
 _MAX_LISTED_TABLES: Final = 10
 _MAX_SEARCHED_RECORDS: Final = 10_000  # for more tables, once the file is known to be unfit
-_MIN_SHORT_FIELDS: Final = 3
+MIN_SHORT_FIELDS: Final = 3
 
 
 class RecordStream:
@@ -132,7 +132,7 @@ class TableBody:
     def _lacks_only_last_fields(self, record: CsvRecord) -> bool:
         """Whether a short record is neither cut off, nor shifted by a field that is missing in its middle."""
         count, width, kinds = len(record.fields), len(self._columns), self._kinds
-        if count < _MIN_SHORT_FIELDS or 2 * count <= width:
+        if count < MIN_SHORT_FIELDS or 2 * count <= width:
             return False
         if count not in self._short_counts and not self._records.peek(1) and not self._records.text.has_line_end:
             return False

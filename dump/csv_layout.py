@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from rewinddb.dump.csv_body import MIN_SHORT_FIELDS
 from rewinddb.dump.csv_header import (
     DELIMITERS,
     custom_header_option,
@@ -28,6 +29,7 @@ from rewinddb.model.errors import UnfitArchive
 _UNSPLIT_WEIGHT: Final = 2  # a line without the delimiter cancels so many that fit
 _LIST_MARKS: Final = ";|^~"  # may join the parts of one value
 _SENTENCE: Final = re.compile(r"\S+ \S+ \S|\b\d{4}\b|:$")  # rather a title than a column's name
+_TITLE: Final = re.compile(r"\b(report|export|statement|summary|table)$", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +68,17 @@ class _Reading:
     @property
     def has_header(self) -> bool:
         return self.is_certain and not self.evidence.is_row
+
+    @property
+    def misfits(self) -> list[CsvRecord]:
+        """The rows that have another number of fields than the first record, apart from empty ones at the end."""
+        return [row for row in self.rows if row.width > len(self.first.fields) or len(row.fields) < self.first.width]
+
+    @property
+    def is_ragged(self) -> bool:
+        """Whether most rows are misfits, and not just because they lack their last fields."""
+        is_short = (MIN_SHORT_FIELDS <= len(row.fields) < self.first.width for row in self.misfits)
+        return 2 * len(self.misfits) > len(self.rows) and not all(is_short)
 
     @property
     def is_punctuation(self) -> bool:
@@ -118,7 +131,11 @@ def detect_layout(
             f"The fields of {name} are separated by {right}, not by {format_delimiter(delimiter)}.",
             f"Use --delimiter {right}.",
         )
-    if _holds_other_table(lines[: best.title_lines], best.delimiter):
+    other = _other_table(lines[: best.title_lines], best.delimiter)
+    if best.title and best.is_ragged and (other or (best.delimiter == default and not best.is_certain)):
+        # No table begins there, so skipping to it would not help. The reader names the first line that does not fit.
+        return CsvLayout(delimiter or other or default)
+    if other:
         raise several_tables_error(name, [first_line, first_line + best.title_lines], is_complete=True)
     if not best.is_certain:
         count = first_line - 1 + best.title_lines
@@ -158,7 +175,10 @@ def _splits_values(reading: _Reading) -> bool:
     if _SENTENCE.search(name):
         return False
     if reading.delimiter == ";":  # common as a delimiter, so the lines may as well be a table below a title
-        return len(kinds) == 1 and TEXT not in kinds and (len(cells) == 2 or kinds.isdisjoint({"number", "date"}))
+        keys = [record.fields[0] for record in (reading.first, *reading.rows)]
+        is_numbered = len(keys) > 2 and keys == [str(at + 1) for at in range(len(keys))]
+        may_be_table = len(cells) > 2 and bool(kinds & {"number", "date"} and (is_numbered or _TITLE.search(name)))
+        return len(kinds) == 1 and TEXT not in kinds and not may_be_table
     return len(kinds) == 1 or len(cells) == 2
 
 
@@ -191,17 +211,18 @@ def _skipped_row_error(reading: _Reading, row: CsvRecord, name: str, lines_above
     )
 
 
-def _holds_other_table(title: Sequence[str], delimiter: str) -> bool:
-    """Whether lines that this delimiter does not split are a column of values, or a table with another delimiter."""
+def _other_table(title: Sequence[str], delimiter: str) -> str | None:
+    """If the lines that this delimiter does not split are a table or a column of values, returns their delimiter."""
     lines = [line.rstrip(delimiter + "\r\n") for line in title if not line.startswith("#")]
     lines = [line for line in lines if line and delimiter not in line]
     if sum(map(is_value, lines)) > max(len(lines) / 2, 2):
-        return True
+        return delimiter
     others = (
         _read(lines, _sample_records(lines, mark, None, is_complete=True), mark, None, may_have_title=True)
         for mark in DELIMITERS
     )
-    return any(other and other.score > 1 and other.evidence.is_header and not other.is_punctuation for other in others)
+    tables = (one for one in others if one and one.score > 1 and one.evidence.is_header and not one.is_punctuation)
+    return next((table.delimiter for table in tables), None)
 
 
 def _read(
@@ -259,8 +280,13 @@ def _prefer(readings: list[_Reading], condition: Callable[[_Reading], bool]) -> 
 
 
 def _tie_error(tied: list[_Reading], name: str, has_names: bool, first_line: int) -> UnfitArchive:
-    choices = []
-    for reading in sorted(tied, key=lambda reading: DELIMITERS.find(reading.delimiter)):
+    """Suggests the readings with the fewest misfits, and names the line that speaks against each other one."""
+    choices, fewest = [], min(len(reading.misfits) for reading in tied)
+    for reading in sorted(tied, key=lambda reading: (len(reading.misfits), DELIMITERS.find(reading.delimiter))):
+        if len(reading.misfits) > fewest:
+            line = first_line - 1 + reading.misfits[0].line
+            choices.append(f"if the delimiter is {format_delimiter(reading.delimiter)}, line {line} is damaged")
+            continue
         options = f"--delimiter {format_delimiter(reading.delimiter)}"
         if reading.title_lines:
             options += f" --skip-lines {first_line - 1 + reading.title_lines}"

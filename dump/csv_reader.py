@@ -37,7 +37,7 @@ class CsvReader:
         self._skipped_lines = 0  # lines skipped before the CSV reader started
         self._last = 0
         self._skips_spaces = False
-        self._may_be_unquoted = True  # the first lines would have equally many fields if quotes were text
+        self._delimiter_counts: set[int] = set()  # of the lines so far; quotes can be text only if there is one
 
     @property
     def line(self) -> int:
@@ -103,9 +103,8 @@ class CsvReader:
         if quoting is None and delimiter == "\t":
             quoting = yield from self._records_before_quote()
         self._skipped_lines, self._last = self.line, 0
-        self._may_be_unquoted = len({line.count(delimiter) for line in self.peek()[0] if line.strip()}) <= 1
         reader = csv.reader(
-            self._tracked_lines(),
+            self._tracked_lines(delimiter),
             delimiter=delimiter,
             skipinitialspace=self._skips_spaces,
             quoting=csv_mode(quoting),
@@ -143,28 +142,34 @@ class CsvReader:
             )
         return quoting
 
-    def _tracked_lines(self) -> Iterator[str]:
+    def _tracked_lines(self, delimiter: str) -> Iterator[str]:
         """Yields the lines, and keeps the last one for errors. `peek` may replace the iterator between two lines."""
+        counts = self._delimiter_counts
         while line := next(self._lines, ""):
             self._current = line
+            if len(counts) < 2 and not line.isspace():
+                counts.add(line.count(delimiter))
             yield line
 
     def _parse_leniently(self, delimiter: str, first: int, last: int, reason: str) -> list[str]:
         """Parses a single-line record with non-standard quotes."""
         if "unexpected end" in reason or "field larger" in reason:
-            raise self._input_error(first, "a quote is opened and never closed")
+            raise self._input_error(first, "a quote is opened and never closed", delimiter)
         if last > first:
-            raise self._input_error(first, f"a quote is opened, and the quoted text ends in the middle of line {last}")
+            raise self._input_error(
+                first, f"a quote is opened, and the quoted text ends in the middle of line {last}", delimiter
+            )
         if '\\"' in self._current:
-            raise self._input_error(first, 'a quote is written as \\"; in CSV it is ""')
+            raise self._input_error(first, 'a quote is written as \\"; in CSV it is ""', delimiter)
         fields = split_loosely(self._current, delimiter, self._skips_spaces)
         if fields is None:
-            raise self._input_error(first, 'a quoted field contains quotes; in CSV each of those is ""')
+            raise self._input_error(first, 'a quoted field contains quotes; in CSV each of those is ""', delimiter)
         return fields
 
-    def _input_error(self, line: int, what: str) -> UnfitArchive:
+    def _input_error(self, line: int, what: str, delimiter: str) -> UnfitArchive:
         line += self._skipped_lines
-        other = " If all quotes are part of the values, add --quoting none." * self._may_be_unquoted
+        counts = self._delimiter_counts | {later.count(delimiter) for later in self.peek()[0] if not later.isspace()}
+        other = " If all quotes are part of the values, add --quoting none." * (len(counts) <= 1)
         return UnfitArchive(f"'{self._name}' line {line}: {what}.", f'Fix the quotes (") in line {line}.{other}')
 
     def _read_lines(self, read: Callable[[int], bytes]) -> Iterator[str]:

@@ -34,6 +34,7 @@ _MISSING: Final = frozenset(
 )
 # A year, or a date without separators. An asterisk marks provisional figures.
 _PERIOD: Final = re.compile(r"(1[89]\d\d|20\d\d|2100)((0[1-9]|1[0-2])([0-3]\d)?)? ?\**")
+_YEAR: Final = re.compile(r"(19|20)\d\d")
 _NUMBERED_NAME: Final = re.compile(r"[^\W\d]\D*\d\d?\D*")  # such as `address 2`, `Q1` or `area (m2)`
 _PLAIN_NUMBER: Final = re.compile(r"\d{1,9}(\.\d+)?")
 USUAL_NAMES: Final = frozenset({"id", "key", "name", "field", "label", "title", "type", "status", "description"})
@@ -160,6 +161,8 @@ def _are_labels(columns: list[_Column], follows_name: bool) -> bool:
     below = [cell for column in columns for cell in column.below]
     if follows_name and (not below or all(cell.isdecimal() and len(cell) <= 4 for cell in cells)):
         return True
+    if _are_regular_years(columns):
+        return True
     if all(map(_PERIOD.fullmatch, cells)) and 2 * sum(bool(_PERIOD.fullmatch(cell)) for cell in below) < len(below):
         return _are_periods(cells, below) and (len(cells) > 1 or columns[0].position > 0)
     steps = _steps(cells)
@@ -170,6 +173,14 @@ def _are_labels(columns: list[_Column], follows_name: bool) -> bool:
     )
     next_steps = _steps([cell for column in columns for cell in column.below[:1]])
     return follows_name or (is_regular and len(set(next_steps)) != 1 and (columns[0].position > 0 or cells[0] == "0"))
+
+
+def _are_regular_years(columns: list[_Column]) -> bool:
+    """Whether cells are two consecutive years, or more at equal intervals, and no column below them has only years."""
+    if not all(_YEAR.fullmatch(one.cell) and not all(map(_YEAR.fullmatch, one.below)) for one in columns):
+        return False
+    steps = set(_steps([column.cell for column in columns]))
+    return len(steps) == 1 and 0 < abs(steps.pop()) <= (10 if len(columns) > 2 else 1)
 
 
 def _are_periods(cells: list[str], below: list[str]) -> bool:

@@ -121,7 +121,7 @@ def detect_encoding(sample: bytes, among: Iterable[str] = ENCODINGS) -> Encoding
     words = list(dict.fromkeys(islice(fields, _MAX_WORDS)))
     by_words: dict[tuple[str, ...], EncodingCandidate] = {}
     for name in among:
-        if decoded := _decode(words, name):
+        if (decoded := _decode(words, name)) and _can_decode(sample, name):
             by_words.setdefault(decoded, EncodingCandidate(decoded)).encodings.append(name)
     if not by_words:
         return EncodingDetection([], is_clear=False)
@@ -187,6 +187,15 @@ def _confidences(words: Sequence[bytes]) -> defaultdict[tuple[str, ...], float]:
         if result["encoding"] and (decoded := _decode(words, result["encoding"])):
             confidences[decoded] = max(confidences[decoded], result["confidence"])
     return confidences
+
+
+def _can_decode(sample: bytes, encoding: str) -> bool:
+    """Words alone do not show this: they are only a part of the sample, and each may end within a character."""
+    try:
+        codecs.getincrementaldecoder(encoding)().decode(sample)
+    except UnicodeError:
+        return False
+    return True
 
 
 def _decode(words: Sequence[bytes], encoding: str) -> tuple[str, ...] | None:

@@ -171,7 +171,8 @@ class TextDecoder:
             line = self._lines + 1
             if isinstance(error, UnicodeDecodeError):
                 line += error.object[: error.start].decode(error.encoding, "replace").count("\n")
-            hint = detect_encoding(chunk).hint() if self._encoding else ""
+            whole_lines = chunk.partition(b"\n")[2] if self._lines and line > self._lines + 1 else chunk
+            hint = detect_encoding(whole_lines).hint() if self._encoding else ""
             raise self._input_error(
                 line, f"is not {self._encoding or 'in the encoding of its byte order mark'} ({error})", hint
             ) from error

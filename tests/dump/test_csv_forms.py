@@ -94,6 +94,47 @@ def test_hint_for_a_table_without_a_header_gives_all_rows(title, table):
     assert [list(row.values()) for row in follow_hint(f"{title}{table}\n")] == expected
 
 
+def test_numbered_rows_below_one_word_are_a_table():
+    assert len(follow_hint("Scores\n1;20;30\n2;25;31\n3;22;39\n")[0]) == 3
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "country,2023,2024\nChad,12,15\nMali,1800,1999\n",
+        "country,2000,2010,2020\nChad,12,15,19\nMali,1900,1999,2050\nPeru,1910,1950,2070\n",
+    ],
+)
+def test_regular_years_are_names_above_amounts_that_resemble_years(text):
+    names, *rows = (line.split(",") for line in text.splitlines())
+    assert read(text) == [dict(zip(names, row, strict=True)) for row in rows]
+
+
+def test_tie_suggests_only_the_delimiter_that_fits():
+    text = 'key;unit;"one\nw,x,y,z\n,two"\n'
+    assert refusal(text).hint.count("--delimiter") == 1
+    assert follow_hint(text) == []
+
+
+@pytest.mark.parametrize(
+    ("text", "line"),
+    [
+        ("id;kind;text\n1;pen;Blue\n2;ink;Red\n3;pad;White\nwith lines, and holes\nin a box\nof one, two, or ten\n", 5),
+        ("day item\nMon tea\nTue milk, eggs, ham\nWed rice, oil\nThu a, b, c, d\nFri salt, jam\n", 3),
+    ],
+)
+def test_commas_in_stray_text_are_not_a_table_to_skip_to(text, line):
+    refused = refusal(text)
+    assert f"line {line} has an inconsistent number of columns" in refused.message
+    assert "--skip-lines" not in refused.hint
+
+
+@pytest.mark.parametrize(("earlier", "is_suggested"), [('"a b"', True), ('"a, b"', False)])
+def test_quoting_none_is_suggested_only_if_all_lines_so_far_allow_it(earlier, is_suggested):
+    text = "id,note\n" + "1,x\n" * 200 + f'2,{earlier}\n3,"say \\"hi\\" now"\n'
+    assert ("--quoting none" in refusal(text).hint) == is_suggested
+
+
 def test_named_columns_do_not_settle_a_tie():
     assert follow_hint("Brot;2,50\n", header=["a", "b"], has_header=False) == [{"a": "Brot", "b": "2,50"}]
 
@@ -187,6 +228,8 @@ def test_quoted_comma_does_not_outweigh_a_bare_quote():
         "Login\nsso|815\nmail|4711\n",
         "Copies to\nann@a.org;bob@a.org\ncy@a.org;di@a.org\n",
         "path\na;b|c\nd;e|f\n",
+        "Scores\n1;2;3\n4;5;6\n",
+        "Due on\n2024-01-05;2024-02-05;2024-03-05\n2024-01-09;2024-02-09;2024-03-09\n",
     ],
 )
 def test_values_of_one_column_keep_their_marks(text):

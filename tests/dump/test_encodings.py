@@ -1,10 +1,12 @@
 """A file that is not UTF-8 is read correctly, or refused with the right encoding among the choices."""
 
 import io
+import re
 
 import pytest
 
 from rewinddb.dump import text_decoder
+from rewinddb.dump.encodings import detect_encoding
 from rewinddb.dump.text_decoder import TextDecoder
 from rewinddb.model.errors import UnfitArchive
 
@@ -111,3 +113,15 @@ def test_units_are_not_taken_for_letters():
 )
 def test_one_western_word_is_enough(word):
     assert read(table([word]).encode("windows-1252"))[0] == table([word])
+
+
+@pytest.mark.parametrize(
+    "data",
+    ["id,text\n1,天気がいい\n2,ｶｷｸｹｺ\n3,データ\n".encode("shift_jis"), "at,下午\n1,2\n".encode("gb18030")],
+    ids=["shift_jis", "gb18030"],
+)
+def test_each_suggested_encoding_decodes_the_file(data):
+    suggested = re.findall(r"--encoding (\S+)", detect_encoding(data).hint())
+    assert suggested
+    for encoding in suggested:
+        assert data.decode(encoding).endswith("\n")
