@@ -90,7 +90,7 @@ STOPPED = {
     "def same(q):\n    return q\n[same(t.delete()) for _ in [1]]": "This call returns a write",
     '{"a": t.delete()}.get("a")': "This call returns a write",
     "def wipe():\n    print('would wipe')\n    return t.delete()\nif True:\n    wipe()": "This call returns a write",
-    "def wipe():\n    if True:\n        return t.delete()\n    t.delete().run()\nwipe()": "This call returns a write",
+    "def wipe():\n    if True:\n        return t.delete()\n    t.skip(0).delete().run()\nwipe()": "This call returns",
     f"{DRY_RUN}result = apply(t.delete())\nresult": "decides whether it runs",
     f"result = {DUPLICATE}.run()": "Line 2: 1 write failed",
     f"result = {DUPLICATE}.run()\nresult = t.delete().run()\nprint(result)": "Line 2: 1 write failed",
@@ -142,6 +142,8 @@ SKIPPED = {
     "def go(q):\n    q.run()\nt.delete() if True else go(t.delete())": "`delete` in line 4.",
     f"{DRY_RUN}def wipe():\n    return apply(t.delete())\nwipe()": "`delete` in line 5.",
     "plan = []\ndef add(q):\n    plan.append(q)\n    return q\nif True:\n    add(t.delete())": "`delete` in line 7.",
+    "def wipe():\n    if True:\n        return t.delete()\n    t.delete().run()\nwipe()": "`delete` in line 4.",
+    "def wipe():\n    if False:\n        t.delete().run()\n    return t.delete()\nwipe()": "`delete` in line 5.",
     "queue = [t.delete(), r.table_drop('t')]\nqueue.pop()": "`delete` in line 2, `table_drop` in line 2.",
     "print(f'would run {t.delete()}')\nraise SystemExit": "`delete` in line 2.",
 }
@@ -169,6 +171,33 @@ last()
 """
     assert run_text(server, text, ("query", "-")).stderr == ""
     assert table["id"].coerce_to("array").run(conn) == [6]
+
+
+def test_builder_may_have_guards_and_run_other_queries(server, conn, table):
+    text = """
+def move(key):
+    if t.get(key).run() is None:
+        return
+    t.insert({"id": key + 100}).run()
+    try:
+        return t.get(key).delete()
+    finally:
+        pass
+for key in (0, 1, 3):
+    move(key)
+"""
+    assert run_text(server, text, ("query", "-")).stderr == ""
+    assert table.order_by("id")["id"].run(conn) == [6, 9, 100, 103]
+
+
+def test_imported_function_is_judged_by_its_text(server, conn, table, tmp_path):
+    builder = "def remove(t, key):\n    return t.get(key).delete()\n"
+    (tmp_path / "row_steps.py").write_text(f"{DRY_RUN}{builder}def same(q):\n    return q\n")
+    start = f"import functools, runpy\nglobals().update(runpy.run_path({str(tmp_path / 'row_steps.py')!r}))\n"
+    assert "have not run" in run_text(server, f"{start}apply(remove(t, 9))").stderr
+    assert "Add .run()" in run_text(server, f"{start}same(remove(t, 9))", expect=1).stderr
+    assert run_text(server, f"{start}for key in [0]:\n    remove(t, key)\nfunctools.partial(remove, t)(3)").stderr == ""
+    assert table.order_by("id")["id"].run(conn) == [6, 9]
 
 
 def test_margin_leaves_strings_alone(server):

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import ast
+import linecache
 from collections.abc import Iterator
+from functools import lru_cache
+from types import CodeType
 from typing import Final, Literal, TypeGuard
 
 from rewinddb.cli.scripts.terms import WRITES
 
 Role = Literal["runs", "stores", "builds", "builds and acts"]
-"""What a function does with the write that it returns. It acts if it has a statement such as `print(...)`."""
+"""What a function does with the write that it returns. One that acts, as with `print(...)`, may be a dry run."""
 
 FUNCTIONS: Final = (ast.FunctionDef, ast.Lambda)
 _WRITE_METHODS: Final = {kind.statement for kind in WRITES} | {"do", "branch", "expr", "pluck", "without"}
@@ -49,44 +52,64 @@ def _is_runner(function: ast.FunctionDef | ast.Lambda, name: str) -> bool:
     return is_named and any(isinstance(node, ast.Attribute) and node.attr == "run" for node in ast.walk(function))
 
 
-def return_roles(functions: list[ast.FunctionDef | ast.Lambda]) -> Iterator[tuple[ast.expr, Role]]:
+def return_roles(module: ast.Module) -> Iterator[tuple[ast.FunctionDef | ast.Lambda, ast.expr, Role]]:
     """Yields the results of each function that only builds a write, or that runs or stores the one that it returns."""
     builders: set[str] = set()
-    for function in functions:
+    for function in (node for node in ast.walk(module) if isinstance(node, FUNCTIONS)):
         nodes = list(ast.walk(function))
         results = list(_results(function))
         chained = {node.value for node in nodes if isinstance(node, ast.Attribute) and node.attr != "run"}
         passed = {node.id for node in nodes if _is_load(node) and node not in chained and node not in results}
         own = {node.id for node in nodes if isinstance(node, ast.Name) and not _is_load(node)} - passed
-        kept = dict(filter(None, (_kept_name(node, node in results) for node in nodes)))
-        if (
-            results
-            and _always_returns(function.body)
-            and all(_is_written_as_write(result, own, builders) for result in results)
-        ):
+        kept = {ast.dump(query): role for node in nodes for query, role in _kept(node, node in results)}
+        roles = {result: kept[ast.dump(result)] for result in results if ast.dump(result) in kept}
+        is_builder = all(_is_written_as_write(result, own, builders) for result in results)
+        if results and not roles and is_builder and _always_returns(function.body):
             builders.add(getattr(function, "name", ""))
-            acts = any(isinstance(node, ast.Expr) and isinstance(node.value, ast.Call) for node in nodes)
-            yield from ((result, "builds and acts" if acts else "builds") for result in results)
-        else:
-            yield from ((result, kept[result.id]) for result in results if _is_load(result) and result.id in kept)
+            roles = dict.fromkeys(results, "builds and acts" if _acts(function) else "builds")
+        yield from ((function, result, role) for result, role in roles.items())
+
+
+def _acts(function: ast.FunctionDef | ast.Lambda) -> bool:
+    """A dry run does not pause or query unconditionally, so such statements do not count."""
+    return any(
+        isinstance(node, ast.Expr)
+        and isinstance(node.value, ast.Call)
+        and not (_called_name(node) in (*_WRITE_METHODS, "run", "sleep") and node in ast.iter_child_nodes(function))
+        for node in ast.walk(function)
+    )
+
+
+def _called_name(statement: ast.AST) -> str:
+    match statement:
+        case ast.Expr(ast.Call(ast.Name(name) | ast.Attribute(_, name))):
+            return name
+    return ""
 
 
 def _results(node: ast.AST) -> Iterator[ast.expr]:
-    """Yields the expressions that a function can return."""
-    if isinstance(node, ast.expr) and not isinstance(node, ast.Lambda):
-        yield from (*_results(node.body), *_results(node.orelse)) if isinstance(node, ast.IfExp) else [node]
-    elif isinstance(node, ast.Return | ast.Lambda):
-        yield from _results(node.body if isinstance(node, ast.Lambda) else node.value or ast.Constant(None))
-    else:
-        for child in ast.iter_child_nodes(node):
-            yield from () if isinstance(child, ast.expr | ast.FunctionDef) else _results(child)
+    """Yields the expressions that a function can return, except after a guard such as `if done: return`."""
+    match node:
+        case ast.IfExp(_, first, second):
+            yield from (*_results(first), *_results(second))
+        case ast.Lambda(_, value) | ast.Return(value):
+            yield from _results(value or ast.Constant(None))
+        case ast.expr():
+            yield node
+        case ast.If(_, [*before, ast.Return(None | ast.Constant())], []) if {*map(_called_name, before)} <= {"print"}:
+            pass
+        case _:
+            for child in ast.iter_child_nodes(node):
+                yield from () if isinstance(child, ast.expr | ast.FunctionDef) else _results(child)
 
 
 def _always_returns(body: list[ast.stmt] | ast.expr) -> bool:
     match body:
         case [*_, ast.If(_, then, otherwise)]:
             return _always_returns(then) and _always_returns(otherwise)
-    return not isinstance(body, list) or any(isinstance(last, ast.Return) for last in body[-1:])
+        case [*_, ast.With(_, inner) | ast.Try(inner)]:
+            return _always_returns(inner)
+    return not isinstance(body, list) or any(isinstance(last, ast.Return | ast.Raise) for last in body[-1:])
 
 
 def _is_written_as_write(result: ast.expr, own: set[str], builders: set[str]) -> bool:
@@ -98,15 +121,23 @@ def _is_written_as_write(result: ast.expr, own: set[str], builders: set[str]) ->
     return _is_load(result) and result.id in own
 
 
-def _kept_name(node: ast.AST, is_result: bool) -> tuple[str, Role] | None:
+def _kept(node: ast.AST, is_result: bool) -> Iterator[tuple[ast.expr, Role]]:
     match node:
-        case ast.Attribute(ast.Name(name), "run"):
-            return name, "runs"
-        case ast.Call(ast.Attribute(_, "append"), [ast.Name(name)]):
-            return name, "stores"
-        case ast.Call(_, [ast.Name(name), *_]) if is_result:  # `return q if dry_run else execute(q)`
-            return name, "runs"
-    return None
+        case ast.Attribute(query, "run"):
+            yield query, "runs"
+        case ast.Call(ast.Attribute(_, "append"), [ast.Name() as query]):
+            yield query, "stores"
+        case ast.Call(_, [ast.Name() as query, *_]) if is_result:  # `return q if dry_run else execute(q)`
+            yield query, "runs"
+
+
+@lru_cache(maxsize=64)
+def imported_role(code: CodeType, path: str) -> Role | None:
+    """Returns the role of a function in another file, if it has a line to itself and its text is available."""
+    module = ast.parse("".join(linecache.getlines(path)))
+    functions = (node for node in ast.walk(module) if isinstance(node, FUNCTIONS))
+    found = [one for one in functions if [*getattr(one, "decorator_list", ()), one][0].lineno == code.co_firstlineno]
+    return next((role for function, _, role in return_roles(module) if found == [function]), None)
 
 
 def unread_values(module: ast.Module) -> Iterator[ast.expr]:

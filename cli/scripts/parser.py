@@ -75,7 +75,7 @@ def _hooks(module: ast.Module, is_shell: bool) -> Iterator[tuple[Any, ...]]:
     shown = set({line.lineno: line for line in module.body}.values() if is_shell else module.body[-1:])
     functions = [node for node in ast.walk(module) if isinstance(node, FUNCTIONS)]
     nested = {node for function in functions for node in ast.walk(function)}
-    yield from ((value, "returned", role) for value, role in return_roles(functions))
+    yield from ((value, "returned", role) for _, value, role in return_roles(module))
     yield from ((value, "unread") for value in unread_values(module))
     yield from ((value, "optional") for value in tests_for_none(module))
     for node in ast.walk(module):

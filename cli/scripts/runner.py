@@ -6,8 +6,9 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from traceback import walk_stack, walk_tb
-from types import CoroutineType, GeneratorType
+from types import CodeType, CoroutineType, GeneratorType
 from typing import Any, Final
 
 from rethinkdb import r
@@ -16,7 +17,7 @@ from rethinkdb.errors import ReqlError, ReqlRuntimeError
 from rethinkdb.net import Cursor
 
 from rewinddb.cli.query_session import QuerySession, is_feed
-from rewinddb.cli.scripts.analysis import Role
+from rewinddb.cli.scripts.analysis import Role, imported_role
 from rewinddb.cli.scripts.driver_hooks import ScriptStopped, Writes, driver_hooks, refuse, unused_failures
 from rewinddb.cli.scripts.parser import HOOKS, SOURCE_NAME, SYNTAX_HINT, compile_script
 from rewinddb.cli.scripts.terms import WRITES, contains, depends_on_row, is_parameter, raise_hidden_failures, walk
@@ -76,20 +77,24 @@ class Script:
         is_written_as_query = callee is eval or str(getattr(callee, "__module__", "")).startswith("rethinkdb.")
         if is_written_as_query or not contains(value, RqlQuery):
             return value
+        callee = callee.func if isinstance(callee, partial) else callee
+        code = getattr(callee, "__code__", None)
+        if code and code.co_filename != SOURCE_NAME and (imported := imported_role(code, code.co_filename)):
+            self.returned(value, imported, code)
         role, name = getattr(value, "_role", None), getattr(callee, "__name__", "")
         if role == "runs" or (role == "stores" and not is_shown) or name in _CONTAINER_METHODS:
             return None
         is_built = role == "builds" or (role == "builds and acts" and is_shown)
-        if contains(value, WRITES) and not (is_built and value._returned_by is getattr(callee, "__code__", None)):
+        if contains(value, WRITES) and not (is_built and value._returned_by is code):
             raise refuse("This call returns a write, but the statement is not written as a query.", "Add .run().")
         return value
 
     def skipped(self, value: Any) -> Any:
         return None if contains(value, WRITES) else value
 
-    def returned(self, value: Any, role: Role) -> Any:
+    def returned(self, value: Any, role: Role, code: CodeType | None = None) -> Any:
         if isinstance(value, RqlQuery) and getattr(value, "_role", None) not in _KEPT and contains(value, WRITES):
-            value._role, value._returned_by = role, sys._getframe(1).f_code
+            value._role, value._returned_by = role, code or sys._getframe(1).f_code
         return value
 
     def unread(self, value: Any) -> Any:
