@@ -9,8 +9,8 @@ export type Callable = (...args: unknown[]) => unknown;
 const literal =
   (name: string) =>
   (...args: unknown[]): unknown => {
-    if (args.length !== 1 || typeof args[0] !== 'string')
-      throw new Error(`${name}(…) takes one string.${name === 'Date' ? ' For the current time, write r.now().' : ''}`);
+    if (name === 'Date' && !args.length) return Date();
+    if (args.length !== 1 || typeof args[0] !== 'string') throw new Error(`${name}(…) takes one string.`);
     return parseDocument(`${name}(${JSON.stringify(args[0])})`);
   };
 
@@ -66,6 +66,8 @@ const CARRY_NESTED_TERMS = new Set<unknown>([
   values,
 ]);
 const EXAMINE_ITEMS = new Set(arrayMethods('includes indexOf lastIndexOf sort toSorted join toString'));
+/** With `item => item`, these only tell terms from missing items. */
+const SELECT_ITEMS = new Set(arrayMethods('filter find findLast'));
 export const STORE_ARGUMENTS = new Set([assign, ...arrayMethods('push unshift fill')]);
 
 /** Calls a function of the library, unless it would take a term for a value. */
@@ -78,8 +80,14 @@ export function callBuiltin(builtin: Callable, self: unknown, args: unknown[]): 
     throw new Error(`JavaScript's \`${builtin.name || 'Date'}\` cannot be applied to a ReQL term: write ${remedy}.`);
   };
   check(EXAMINE_ITEMS.has(builtin) ? [self, args] : args);
+  const checked =
+    (callback: Function) =>
+    (...given: unknown[]): unknown => {
+      const result = callback(...given);
+      return SELECT_ITEMS.has(builtin) && result === given[0] ? result : check(result);
+    };
   return builtin.apply(
     self,
-    args.map(arg => (typeof arg === 'function' ? (...given: unknown[]) => check(arg(...given)) : arg)),
+    args.map(arg => (typeof arg === 'function' ? checked(arg) : arg)),
   );
 }

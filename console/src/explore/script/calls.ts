@@ -1,6 +1,6 @@
 // Calls of the script's own functions, of ReQL terms, of `run` and of JavaScript's library.
 import type * as js from '@babel/types';
-import { Keywords, type Raw, isPlain, isTerm, letters } from '../../reql/terms';
+import { Keywords, type Raw, type Term, isPlain, isTerm, letters } from '../../reql/terms';
 import { type Callable, STORE_ARGUMENTS, callBuiltin } from './builtins';
 import { type Context, Pending, type Steps } from './context';
 import {
@@ -14,6 +14,7 @@ import {
   property,
   settle,
 } from './expressions';
+import { descendants, methodOf, receiverOf } from './parse';
 import { Scope } from './scope';
 import { Thrown, at, errorAt } from './source';
 import { hoistVariables, runBlock } from './statements';
@@ -27,6 +28,23 @@ export const CONNECTION = Object.freeze({ close: () => undefined });
 
 const bodies = new WeakMap<object, (args: unknown[]) => Steps>();
 
+const runners = new WeakSet<object>();
+const syntax = new WeakMap<js.Node, js.Node[]>();
+
+/** The variables that a function may run, as in `dryRun ? write : write.run(conn)`, or passes to a function that does. */
+function variablesRun({ body }: FunctionNode, scope: Scope): string[] {
+  if (!syntax.has(body)) syntax.set(body, descendants(body));
+  return syntax.get(body)!.flatMap(part => {
+    if (methodOf(part) === 'run') return receiverOf(part) ?? [];
+    const isPassed =
+      part.type === 'CallExpression' &&
+      part.callee.type === 'Identifier' &&
+      runners.has(scope.peek(part.callee.name) as object);
+    const operands = isPassed ? part.arguments : part.type === 'AwaitExpression' ? [part.argument] : [];
+    return operands.flatMap(operand => (operand.type === 'Identifier' ? operand.name : []));
+  });
+}
+
 /** Returns a function that ReQL and the library can call too, though it cannot run a query for them. */
 export function closure(context: Context, node: FunctionNode, outer: Scope): Callable {
   function* run(args: unknown[]): Steps {
@@ -35,8 +53,13 @@ export function closure(context: Context, node: FunctionNode, outer: Scope): Cal
     if (node.type === 'FunctionExpression' && node.id) scope.declare(node.id.name, callback);
     hoistVariables(node.body, scope);
     yield* bindList(context, node.params, args, scope, 'let');
-    if (node.body.type !== 'BlockStatement') return yield* evaluateOrPending(context, node.body, scope);
-    return (yield* runBlock(context, node.body.body, scope))?.value;
+    const jump = node.body.type === 'BlockStatement' ? yield* runBlock(context, node.body.body, scope) : undefined;
+    const value =
+      node.body.type === 'BlockStatement' ? jump?.value : yield* evaluateOrPending(context, node.body, scope);
+    const visible = jump?.scope ?? scope;
+    if (isTerm(value) && variablesRun(node, visible).some(name => visible.peek(name) === value))
+      context.writes.withhold(value);
+    return value;
   }
 
   function* body(args: unknown[]): Steps {
@@ -53,6 +76,7 @@ export function closure(context: Context, node: FunctionNode, outer: Scope): Cal
   }
 
   bodies.set(callback, body);
+  if (variablesRun(node, outer).length) runners.add(callback);
   const length = node.params.findIndex(param => /^(AssignmentPattern|RestElement)$/.test(param.type));
   return Object.defineProperty(callback, 'length', { value: length < 0 ? node.params.length : length });
 }
@@ -89,12 +113,12 @@ function isForeignConnection(node: js.Node | undefined, scope: Scope): boolean {
 
 function* runOptions(context: Context, node: Call, scope: Scope): Steps<Record<string, Raw>> {
   const args = node.arguments.slice(isForeignConnection(node.arguments[0], scope) ? 1 : 0);
-  if (context.script.ignoredCallbacks.has(args.at(-1)!)) args.pop();
+  if (context.script.callbacks.has(args.at(-1)!)) args.pop();
   const options: Record<string, Raw> = {};
   for (const value of yield* reqlArguments(context, args, scope)) {
     if (value === CONNECTION) continue;
     if (!(value instanceof Keywords || isPlain(value)))
-      throw errorAt(node, '`run` takes `conn` and options. In place of a callback, use `await`.');
+      throw errorAt(node, '`run` takes `conn`, options and a callback.');
     for (const [key, item] of value instanceof Keywords ? value.values : Object.entries(value)) {
       const name = RUN_OPTIONS.find(option => letters(option) === letters(key));
       if (!name) throw errorAt(node, `Run options are not supported, other than ${RUN_OPTIONS.join(', ')}.`);
@@ -119,6 +143,37 @@ const then = (context: Context, node: Call, promise: Pending, [onResult, onError
     return yield* settle(context, node, yield* apply(context, node, handler, undefined, [value]), isUsed);
   });
 
+/** Calls back at once, so that the queries of a script run in the order of its text. */
+function* callBack(context: Context, node: Call, callback: unknown, args: unknown[]): Steps {
+  const value = yield* apply(context, node, callback, undefined, args);
+  return value instanceof Pending ? yield* value.settle(false) : value;
+}
+
+/** `cursor.toArray(callback)` and `cursor.each(callback, onFinished)`. An array stands for the cursor. */
+function* readCursor(context: Context, node: Call, rows: unknown[], key: string, callbacks: unknown[]): Steps {
+  const [callback, onFinished] = callbacks;
+  if (key === 'toArray' && !callback) return rows;
+  for (const item of key === 'toArray' ? [rows] : rows)
+    if ((yield* callBack(context, node, callback, [null, item])) === false) break;
+  if (onFinished) yield* callBack(context, node, onFinished, []);
+}
+
+/** A query that fails is an exception even with a callback, which might ignore its first argument. */
+function* runQuery(context: Context, node: Call, term: Term, scope: Scope): Steps<Pending> {
+  const options = yield* runOptions(context, node, scope);
+  const last = node.arguments.at(-1)!;
+  if (!context.script.callbacks.get(last))
+    return new Pending(
+      isUsed => context.query(term, node, isUsed, options),
+      true,
+      Object.keys(options).length ? undefined : term,
+    );
+  const callback = yield* evaluate(context, last, scope);
+  return new Pending(function* () {
+    yield* callBack(context, node, callback, [null, yield* context.query(term, node, true, options)]);
+  }, true);
+}
+
 export function* call(context: Context, node: Call, scope: Scope): Steps {
   const { callee } = node;
   const isSkipped = (link: { optional?: boolean | null }, value: unknown): boolean =>
@@ -132,16 +187,11 @@ export function* call(context: Context, node: Call, scope: Scope): Steps {
       const handlers = yield* items(context, node.arguments, scope);
       return then(context, node, of, key === 'then' ? handlers : [undefined, ...handlers]);
     }
-    if (Array.isArray(of) && key === 'toArray' && !node.arguments.length) return of; // stands for a cursor
+    if (Array.isArray(of) && (key === 'toArray' || key === 'each'))
+      return yield* readCursor(context, node, of, key, yield* items(context, node.arguments, scope));
     if (isTerm(of) && callee.computed) called = at(callee, () => of(key));
-    else if (isTerm(of) && key === 'run') {
-      const options = yield* runOptions(context, node, scope);
-      return new Pending(
-        isUsed => context.query(of, node, isUsed, options),
-        true,
-        Object.keys(options).length ? undefined : of,
-      );
-    } else {
+    else if (isTerm(of) && key === 'run') return yield* runQuery(context, node, of, scope);
+    else {
       const method = (called = property(context, callee, of, key));
       if (typeof method !== 'function' && !node.optional) throw errorAt(callee, `\`${key}\` is not a function.`);
       if (isTerm(of) || of === context.r) {

@@ -39,7 +39,7 @@ export function* condition(context: Context, node: js.Node, scope: Scope): Steps
 /** Awaiting a term runs it, as in rethinkdbdash. */
 export function* settle(context: Context, node: js.Node, value: unknown, isUsed: boolean): Steps {
   if (value instanceof Pending) return yield* value.settle(isUsed);
-  return isTerm(value) ? yield* context.query(value, node, isUsed) : value;
+  return isTerm(value) && !context.writes.isWithheld(value) ? yield* context.query(value, node, isUsed) : value;
 }
 
 export function iterable(node: js.Node, value: unknown): Iterable<unknown> {

@@ -8,8 +8,8 @@ export interface ParsedScript {
   program: Program;
   /** The variables that are read, other than to print them. */
   usedNames: Set<string>;
-  /** The callbacks of `run` that have no effect on the script or the database. */
-  ignoredCallbacks: Set<Node>;
+  /** The callbacks of `run`, and whether each is called. The others have no effect on the script or the database. */
+  callbacks: Map<Node, boolean>;
 }
 
 const SUPPORTED = new RegExp(
@@ -29,8 +29,8 @@ const REMEDIES = new Map([
   ['LabeledStatement', 'Labels are not supported. Write r.expr({…}) for an object.'],
 ]);
 const NOT_CODE = /^(typeAnnotation|typeParameters|typeArguments|returnType|directives)$/;
-/** Only strict mode reserves names such as `package`, and several pasted queries often declare the same name. */
-const TOLERATED = /^(UnexpectedReservedWord|StrictEvalArgumentsBinding|VarRedeclaration)$/;
+/** Only strict mode reserves names such as `package` and forbids `07`, and several pasted queries often declare the same name. */
+const TOLERATED = /^(UnexpectedReservedWord|StrictEvalArgumentsBinding|StrictOctalLiteral|VarRedeclaration)$/;
 const CONNECTION = /^(this\.|self\.)?\w+$/;
 
 /** The name in `a.name(…)`. */
@@ -39,7 +39,7 @@ export function methodOf(node: Node): string | undefined {
   return node.callee.property.type === 'Identifier' ? node.callee.property.name : undefined;
 }
 
-const receiverOf = (node: Node): string | undefined =>
+export const receiverOf = (node: Node): string | undefined =>
   node.type === 'CallExpression' && node.callee.type === 'MemberExpression' && node.callee.object.type === 'Identifier'
     ? node.callee.object.name
     : undefined;
@@ -53,6 +53,8 @@ export function children(node: Node): Node[] {
     .flatMap(([, value]) => value as Node)
     .filter(value => typeof value?.type === 'string');
 }
+
+export const descendants = (node: Node): Node[] => [node, ...children(node).flatMap(descendants)];
 
 /** The identifiers that a declaration, a function, an assignment or a pattern binds. */
 export function bindings(node: Node | null | undefined): (Node & { type: 'Identifier' })[] {
@@ -86,12 +88,36 @@ export function bindings(node: Node | null | undefined): (Node & { type: 'Identi
 const isCallback = (node: Node): boolean =>
   node.type === 'Identifier' ? /callback$|^(cb|done|next)$/i.test(node.name) : node.type.endsWith('FunctionExpression');
 
-/** Whether a callback uses none of `names` and runs no query, so that it serves only the program it was copied from. */
-function isForeign(node: Node, names: Set<string>): boolean {
-  if (node.type === 'Identifier') return !names.has(node.name);
-  const parameters = node.type.endsWith('FunctionExpression') ? bindings(node).map(one => one.name) : [];
-  const visible = parameters.length ? new Set([...names].filter(name => !parameters.includes(name))) : names;
-  return methodOf(node) !== 'run' && children(node).every(part => isForeign(part, visible));
+function rootOf(node: Node): Node {
+  if (node.type === 'MemberExpression') return rootOf(node.object);
+  return node.type === 'CallExpression' ? rootOf(node.callee) : node;
+}
+
+/**
+ * Whether a callback serves only the program that it was copied from: it runs no query, and uses no variable of the
+ * script, or only passes their values to that program.
+ */
+function isForeign(callback: Node, declared: Set<string>): boolean {
+  const nodes = descendants(callback);
+  const locals = nodes.filter(node => !/^Assignment|^Identifier/.test(node.type)).flatMap(bindings);
+  const nameOf = (node: Node): string[] =>
+    node.type === 'Identifier' && !locals.some(local => local.name === node.name) ? [node.name] : [];
+  const names = nodes.flatMap(nameOf);
+  const affected = nodes
+    .flatMap(node => (/^(Call|Assignment|Update)Expression$/.test(node.type) ? children(node).slice(0, 1) : []))
+    .flatMap(node => (node.type.endsWith('Pattern') ? bindings(node) : [rootOf(node)]))
+    .flatMap(nameOf);
+  if (nodes.some(node => methodOf(node) === 'run')) return false;
+  return !(names.every(name => isKnown(name, declared)) ? names : affected).some(name => declared.has(name));
+}
+
+const isKnown = (name: string, declared: Set<string>): boolean =>
+  declared.has(name) || GLOBALS.has(name) || name === 'console';
+
+/** The name that a declaration gives to a function. */
+function functionName(node: Node): string | undefined {
+  const isFunction = node.type === 'VariableDeclarator' && node.init?.type.endsWith('FunctionExpression');
+  return isFunction || node.type === 'FunctionDeclaration' ? bindings(node.id)[0]?.name : undefined;
 }
 
 /** Whether a callback of `run` only prints the result, which Explore shows anyway. */
@@ -131,11 +157,16 @@ function parseProgram(text: string): Program {
 
 /** Throws SourceError. */
 export function parseScript(text: string): ParsedScript {
-  const script = { program: parseProgram(text), usedNames: new Set<string>(), ignoredCallbacks: new Set<Node>() };
+  const script = { program: parseProgram(text), usedNames: new Set<string>(), callbacks: new Map<Node, boolean>() };
   const declared = new Set(['r', 'conn']);
   const callbacks: Node[] = [];
   const targets = new Set<Node>();
   const references = new Map<string, Node>();
+  /** The code of each named function, until the script refers to it. An unused function cannot fail. */
+  const functions = new Map<string | undefined, Node[]>(
+    descendants(script.program).map(node => [functionName(node), []]),
+  );
+  const isFunctionName = (node: Node): boolean => node.type === 'Identifier' && functions.has(node.name);
 
   function visit(node: Node, isPrinted: boolean): void {
     if (!SUPPORTED.test(node.type) || ('generator' in node && node.generator))
@@ -144,10 +175,13 @@ export function parseScript(text: string): ParsedScript {
       throw errorAt(node, 'Explore cannot import modules.');
     if (receiverOf(node) === 'r' && methodOf(node)?.startsWith('connect'))
       throw errorAt(node, 'Remove this statement: `conn` is connected to this server, and to the database below.');
+    if (node.type === 'NumericLiteral' && /^0\d+$/.test(`${node.extra!.raw}`) && Number(node.extra!.raw) !== node.value)
+      throw errorAt(node, `With its leading zero, this is the octal number ${node.value}. Remove the zero.`);
     if (node.type === 'Identifier') {
       if (targets.has(node)) return;
       if (!references.has(node.name)) references.set(node.name, node);
       if (!isPrinted) script.usedNames.add(node.name);
+      for (const part of functions.get(node.name)?.splice(0) ?? []) visit(part, false);
       return;
     }
     for (const target of bindings(node)) {
@@ -155,26 +189,32 @@ export function parseScript(text: string): ParsedScript {
       declared.add(target.name);
     }
     let parts = children(node);
+    const name = functionName(node);
+    if (name && !references.has(name)) functions.get(name)!.push(...parts.splice(0));
     if (node.type === 'CallExpression') isPrinted = receiverOf(node) === 'console';
     if (node.type === 'AwaitExpression') isPrinted = false;
     if (node.type === 'CallExpression' && methodOf(node) === 'run') {
       const [first] = node.arguments; // a pasted query may call its connection anything
       parts = parts.filter(part => part !== first || !CONNECTION.test(text.slice(part.start!, part.end!)));
-      if (node.arguments.length && isCallback(node.arguments.at(-1)!)) {
-        callbacks.push(node.arguments.at(-1)!);
-        parts = parts.filter(part => part !== node.arguments.at(-1));
+      const last = node.arguments.at(-1);
+      if (last && (isCallback(last) || isFunctionName(last))) {
+        callbacks.push(last);
+        parts = parts.filter(part => part !== last);
       }
     }
     for (const part of parts) visit(part, isPrinted);
   }
 
   visit(script.program, false);
-  for (const callback of callbacks)
-    if (isForeign(callback, declared) || (callback.type !== 'Identifier' && onlyPrints(callback)))
-      script.ignoredCallbacks.add(callback);
-    else visit(callback, false);
+  for (const callback of callbacks) {
+    const usesFunction = descendants(callback).some(isFunctionName);
+    const prints = callback.type !== 'Identifier' && onlyPrints(callback);
+    const isCalled = usesFunction || !(prints || isForeign(callback, declared));
+    script.callbacks.set(callback, isCalled);
+    if (isCalled) visit(callback, false);
+  }
   for (const [name, node] of references)
-    if (!declared.has(name) && !GLOBALS.has(name) && name !== 'console')
+    if (!isKnown(name, declared))
       throw errorAt(node, `\`${name}\` is not defined${name in globalThis ? ' in Explore' : ''}.`);
   return script;
 }

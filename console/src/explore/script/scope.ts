@@ -27,6 +27,11 @@ export class Scope {
     return this.#find(node).value;
   }
 
+  /** Like `get`, but does not fail. */
+  peek(name: string): unknown {
+    return this.#variables.has(name) ? this.#variables.get(name)!.value : this.outer?.peek(name);
+  }
+
   /** An undeclared variable becomes global. */
   set(node: Identifier, value: unknown): void {
     if (!this.has(node.name)) return this.outer ? this.outer.set(node, value) : this.declare(node.name, value);

@@ -1,5 +1,6 @@
 // Executes statements. A query that is a statement of its own runs, with or without `await` and `run`.
 import type * as js from '@babel/types';
+import { isTerm } from '../../reql/terms';
 import { GLOBALS, termsIn } from './builtins';
 import { CONNECTION, closure } from './calls';
 import { type Context, Pending, type Steps } from './context';
@@ -20,7 +21,8 @@ import { Thrown, errorAt } from './source';
 import { isWrite, subterms } from './trees';
 
 /** How a statement has ended, unless normally. */
-type Jump = { type: 'BreakStatement' | 'ContinueStatement' | 'ReturnStatement'; value?: unknown } | undefined;
+type Jump =
+  { type: 'BreakStatement' | 'ContinueStatement' | 'ReturnStatement'; value?: unknown; scope?: Scope } | undefined;
 
 /** These may return queries, but not in order to run them. Only reads at the end of a script run. */
 const CONTAINER_METHODS = /^(pop|shift|splice|reverse|fill|assign)$/;
@@ -69,25 +71,39 @@ function* statementValue(context: Context, node: js.Expression, scope: Scope): S
   return values;
 }
 
+/** Whether an expression only names a stored query, as `up`, `await steps.up` and `up.run(conn)` do. */
+function isVariable(node: js.Node): boolean {
+  if (node.type === 'AwaitExpression') return isVariable(node.argument);
+  if (node.type === 'MemberExpression') return isVariable(node.object);
+  return node.type === 'CallExpression' && methodOf(node) === 'run'
+    ? isVariable(node.callee)
+    : node.type === 'Identifier';
+}
+
 /** isLast: it ends the script, so even a plain value is shown. */
 function* runExpression(context: Context, node: js.Expression, scope: Scope, isLast = false): Steps<void> {
   if (node.type === 'AssignmentExpression') return yield* assign(context, node, scope);
   const isAwaited = node.type === 'AwaitExpression';
+  const { sent } = context.writes;
   const value = yield* statementValue(context, isAwaited ? node.argument : node, scope);
   if (value instanceof Pending) {
     if (!isAwaited && !value.isQuery && !isLast)
       throw errorAt(node, 'Put `await` before this call, so that the following statements wait for it.');
-    yield* settle(context, node, value, false);
+    const result = yield* settle(context, node, value, false);
+    if (isTerm(result)) context.writes.isHandled(result, sent);
     return;
   }
   if (node.type === 'UpdateExpression') return;
   if (CONTAINER_METHODS.test(methodOf(node) ?? '')) {
-    const terms = termsIn(value).flatMap(term => subterms(term.raw));
-    if (!isLast || !terms.length || terms.some(isWrite)) return;
+    const parts = termsIn(value).flatMap(term => subterms(term.raw));
+    if (!isLast || !parts.length || parts.some(isWrite)) return;
   }
-  if (node.type === 'CallExpression' && context.writes.hasRun(value))
-    throw errorAt(node, 'This call returns a write that has already run. To run it again, add .run(conn).');
-  if (termsIn(value).length || (isLast && value !== undefined)) yield* context.query(value, node, false);
+  const terms = [...new Set(termsIn(value))];
+  const handled = terms.filter(term => context.writes.isHandled(term, sent));
+  if (handled.length && (handled.length < terms.length || isVariable(node)))
+    throw errorAt(node, 'This write comes from a function that decides whether it runs. To run it, add .run(conn).');
+  if (handled.length) return;
+  if (terms.length || (isLast && value !== undefined)) yield* context.query(value, node, false);
 }
 
 function* declare(context: Context, node: js.VariableDeclaration, scope: Scope): Steps<void> {
@@ -153,7 +169,9 @@ function* run(context: Context, node: js.Statement, scope: Scope): Steps<Jump> {
   switch (node.type) {
     case 'ExpressionStatement': {
       const isLast = node === context.script.program.body.at(-1);
+      if (context.script.program.body.includes(node)) context.writes.isRunByName = isVariable(node.expression);
       yield* context.writes.within(runExpression(context, node.expression, scope, isLast));
+      context.writes.isRunByName = false;
       return;
     }
     case 'VariableDeclaration':
@@ -181,6 +199,7 @@ function* run(context: Context, node: js.Statement, scope: Scope): Steps<Jump> {
       return {
         type: node.type,
         value: node.argument ? yield* evaluateOrPending(context, node.argument, scope) : undefined,
+        scope,
       };
     case 'ThrowStatement':
       throw new Thrown(yield* evaluate(context, node.argument, scope), node.start!, node.end!);

@@ -3,7 +3,7 @@
 // Invariant: no write is sent while an earlier one is known to be discarded, or has an unhandled failure.
 import type { Node } from '@babel/types';
 import { plural } from '../../format';
-import { type Raw, isPlain, isTerm } from '../../reql/terms';
+import { type Raw, type Term, isPlain, isTerm } from '../../reql/terms';
 import { termsIn } from './builtins';
 import type { ParsedScript } from './parse';
 import { Thrown, errorAt } from './source';
@@ -36,9 +36,16 @@ export class WriteTracker {
   readonly #forgotten = new Set<Raw>();
   readonly #unsent = new Map<Raw, Node>();
   readonly #known = new WeakSet<object>();
-  readonly #sent = new WeakSet<object>();
+  /** The number of each query that has written. */
+  readonly #sent = new WeakMap<object, number>();
+  /** The writes that were returned by a function which decides itself whether they run. */
+  readonly #withheld = new WeakSet<object>();
   readonly #failures = new Map<unknown, Node>();
   #depth = 0;
+  /** The number of queries that have written. */
+  sent = 0;
+  /** The current statement only names its query. Its author knows that a write in a variable does not run. */
+  isRunByName = false;
 
   constructor(readonly script: ParsedScript) {}
 
@@ -69,8 +76,17 @@ export class WriteTracker {
     for (const [write, own] of this.#loose) if (own >= depth) this.#refuse(write);
   }
 
-  hasRun(value: unknown): boolean {
-    return isTerm(value) && this.#sent.has(value.raw as object);
+  withhold(value: unknown): void {
+    if (isTerm(value) && subterms(value.raw).some(isWrite)) this.#withheld.add(value.raw as object);
+  }
+
+  isWithheld(value: unknown): boolean {
+    return isTerm(value) && this.#withheld.has(value.raw as object);
+  }
+
+  /** Whether a call that began after `sent` queries has dealt with the write that it returns. */
+  isHandled(term: Term, sent: number): boolean {
+    return this.#withheld.delete(term.raw as object) || (this.#sent.get(term.raw as object) ?? 0) > sent;
   }
 
   /** Precedes each query. Returns whether it writes. */
@@ -78,12 +94,13 @@ export class WriteTracker {
     const writes = subterms(query).filter(isWrite);
     if (!writes.length) return false;
     this.#checkFailures();
-    this.#sent.add(query as object);
+    this.#sent.set(query as object, ++this.sent);
     for (const write of writes) {
       this.#loose.delete(write);
       this.#forgotten.delete(write);
       this.#unsent.delete(write);
     }
+    if (this.isRunByName) this.#forgotten.clear();
     for (const write of this.#forgotten) this.#refuse(write); // as in `const copy = archive.insert(t); t.delete()`
     return true;
   }
