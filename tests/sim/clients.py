@@ -115,6 +115,8 @@ class Client:
     def _write_soft(self, leader: SimServer) -> None:
         """Makes a soft write, and reads it on every follower as soon as it is acknowledged."""
         value = self._simulation.new_value()
+        if not leader.node.can_serve and TABLE not in leader.machine.catalog.tables:
+            return  # just elected, and still applying its log; the evaluator would hold the query
         try:
             commit_kit.promise(leader.replica, [(Kind.PUT_ROW, TABLE, SOFT_KEY, b"%d" % value)], "soft")
         except RewindError:
