@@ -41,7 +41,7 @@ WRITABLE_COLLECTIONS: Final = frozenset(
 
 
 class Fence:
-    """Keeps the commit gate in step with the cluster's role. Call `sync` whenever the document may have changed.
+    """Applies the cluster's role to the commit gate. Call `sync` whenever the document may have changed.
 
     Args:
         on_change: called with the new state whenever the server stops or resumes accepting writes.

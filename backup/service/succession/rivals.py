@@ -1,7 +1,7 @@
-"""Looks in the vaults for other clusters that may be serving the same applications, and reports them.
+"""Checks the vaults for other clusters that may be serving the same applications, and reports them.
 
 A rival is a successor that no claim discards, or a predecessor that still writes. Finding one never stops a cluster.
-A cluster counts as writing once its log has changed between three looks in a row, so no clocks are compared, and the
+A cluster counts as writing once its log has changed between three checks in a row, so no clocks are compared, and the
 last entries of a cluster that has been fenced do not count.
 """
 
@@ -28,10 +28,10 @@ from rewinddb.model.issue import Issue
 
 log = logging.getLogger("rewinddb.backup")
 
-LOOK_INTERVAL_S: Final = 900.0
-ACTIVE_LOOK_INTERVAL_S: Final = MARK_INTERVAL_S + 5  # a running cluster changes its vault more often than this
+CHECK_INTERVAL_S: Final = 900.0
+ACTIVE_CHECK_INTERVAL_S: Final = MARK_INTERVAL_S + 5  # a running cluster changes its vault more often than this
 RETRY_S: Final = 60.0
-WRITING_LOOKS: Final = 2
+WRITING_CHECKS: Final = 2
 
 
 def promote_command(discarded: Iterable[str]) -> str:
@@ -39,8 +39,8 @@ def promote_command(discarded: Iterable[str]) -> str:
 
 
 @dataclass(slots=True)
-class _Look:
-    """The last look into one vault. `changes` counts, by cluster, the looks in a row at which its log had changed."""
+class _VaultCheck:
+    """The last check of one vault. `changes` counts, by cluster, the checks in a row that found its log changed."""
 
     inputs: object = None
     due_s: float = -inf
@@ -49,38 +49,38 @@ class _Look:
     changes: dict[str, int] = field(default_factory=dict)
 
     def is_writing(self, cluster_id: str) -> bool:
-        return self.changes.get(cluster_id, 0) >= WRITING_LOOKS
+        return self.changes.get(cluster_id, 0) >= WRITING_CHECKS
 
 
 class Rivals:
-    """Call `tick` once per second. Only the leader looks."""
+    """Call `tick` once per second. Only the leader checks."""
 
     def __init__(self, backups: BackupService, fence: Fence) -> None:
         self._backups = backups
         self._fence = fence
-        self._looks: dict[str, _Look] = {}  # by vault ID
+        self._checks: dict[str, _VaultCheck] = {}  # by vault ID
 
     def tick(self) -> None:
         statuses = self._backups.archiver.statuses
-        self._looks = {key: look for key, look in self._looks.items() if key in statuses}
+        self._checks = {key: check for key, check in self._checks.items() if key in statuses}
         for key, status in statuses.items():
-            vault, look = status.document, self._looks.setdefault(key, _Look())
+            vault, check = status.document, self._checks.setdefault(key, _VaultCheck())
             inputs = (vault.url, status.display_state, self._fence.stored)  # they change with a pause or an outage
-            is_due = inputs != look.inputs or self._backups.launcher.seconds() >= look.due_s
-            if is_due and not look.is_running:
-                look.inputs = inputs
+            is_due = inputs != check.inputs or self._backups.launcher.seconds() >= check.due_s
+            if is_due and not check.is_running:
+                check.inputs = inputs
                 if vault.claimed and not vault.pause and (status.state == OK or status.is_stopped):
-                    look.is_running = True
-                    done = ensureDeferred(self._look(vault, look))
+                    check.is_running = True
+                    done = ensureDeferred(self._check(vault, check))
                     done.addErrback(lambda failure: log.error("%s", failure.getTraceback()))
 
     def invalidate(self) -> None:
         """Forgets what a promotion has settled."""
-        self._looks.clear()
+        self._checks.clear()
 
     def writing_predecessors(self) -> set[str]:
         return {
-            one.cluster_id for _, look, one in self._found() if one.is_predecessor and look.is_writing(one.cluster_id)
+            one.cluster_id for _, check, one in self._found() if one.is_predecessor and check.is_writing(one.cluster_id)
         }
 
     def cluster_ids(self) -> set[str]:
@@ -91,8 +91,10 @@ class Rivals:
         holders = {one.cluster_id for one in self._fence.problems.values()} - {self._backups.context.cluster_id}
         reported: set[str] = set()
         command = promote_command({*self.cluster_ids(), *holders})
-        for vault, look, rival in sorted(self._found(), key=lambda found: not found[1].is_writing(found[2].cluster_id)):
-            is_writing = look.is_writing(rival.cluster_id)
+        for vault, check, rival in sorted(
+            self._found(), key=lambda found: not found[1].is_writing(found[2].cluster_id)
+        ):
+            is_writing = check.is_writing(rival.cluster_id)
             if rival.cluster_id not in reported and (rival.is_rival or is_writing):
                 reported.add(rival.cluster_id)
                 yield _rival_issue(vault, rival, is_writing, command)
@@ -105,25 +107,25 @@ class Rivals:
                 info = {"vault": vault.name, "cluster_id": claim.cluster_id, "is_writing": False}
                 yield Issue("cluster_has_rival", f"claim {key}", False, text, info)
 
-    def _found(self) -> Iterator[tuple[VaultDocument, _Look, Relative]]:
+    def _found(self) -> Iterator[tuple[VaultDocument, _VaultCheck, Relative]]:
         vaults = self._backups.documents.all(VAULTS)
-        for key, look in self._looks.items():
+        for key, check in self._checks.items():
             if key in vaults:
-                yield from ((vaults[key], look, one) for one in look.relatives.values())
+                yield from ((vaults[key], check, one) for one in check.relatives.values())
 
-    async def _look(self, vault: VaultDocument, look: _Look) -> None:
+    async def _check(self, vault: VaultDocument, check: _VaultCheck) -> None:
         try:
             found = await self._backups.tasks.run(FindRelatives(vault=vault.ref, succession=self._fence.stored))
         except RewindError as error:
-            log.info("could not look for rivals in vault %s: %s", vault.name, error)
-            look.due_s = self._backups.launcher.seconds() + RETRY_S
+            log.info("could not check vault %s for rivals: %s", vault.name, error)
+            check.due_s = self._backups.launcher.seconds() + RETRY_S
             return
         finally:
-            look.is_running = False
-        before, look.relatives = look.relatives, {one.cluster_id: one for one in found}
-        changed = [key for key, one in look.relatives.items() if key not in before or one.end != before[key].end]
-        look.changes = {key: look.changes.get(key, 0) + (key in before) for key in changed}
-        look.due_s = self._backups.launcher.seconds() + (ACTIVE_LOOK_INTERVAL_S if changed else LOOK_INTERVAL_S)
+            check.is_running = False
+        before, check.relatives = check.relatives, {one.cluster_id: one for one in found}
+        changed = [key for key, one in check.relatives.items() if key not in before or one.end != before[key].end]
+        check.changes = {key: check.changes.get(key, 0) + (key in before) for key in changed}
+        check.due_s = self._backups.launcher.seconds() + (ACTIVE_CHECK_INTERVAL_S if changed else CHECK_INTERVAL_S)
 
 
 def _rival_issue(vault: VaultDocument, rival: Relative, is_writing: bool, command: str) -> Issue:
