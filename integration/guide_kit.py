@@ -22,7 +22,7 @@ from integration.cluster_kit import branch_port_flags, free_port, wait_until
 from rewinddb.app.server_process import ServerProcess
 from tests.manual.outputs import matches
 
-PROGRAMS = {"rewinddb", "cat", "chmod", "cp", "echo", "jq", "ls", "mkdir", "openssl"}
+PROGRAMS = {"rewinddb", "cat", "chmod", "cp", "echo", "jq", "ls", "mkdir", "mv", "openssl"}
 ADDRESS = re.compile(r"\b(?!file:|s3:)\w+://\S*|\b2[89]01\d\b|\bhost=|--(?:advertise|peers) +[^ -]")
 FUNCTION = re.compile(r"(\w+)\(\) \{")
 COMMENT = re.compile(r"\s# .*")
@@ -57,10 +57,10 @@ class Machine:
 
 
 class Guide:
-    """The state of one page's examples. Its `<!-- test` comments use this object as `guide`."""
+    """The reader's machines and Python session. A page's `<!-- test` comments use this object as `guide`."""
 
-    def __init__(self, page, directory, monkeypatch, cleanup):
-        self.page, self.directory, self.cleanup = page, directory, cleanup
+    def __init__(self, directory, monkeypatch, cleanup, checks_outputs=True):
+        self.directory, self.cleanup, self._checks_outputs = directory, cleanup, checks_outputs
         self.output = ""  # of the last command
         self.result = None  # of the last Python expression
         self._printed = ""  # by the last Python block, until another block follows
@@ -73,21 +73,24 @@ class Guide:
         }
         self._machines, self._functions = {}, {}
         self.main = self.machine("").serve()
-        self._replacements = {f"/{name}/": f"{directory}/{name}/" for name in ("etc", "opt", "srv", "tmp", "var")}
-        self._replacements |= {"--bind all": "--bind 127.0.0.1", "0.0.0.0": "127.0.0.1"}
-        self._replacements |= {"port=28015": f"port={self.main.port}"}
         (directory / "etc/rewinddb").mkdir(parents=True)
         monkeypatch.chdir(directory)
         monkeypatch.setattr(r, "connect", partial(r.connect, port=self.main.port))
-        self.names = {"r": r, "conn": r.connect(), "guide": self, "Path": Path, "wait_until": wait_until}
 
-    def run(self, blocks):
+    def run(self, page, blocks):
+        """Each page starts with a new Python session. All of its outputs that differ are reported together."""
+        self.page, self._differences = page, []
+        self._replacements = {f"/{name}/": f"{self.directory}/{name}/" for name in ("etc", "opt", "srv", "tmp", "var")}
+        self._replacements |= {"--bind all": "--bind 127.0.0.1", "0.0.0.0": "127.0.0.1"}
+        self._replacements |= {"port=28015": f"port={self.main.port}"}
+        self.names = {"r": r, "conn": r.connect(), "guide": self, "Path": Path, "wait_until": wait_until}
         for block in blocks:
             try:
                 self._run_block(block)
             except Exception as error:
-                error.add_note(f"in the block at {self.page}:{block.line}")
+                error.add_note("\n".join([f"in the block at {page}:{block.line}", *self._differences]))
                 raise
+        assert not self._differences, "\n".join(self._differences)
 
     def machine(self, name):
         """The machine of the prompt `NAME$`."""
@@ -190,8 +193,8 @@ class Guide:
             self._check_output(block, block.code, printed)
 
     def _check_output(self, block, shown, real):
-        if block.is_output_checked and shown:
-            assert matches(shown, real), f"The page shows:\n{shown}\nThe output is:\n{real}"
+        if self._checks_outputs and shown and not matches(shown, real):
+            self._differences.append(f"{self.page}:{block.line} shows:\n{shown}\nThe output is:\n{real}")
 
     def _python(self, code, line):
         """A failed write raises no exception, so the value of each top-level expression is checked."""

@@ -54,6 +54,8 @@ def test_examples_of_the_manual_compile_and_print_what_their_comments_say(start,
     for file in ("bank.mjs", "bank_official.mjs", "live.mjs", "schemas.mjs"):
         expected = re.findall(r"^console\.log\(.*; // (.*)", (programs / file).read_text(), re.MULTILINE)
         assert output_of(["node", file], programs).splitlines() == expected != []
+        if file == "bank.mjs":
+            assert code_in("console").splitlines() == ["$ node bank.mjs", *expected]
 
 
 def test_reconnect_loop_of_the_manual_stays_correct(programs, tmp_path):  # noqa: F811

@@ -21,7 +21,6 @@ BLOCK = re.compile(
     re.MULTILINE | re.DOTALL,
 )
 PAGE_NOT_RUN = re.compile(r"^<!-- page not run: (.+) -->$", re.MULTILINE)
-OUTPUTS_CHECKED = "<!-- outputs checked -->"
 PROMPT = re.compile(r"(\w*)\$ ")
 
 
@@ -33,7 +32,6 @@ class Block:
     code: str
     reason_not_run: str | None
     file: str | None
-    is_output_checked: bool
 
     @property
     def is_run(self):
@@ -76,7 +74,7 @@ def parse(text):
         group, language = ("hidden", "test") if match["hidden"] is not None else ("code", match["language"])
         line = text.count("\n", 0, match.start(group)) + 1
         reason = match["reason"] or page_reason
-        blocks.append(Block(line, heading, language, match[group], reason, match["file"], OUTPUTS_CHECKED in text))
+        blocks.append(Block(line, heading, language, match[group], reason, match["file"]))
     return blocks
 
 

@@ -6,12 +6,18 @@ VARYING = re.compile(
     "|".join(
         [
             r"\d{8}T\d{6}Z-\d+-[0-9a-f]+",  # the name of a base backup
-            r"(?:\d+ +)?\d{4}-\d\d-\d\d[T ][\d:.]+Z?",  # a time, and in a table the ID before it
+            r"(?:\d+(?:\.\.?\d+)? +)?\d{4}-\d\d-\d\d[T ][\d:.]+Z?",  # a time, and in a table the ID before it
             r"\b[0-9a-f]{8}[0-9a-f-]*\b",  # a UUID, its first part, or a key's ID
-            r"(?:(?:file|rethinkdb)://|\S*/etc/)[^\s)]+|taken by [^\s,]+",
-            r"\b(?:index|entry|entries|query|undo)[ :]\d+(?: to \d+)?",
-            r"\b\d[\d.,]* (?:[KMG]?B|m?s|seconds?|(?:rows?|changes?)/s)\b",
+            r"(?:(?:file|rethinkdb)://|\S*/etc/)[^\s)]+|taken by [^\s,]+|/\S+/rethinkdb_data",
+            r"[\w.]+:\d{4,5}\b|\bport[ =]\d+",
+            r"(?<![\d.])\d+\.\d+\.\d+(?![\d.])",  # a version
+            r"\b(?:leader|voter) +ok +\d+ +\d+ +\d+",  # a healthy member and its position in the log
+            r"\S+(?=, (?:server|reader) )|(?:(?<=, server)|(?<=, reader)) +\d+ +\d+ +\d+",  # a process, its connections and its position
+            r"of the last [\w. ]+ can be undone",
+            r"\b(?:index|entry|entries|query|undo|drop)[ :]\d+(?: to \d+)?",
+            r"\b\d[\d.,]* (?:[KMG]?B|m?s|secs|seconds?|(?:rows?|changes?)/s)\b",
             r"\b\d[\d,]* (?:objects?|(?:log )?(?:segments?|entries|entry))\b",
+            r"(?<= )\d+\.\d\d(?= )",  # milliseconds in a table
         ]
     )
 )
