@@ -75,7 +75,7 @@ class Guide:
         self.main = self.machine("").serve()
         (directory / "etc/rewinddb").mkdir(parents=True)
         monkeypatch.chdir(directory)
-        monkeypatch.setattr(r, "connect", partial(r.connect, port=self.main.port))
+        monkeypatch.setattr(r, "connect", partial(r.connect, port=self.main.port, timeout=DEADLINE_S))
 
     def run(self, page, blocks):
         """Each page starts with a new Python session. All of its outputs that differ are reported together."""

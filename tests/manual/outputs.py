@@ -12,7 +12,7 @@ VARYING = re.compile(
             r"[\w.]+:\d{4,5}\b|\bport[ =]\d+",
             r"(?<![\d.])\d+\.\d+\.\d+(?![\d.])",  # a version
             r"\b(?:leader|voter) +ok +\d+ +\d+ +\d+",  # a healthy member and its position in the log
-            r"\S+(?=, (?:server|reader) )|(?:(?<=, server)|(?<=, reader)) +\d+ +\d+ +\d+",  # a process, its connections and its position
+            r"\S+(?=, (?:server|reader) )|(?:(?<=, server)|(?<=, reader)) +\d+ +\d+ +\d+",  # a process in `status`
             r"of the last [\w. ]+ can be undone",
             r"\b(?:index|entry|entries|query|undo|drop)[ :]\d+(?: to \d+)?",
             r"\b\d[\d.,]* (?:[KMG]?B|m?s|secs|seconds?|(?:rows?|changes?)/s)\b",
