@@ -175,11 +175,24 @@ def _splits_values(reading: _Reading) -> bool:
     if _SENTENCE.search(name):
         return False
     if reading.delimiter == ";":  # common as a delimiter, so the lines may as well be a table below a title
+        if kinds == {TEXT}:
+            return not _TITLE.search(name) and _are_interchangeable([reading.first, *reading.rows])
         keys = [record.fields[0] for record in (reading.first, *reading.rows)]
         is_numbered = len(keys) > 2 and keys == [str(at + 1) for at in range(len(keys))]
         may_be_table = len(cells) > 2 and bool(kinds & {"number", "date"} and (is_numbered or _TITLE.search(name)))
-        return len(kinds) == 1 and TEXT not in kinds and not may_be_table
+        return len(kinds) == 1 and not may_be_table
     return len(kinds) == 1 or len(cells) == 2
+
+
+def _are_interchangeable(records: Sequence[CsvRecord]) -> bool:
+    """Whether words are items of lists: the first line is no header, and each position shares a word with another.
+
+    Codes such as `A-17` count as equal if they differ only in their digits.
+    """
+    lines = [[re.sub(r"\d+", "0", field.strip()) for field in record.fields] for record in records]
+    columns = [set(filter(kind_of, column)) for column in zip(*lines, strict=True)]
+    is_first_usual = any(kind_of(word) and word in line for word in lines[0] for line in lines[1:])
+    return is_first_usual and all(any(one & other for other in columns if other is not one) for one in columns)
 
 
 def _splits_row(reading: _Reading, others: list[_Reading]) -> bool:

@@ -94,6 +94,10 @@ def test_hint_for_a_table_without_a_header_gives_all_rows(title, table):
     assert [list(row.values()) for row in follow_hint(f"{title}{table}\n")] == expected
 
 
+def test_header_below_one_word_is_not_a_list():
+    assert follow_hint("Flights\nFrom;To\nOslo;Rome\nRome;Oslo\n")[0] == {"From": "Oslo", "To": "Rome"}
+
+
 def test_numbered_rows_below_one_word_are_a_table():
     assert len(follow_hint("Scores\n1;20;30\n2;25;31\n3;22;39\n")[0]) == 3
 
@@ -229,6 +233,8 @@ def test_quoted_comma_does_not_outweigh_a_bare_quote():
         "Copies to\nann@a.org;bob@a.org\ncy@a.org;di@a.org\n",
         "path\na;b|c\nd;e|f\n",
         "Scores\n1;2;3\n4;5;6\n",
+        "Parts\nA-17;A-4\nA-9;A-31\n",
+        "Tags\nred;blue\nblue;pink\n",
         "Due on\n2024-01-05;2024-02-05;2024-03-05\n2024-01-09;2024-02-09;2024-03-09\n",
     ],
 )
