@@ -9,6 +9,7 @@ import dataclasses
 import sys
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from math import inf
 from typing import Final
 
@@ -19,6 +20,7 @@ from rewinddb.app.standby.replayed_rows import ReplayedRows
 from rewinddb.app.standby.vault_watch import VaultWatch
 from rewinddb.backup.images.integrity import damaged_ancestor
 from rewinddb.backup.recovery.reading.history import History, vault_history
+from rewinddb.backup.recovery.reading.restore_plan import RetryPolicy, image_error
 from rewinddb.backup.service.erasure.member import PURGES
 from rewinddb.backup.vaults.format.manifest import BareState, BaseState
 from rewinddb.backup.vaults.format.plan import LogGap, NoBaseImage, StopPoint, plan_restore
@@ -195,34 +197,40 @@ class Follower:
 
         The rows of a delayed standby may be the last good copy, so only a purge replaces them by younger ones.
         """
-        history, watch = self._history(), self._watch
-        contents = history.contents
-        after = -1 if obstacle is None else self._position.log_index
-        failure = obstacle or NoBaseImage(
-            f"{watch.vault.url} holds no intact base backup of the whole server.", "Take one with `rewinddb backup`."
-        )
-        while images := [one for one in _usable(contents) if after < one.log_index <= (until or inf)]:
-            due = [one for one in images if until or not self._delay_ms or one.time_ms <= self._due_ms()]
-            image = due[-1] if due else images[0]
-            is_younger = (position := self._rows.position) is not None and image.time_ms > position.time_ms
-            if not due and not is_purge and is_younger and not self._finds_purge(history):
-                raise RewindError(
-                    f"{obstacle.message if obstacle else 'Another history is now the current one.'} The standby keeps "
-                    f"its rows until the base backup of {format_time(image.time_ms)} is as old as its delay.",
-                    "Until then it can be promoted where it is.",
-                )
-            self._say(
-                f"{f'{obstacle.message} ' if obstacle else ''}Restoring the base backup {image.image} of "
-                f"{format_time(image.time_ms)} from {watch.vault.url}: {format_size(image.restore_bytes)}"
+        attempt = partial(self._try_restore, until, obstacle, is_purge)
+        if not RetryPolicy().run(attempt, lambda reason: self._say(f"Warning: {reason}")):
+            raise obstacle or NoBaseImage(
+                f"{self._watch.vault.url} holds no intact base backup of the whole server.",
+                "Take one with `rewinddb backup`.",
             )
-            try:
-                return self._load(history, image)
-            except (UnfitArchive, NotInVault) as error:
-                if isinstance(error, UnknownKey) or (damaged := damaged_ancestor(image, error)) is None:
-                    raise
-                self._say(f"Warning: {error.message}")
-                contents, failure = contents.without([damaged]), error
-        raise failure
+
+    def _try_restore(self, until: int | None, obstacle: RewindError | None, is_purge: bool, retry: RetryPolicy) -> bool:
+        """Returns False if no base backup qualifies."""
+        history, after = self._history(), -1 if obstacle is None else self._position.log_index
+        usable = _usable(history.contents.without(retry.without))
+        if not (images := [one for one in usable if after < one.log_index <= (until or inf)]):
+            return False
+        due = [one for one in images if until or not self._delay_ms or one.time_ms <= self._due_ms()]
+        image = due[-1] if due else images[0]
+        is_younger = (position := self._rows.position) is not None and image.time_ms > position.time_ms
+        if not due and not is_purge and is_younger and not self._finds_purge(history):
+            raise RewindError(
+                f"{obstacle.message if obstacle else 'Another history is now the current one.'} The standby keeps "
+                f"its rows until the base backup of {format_time(image.time_ms)} is as old as its delay.",
+                "Until then it can be promoted where it is.",
+            )
+        self._say(
+            f"{f'{obstacle.message} ' if obstacle else ''}Restoring the base backup {image.image} of "
+            f"{format_time(image.time_ms)} from {self._watch.vault.url}: {format_size(image.restore_bytes)}"
+        )
+        try:
+            self._load(history, image)
+        except (UnfitArchive, NotInVault) as error:  # a standby can wait for a key, or for the vault to answer
+            damaged = None if isinstance(error, UnknownKey) else damaged_ancestor(image, error)
+            if damaged is None or all(one.needs([damaged]) for one in images):
+                raise
+            raise image_error(error, error.hint, damaged) from error
+        return True
 
     def _finds_purge(self, history: History) -> bool:
         """Whether a purge lies ahead, which has deleted the log that leads to it. Each entry is examined once."""

@@ -11,8 +11,9 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol, TypeVar
 
 from rewinddb.backup.images.integrity import damaged_ancestor
+from rewinddb.backup.recovery.reading.checkpoints import CheckpointDeleted
 from rewinddb.backup.recovery.reading.history import History, vault_history
-from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
+from rewinddb.backup.recovery.reading.local_log import LocalLogInfo, LogSegmentReleased
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.vaults.format.plan import NoBaseImage, ReplayPlan
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault, VaultUnavailable
@@ -36,6 +37,7 @@ from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.formatting import format_time
 
 MAX_SHOWN: Final = 8  # more segments than this are summarized in one line
+MAX_REPLANS: Final = 2  # one purge can interrupt a read twice: it releases the log, and then deletes the checkpoints
 
 
 class DamagedImage(UnfitArchive):
@@ -53,7 +55,10 @@ class VanishedImage(DamagedImage):
     """A base backup lacks an object. If it was deleted or consolidated during the read, a new plan succeeds."""
 
 
-def _image_error(error: RewindError, hint: str, image: str) -> DamagedImage:
+HISTORY_DELETED: Final = {kind.__name__ for kind in (LogSegmentReleased, CheckpointDeleted, NotInVault, VanishedImage)}
+
+
+def image_error(error: RewindError, hint: str, image: str) -> DamagedImage:
     return (VanishedImage if isinstance(error, NotInVault) else DamagedImage)(error.message, hint, image)
 
 
@@ -197,31 +202,59 @@ P = TypeVar("P", bound=Planned)
 T = TypeVar("T")
 
 
+@dataclass(slots=True)
+class RetryPolicy:
+    """Decides whether a failed read of one source is repeated, for commands, servers and standbys.
+
+    What is missing may have been deleted or merged during the read, so a new plan is tried first. After that, the base
+    backup that is at fault joins `without`, which the next plan must avoid.
+    """
+
+    without: tuple[str, ...] = ()
+    replans: int = 0
+
+    def plans_again(self, kind: str, was_deleted: bool = False) -> bool:
+        """`kind` is the error's class name. `was_deleted` says that history is known to have been deleted."""
+        is_granted = (was_deleted or kind in HISTORY_DELETED) and self.replans < MAX_REPLANS
+        self.replans += is_granted
+        return is_granted
+
+    def excludes(self, image: str) -> bool:
+        """Whether there is a retry without the base backup that an error blames, if any."""
+        if not image or image in self.without:
+            return False
+        self.without, self.replans = (*self.without, image), 0
+        return True
+
+    def run(self, attempt: Callable[[RetryPolicy], T], on_damage: Callable[[str], None]) -> T:
+        """Applies the policy to a read in this process. `on_damage` receives the reason for each exclusion."""
+        while True:
+            try:
+                return attempt(self)
+            except RewindError as error:
+                if self.plans_again(type(error).__name__):
+                    continue
+                if not (isinstance(error, DamagedImage) and self.excludes(error.image)):
+                    raise
+                on_damage(error.message)
+
+
 def retry_with_older_image(
     plan: Callable[[Collection[str]], P], work: Callable[[P], T], on_retry: Callable[[str], None]
 ) -> tuple[P, T]:
     """Plans and runs `work`, again from an older base backup if it meets damage and one reaches the target.
 
-    `plan` receives the backups to exclude, and `on_retry` the reason for each one that is passed over. A missing
-    object first causes one new plan, because retention may have deleted it.
+    `plan` receives the backups to exclude, and `on_retry` the reason for each one that is passed over.
     """
-    without: list[str] = []
-    is_replanned = False
-    while True:
-        planned = plan(without)
-        for warning in () if without or is_replanned else planned.base.damage_warnings():
+
+    def attempt(policy: RetryPolicy) -> tuple[P, T]:
+        planned = plan(policy.without)
+        for warning in () if policy.without or policy.replans else planned.base.damage_warnings():
             on_retry(warning)
-        try:
-            with suggesting_workarounds(planned.base):
-                return planned, work(planned)
-        except (DamagedImage, NotInVault) as error:
-            if isinstance(error, VanishedImage | NotInVault) and not is_replanned:
-                is_replanned = True
-                continue
-            if isinstance(error, NotInVault) or not error.image:
-                raise
-            on_retry(f"{error.message} Retrying with the previous base backup.")
-            without.append(error.image)
+        with suggesting_workarounds(planned.base):
+            return planned, work(planned)
+
+    return RetryPolicy().run(attempt, lambda reason: on_retry(f"{reason} Retrying with the previous base backup."))
 
 
 @contextmanager
@@ -236,7 +269,7 @@ def suggesting_workarounds(planned: RestorePlan) -> Iterator[None]:
                 error.hint = f"An older base backup reaches the same state: `--to index:{planned.plan.last_index}`."
                 raise
             hint = f"The base backup {other.image} also reaches the target: use it (--image {other.image})."
-            raise _image_error(error, hint, image) from error
+            raise image_error(error, hint, image) from error
         for replay in planned.plan.replays:
             if replay.segment.name == error.object_name:
                 error.hint = f"The log before it can be restored: `--to index:{replay.first_index - 1}`."
@@ -250,5 +283,5 @@ def reporting_damaged_images() -> Iterator[None]:
         yield
     except (UnfitArchive, VaultUnavailable) as error:
         if damaged := image_of(error.object_name):
-            raise _image_error(error, error.hint, damaged) from error
+            raise image_error(error, error.hint, damaged) from error
         raise

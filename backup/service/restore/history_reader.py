@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
@@ -16,8 +15,8 @@ from twisted.internet.defer import Deferred
 
 from rewinddb.backup.recovery.reading.checkpoints import CheckpointDeleted
 from rewinddb.backup.recovery.reading.history_source import HistoryRequest, HistorySource, SimpleHistoryRequest
-from rewinddb.backup.recovery.reading.local_log import LocalLogInfo, LogSegmentReleased
-from rewinddb.backup.recovery.reading.restore_plan import VanishedImage
+from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
+from rewinddb.backup.recovery.reading.restore_plan import RetryPolicy
 from rewinddb.backup.service.archiver import OK, STARTING, Archiver, LogState
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, VaultDocument
@@ -25,7 +24,6 @@ from rewinddb.backup.service.vault_probe import kill_if_vault_hangs
 from rewinddb.backup.vault_requests import ListVault
 from rewinddb.backup.vaults.format.access import VaultAccess, VaultRef
 from rewinddb.backup.vaults.format.plan import LogEndsEarly, NoBaseImage
-from rewinddb.backup.vaults.format.vault import NotInVault
 from rewinddb.backup.vaults.planning.inventory import VaultListing
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.planning.successors import is_successor_location
@@ -47,10 +45,7 @@ POLL_S: Final = 0.05
 MAX_AHEAD_MS: Final = 4000  # more than the log's clock can lag the system clock, plus a second for rounding
 OUTSIDE_HISTORY: Final = ("NoBaseImage", "NotInLog", "OutsideHistory")  # as `WorkerFailed.kind`
 BEFORE_RECOVERY_HINT: Final = "States from before this cluster's recovery need `rewinddb restore --vault URL`."
-HISTORY_DELETED: Final = tuple(
-    kind.__name__ for kind in (LogSegmentReleased, CheckpointDeleted, NotInVault, VanishedImage)
-)
-MAX_RETRIES: Final = 2  # one purge can interrupt a read twice: it releases the log, and then deletes the checkpoints
+PURGED_DURING_READ: Final = "A purge or a full disk deleted the server's history while it was being read."
 
 T = TypeVar("T")
 
@@ -160,52 +155,34 @@ class HistoryReader:
     ) -> T:
         """Returns the result from the first source that succeeds.
 
-        A source is retried without a damaged base backup. `on_source_error` is called for each error that is the
-        source's fault. Raises WorkerFailed: at once for any other error, or else the first source's error, since the
-        others have less.
+        Each is retried according to `RetryPolicy`. `on_source_error` is called for each error that is the source's
+        fault. Raises WorkerFailed: at once for any other error, or else the first source's error, since the others have
+        less.
         """
         first: WorkerFailed | None = None
         for name, source in sources:
+            policy = RetryPolicy()
             while True:
+                if source.log is not None and (policy.replans or self._is_stale(source)):
+                    source = replace(source, log=await self._stable_log(source.now_ms))
                 try:
-                    return await self._retry_if_deleted(partial(attempt, name), source)
+                    return await attempt(name, replace(source, without=policy.without))
                 except WorkerFailed as error:
+                    is_stale = self._is_stale(source)  # deleting files can cause any error, even one of corruption
+                    if policy.plans_again(error.kind, is_stale):
+                        continue
+                    if is_stale:
+                        error = WorkerFailed(PURGED_DURING_READ, "Try again.", CheckpointDeleted.__name__, True)
                     if not error.is_of_source:
                         raise
                     log.warning("reading history from %s failed: %s", name, error)
                     on_source_error(name, error)
                     first = first or error
-                    if not error.image:
+                    if not policy.excludes(error.image):
                         break
                     error.hint = ""  # the hint names the backup that is tried next
-                    source = replace(source, without=(*source.without, error.image))
         assert first is not None
         raise self._explain_in_branch(first) if self._is_branch else self._explain_in_successor(first)
-
-    async def _retry_if_deleted(self, attempt: Callable[[HistorySource], Awaitable[T]], source: HistorySource) -> T:
-        """Retries an attempt with the remaining history if some was deleted during the read.
-
-        Deleting files during a read can cause any error, even one that reports corruption. Every error is therefore
-        retried if the generation has changed.
-        """
-        retries = 0
-        while True:
-            if self._is_stale(source):
-                source = replace(source, log=await self._stable_log(source.now_ms))
-            try:
-                return await attempt(source)
-            except WorkerFailed as error:
-                is_stale = self._is_stale(source)
-                if source.log is None or not (is_stale or error.kind in HISTORY_DELETED):
-                    raise
-                if retries < MAX_RETRIES:
-                    retries += 1
-                    source = replace(source, log=await self._stable_log(source.now_ms))
-                elif is_stale:
-                    message = "A purge or a full disk deleted the server's history while it was being read."
-                    raise WorkerFailed(message, "Try again.", CheckpointDeleted.__name__, is_of_source=True) from error
-                else:
-                    raise
 
     def _is_stale(self, source: HistorySource) -> bool:
         return source.log is not None and source.log.generation != self._checkpoints.generation

@@ -4,6 +4,7 @@ from contextlib import nullcontext
 
 import pytest
 
+from rewinddb.backup.recovery.reading import restore_plan
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.restore import history_reader
 from rewinddb.backup.vaults.archiving import lease_tokens
@@ -31,7 +32,7 @@ def ignore_deleted_checkpoints(patch):
     """A reader neither waits for a purge to replace the checkpoints, nor retries if it has deleted them."""
     patch.setattr(CheckpointManager, "is_deleting", False)
     patch.setattr(history_reader.HistoryReader, "_is_stale", lambda self, source: False)
-    patch.setattr(history_reader, "HISTORY_DELETED", set(history_reader.HISTORY_DELETED) - {"CheckpointDeleted"})
+    patch.setattr(restore_plan, "HISTORY_DELETED", restore_plan.HISTORY_DELETED - {"CheckpointDeleted"})
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,8 @@ from rewinddb.backup.recovery.reading.restore_plan import (
     MAX_SHOWN,
     DamagedImage,
     RestorePlan,
+    RetryPolicy,
+    VanishedImage,
     plan_from_vault,
     reporting_damaged_images,
     retry_with_older_image,
@@ -89,6 +91,20 @@ def test_damage_outside_images_is_not_retried(past: ScriptedHistory) -> None:
         with pytest.raises(RewindError) as caught, reporting_damaged_images(), reading(name):
             raise VaultUnavailable(message, "Look.")
         assert (str(caught.value), caught.value.as_plain().get("image")) == (f"{message} Look.", image)
+
+
+@pytest.mark.parametrize(("kind", "plans"), [(DamagedImage, 1), (VanishedImage, 3)])
+def test_missing_backup_is_planned_again_and_none_is_excluded_twice(kind: type, plans: int) -> None:
+    seen, reasons, blamed = [], [], {(): "new", ("new",): "old", ("new", "old"): "old"}
+
+    def attempt(policy: RetryPolicy) -> None:
+        seen.append(policy.without)
+        raise kind(blamed[policy.without], image=blamed[policy.without])
+
+    with pytest.raises(kind):
+        RetryPolicy().run(attempt, reasons.append)
+    assert seen == [without for without in blamed for _ in range(plans)]
+    assert reasons == ["new", "old"]
 
 
 def test_many_segments_are_summarized(past: ScriptedHistory) -> None:
