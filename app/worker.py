@@ -99,8 +99,8 @@ NICENESS_OF: Final = {
 }
 
 LAZY_IMPORTS: Final = {
-    "rebuild_table": ("rewinddb.backup.service.time_travel.indexes",),
-    "rebuild_all": ("rewinddb.backup.service.time_travel.indexes",),
+    "rebuild_table": ("rewinddb.backup.recovery.restore.index_build",),
+    "rebuild_all": ("rewinddb.backup.recovery.restore.index_build",),
     "look": ("fsspec.core", "cryptography.hazmat.primitives.poly1305"),
 }
 """Modules that jobs import on first use. The fork server imports them, so that each worker need not do so again.

@@ -5,7 +5,6 @@ It uses the ordinary restore and backup code, and records the older backup as it
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Callable
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.images.integrity import recording_damage
 from rewinddb.backup.recovery.checks.verify import check_free_space
 from rewinddb.backup.recovery.restore.raw_source import RawSource
+from rewinddb.backup.recovery.restore.rebuild import scratch_directory
 from rewinddb.backup.vaults.format.manifest import CaptureRequest, ImageManifest
 from rewinddb.backup.vaults.format.vault_contents import list_contents, noting_start
 from rewinddb.backup.vaults.format.writable import WritableVault
@@ -34,8 +34,7 @@ def synthesise(
     if not plan.replays:
         raise RewindError(f"{vault.url} has no log after its newest base backup, {plan.image.image}.")
     check_free_space(scratch, plan.image.row_bytes)
-    scratch.parent.mkdir(parents=True, exist_ok=True)
-    try:
+    with scratch_directory(scratch):
         with recording_damage(vault, plan.image):
             if vault.index_entries:
                 rebuilt, _ = RawSource(vault, plan).rebuild_with_indexes(scratch, progress)
@@ -51,5 +50,3 @@ def synthesise(
         )
         with CheckpointReader(scratch) as image, noting_start(vault, request.image):
             return capture(image, vault, request, lambda what, rows, size: progress(what, rows, rebuilt.rows)).manifest
-    finally:
-        shutil.rmtree(scratch, ignore_errors=True)

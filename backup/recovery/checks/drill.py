@@ -7,7 +7,6 @@ this machine.
 from __future__ import annotations
 
 import logging
-import shutil
 import time
 from contextlib import nullcontext
 from pathlib import Path
@@ -25,9 +24,10 @@ from rewinddb.backup.recovery.checks.verify import (
 from rewinddb.backup.recovery.reading.history import vault_history
 from rewinddb.backup.recovery.restore.gap_report import gaps_at_restore
 from rewinddb.backup.recovery.restore.raw_source import RawSource
+from rewinddb.backup.recovery.restore.rebuild import scratch_directory
 from rewinddb.backup.vault_requests import DrillReport
 from rewinddb.backup.vaults.format.manifest import BaseState
-from rewinddb.backup.vaults.format.plan import LogEndsEarly, LogGap, ReplayPlan, StopPoint, plan_restore
+from rewinddb.backup.vaults.format.plan import ReplayPlan, plan_between
 from rewinddb.backup.vaults.format.vault_contents import VaultContents, list_contents
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.planning.forks import with_predecessors
@@ -48,11 +48,10 @@ def drill(vault: WritableVault, scratch: Path, progress: Progress) -> DrillRepor
     source = vault_history(vault, contents).source(plan)  # as in a restore, this needs the erasure list
     holder = contents.holder(plan.image, vault)
     check_free_space(scratch, plan.image.row_bytes)
-    scratch.parent.mkdir(parents=True, exist_ok=True)
     report = VerifyReport("rows")
     for name, reason in skipped_images(contents, plan).items():
         report.add(f"the base backup {name} was skipped as damaged: {reason}")
-    try:
+    with scratch_directory(scratch):
         with recording_damage(vault, plan.image) if holder is vault else nullcontext():
             rebuilt, indexes = RawSource(vault, plan, contents).rebuild_with_indexes(scratch, progress)
         for warning in indexes.warnings:
@@ -65,8 +64,6 @@ def drill(vault: WritableVault, scratch: Path, progress: Progress) -> DrillRepor
                     report.add(f"table number {table_id} has {counted[table_id]} rows, but counts {count}")
             if found.applied_index == plan.image.log_index:
                 report.problems += compare_with_manifest(found, plan.image, holder)
-    finally:
-        shutil.rmtree(scratch, ignore_errors=True)
     steps = _plan_from_previous_image(own, plan.image)
     if steps is not None:
         rebuild_and_compare(vault, steps, plan.image, scratch, progress, report)
@@ -90,9 +87,4 @@ def _plan_from_previous_image(contents: VaultContents, image: BaseState) -> Repl
     """Plans a replay from the previous base backup up to `image`, to verify the log. Returns None if impossible."""
     intact = contents.without(contents.damage).images
     before = [older for older in intact if older.is_whole_server and older.log_index < image.log_index]
-    if not before:
-        return None
-    try:
-        return plan_restore(before[-1:], contents.segments, StopPoint(index=image.log_index))
-    except (LogGap, LogEndsEarly):
-        return None
+    return plan_between(before[-1], contents.segments, image.log_index) if before else None

@@ -27,6 +27,7 @@ from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.images.integrity import record_damage, record_segments
 from rewinddb.backup.images.table_reader import read_rows, whole_table
 from rewinddb.backup.recovery.restore.raw_source import RawSource
+from rewinddb.backup.recovery.restore.rebuild import scratch_directory
 from rewinddb.backup.stores.store import PARTIAL_MARKER
 from rewinddb.backup.vault_requests import VerifySummary
 from rewinddb.backup.vaults.format.chains import dependants
@@ -39,7 +40,7 @@ from rewinddb.backup.vaults.format.manifest import (
     TableImage,
     parse_segment_name,
 )
-from rewinddb.backup.vaults.format.plan import ReplayPlan, StopPoint, plan_restore
+from rewinddb.backup.vaults.format.plan import ReplayPlan, StopPoint, plan_between, plan_restore
 from rewinddb.backup.vaults.format.sealing import UnknownKey, content_hash
 from rewinddb.backup.vaults.format.segment_reader import SegmentReader
 from rewinddb.backup.vaults.format.vault import DamagedLabel, NotInVault, Vault, VaultUnavailable
@@ -370,11 +371,8 @@ def _check_rows(vault: Vault, contents: VaultContents, report: VerifyReport, pro
     """Rebuilds every whole-server backup, from the previous one and the log where possible."""
     full = [image for image in contents.images if image.is_whole_server]
     for at, image in enumerate(full):
-        base = full[at - 1] if at else image
-        try:
-            plan = plan_restore([base], contents.segments, StopPoint(index=image.log_index))
-        except RewindError:
-            plan = plan_restore([image], [], StopPoint(index=image.log_index))  # a gap, already reported
+        plan = plan_between(full[max(at - 1, 0)], contents.segments, image.log_index)
+        plan = plan or plan_restore([image], [], StopPoint(index=image.log_index))  # a gap, already reported
         try:
             rebuild_and_compare(vault, plan, image, scratch, progress, report, with_entries=True)
         except (VaultUnavailable, DiskFull, SyncFailed):
@@ -395,9 +393,7 @@ def rebuild_and_compare(
 ) -> None:
     """Rebuilds a plan in `scratch` and compares every table with the manifest `image`."""
     check_free_space(scratch, plan.image.row_bytes)
-    scratch.parent.mkdir(parents=True, exist_ok=True)
-    shutil.rmtree(scratch, ignore_errors=True)
-    try:
+    with scratch_directory(scratch):
         RawSource(vault, plan).rebuild(scratch, progress)
         with CheckpointReader(scratch) as found:
             # An incremental backup that the log contradicts must not become the parent of further ones.
@@ -408,8 +404,6 @@ def rebuild_and_compare(
             report.rows += sum(found.counts.values())
         if with_entries and not problems and any(table.indexes for table in image.tables):
             _check_entries(vault, image, scratch, progress, report)
-    finally:
-        shutil.rmtree(scratch, ignore_errors=True)
 
 
 def _check_entries(vault: Vault, image: BaseState, rows: Path, progress: Progress, report: VerifyReport) -> None:

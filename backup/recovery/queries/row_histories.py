@@ -36,14 +36,13 @@ from rewinddb.backup.recovery.reading.restore_plan import reporting_damaged_imag
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.spill import SpilledBytes
 from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, ChunksTaken, send_chunks
-from rewinddb.backup.recovery.restore.row_chunks import RowChunk
+from rewinddb.backup.recovery.restore.row_chunks import RowChunk, pack_chunks
 from rewinddb.backup.vaults.format.plan import StopPoint
 from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.model import datum as d
 from rewinddb.model.effect import Effect, decode_for_tables, row_changes
 from rewinddb.model.effect_types import PutSystem, SingleRowEffect
 from rewinddb.model.formatting import format_time
-from rewinddb.model.packed_rows import encode_rows
 from rewinddb.model.undo_rules import HistoryBuilder, Reverted, RowHistory
 from rewinddb.server.jobs.pipe import WorkerPipe
 
@@ -273,16 +272,5 @@ def _history(
 def _chunks(changed: Iterator[tuple[int, bytes, RowHistory]]) -> Iterator[RowChunk]:
     """Packs the histories into chunks that the server can process in one step."""
     for table_id, of_table in groupby(changed, itemgetter(0)):
-        keys: list[bytes] = []
-        rows: list[bytes] = []
-        size = 0
-        for _, key, history in of_table:
-            row = _ENCODER.encode(history)
-            if keys and (len(keys) == CHUNK_ROWS or size + len(row) > CHUNK_BYTES):
-                yield RowChunk(table_id, b"", encode_rows(keys, rows), len(keys), size)
-                keys, rows, size = [], [], 0
-            keys.append(key)
-            rows.append(row)
-            size += len(row)
-        if keys:
-            yield RowChunk(table_id, b"", encode_rows(keys, rows), len(keys), size)
+        rows = ((key, _ENCODER.encode(history)) for _, key, history in of_table)
+        yield from pack_chunks(table_id, rows, CHUNK_BYTES, CHUNK_ROWS, compresses=False)

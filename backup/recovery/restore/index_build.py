@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import shutil
 import sys
 import time
-from collections.abc import Iterable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Iterable
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -18,9 +17,9 @@ from rewinddb.backup.recovery.restore.definitions import check_definitions
 from rewinddb.backup.recovery.restore.entry_staging import EntryStaging
 from rewinddb.backup.recovery.restore.index_files import write_index_files
 from rewinddb.backup.recovery.restore.index_reuse import staged_ids, write_reused_files
-from rewinddb.backup.recovery.restore.rebuild import RebuildResult, rebuild
+from rewinddb.backup.recovery.restore.rebuild import RebuildResult, outlasting_stalls, rebuild, scratch_directory
 from rewinddb.model.catalog import Catalog, Index
-from rewinddb.model.errors import Overloaded, RewindError
+from rewinddb.model.errors import RewindError
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import Machine
@@ -29,7 +28,7 @@ from rewinddb.storage.rocks_options import RocksSettings
 from rewinddb.storage.sindex_bulk import BulkIndexBuild, IndexFiles
 
 SETTINGS: Final = RocksSettings(cache_bytes=64 << 20)
-STALL_RETRY_S: Final = 0.01
+SCRATCH_SUFFIX: Final = ".indexing"
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +62,7 @@ def check_and_build_indexes(
 
 def _reuse_entries(rows: Path, catalog: Catalog, staging: EntryStaging, progress: Progress) -> int:
     """Returns the number of indexes that it has completed."""
-    with _scratch_beside(rows) as scratch:
+    with scratch_directory(rows.with_name(rows.name + SCRATCH_SUFFIX)) as scratch:
         if not (staged := staging.stage(catalog.tables.values(), scratch, progress)):
             return 0
         try:
@@ -88,19 +87,9 @@ def build_indexes(rows: Path, progress: Progress, requested: Iterable[Index] | N
     if not missing:
         return 0
     sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
-    with _scratch_beside(rows) as scratch:
+    with scratch_directory(rows.with_name(rows.name + SCRATCH_SUFFIX)) as scratch:
         _ingest(rows, missing, write_index_files(rows, missing, scratch, progress, max_worker_count()))
     return len(missing)
-
-
-@contextmanager
-def _scratch_beside(rows: Path) -> Iterator[Path]:
-    scratch = rows.with_name(f"{rows.name}.indexing")
-    shutil.rmtree(scratch, ignore_errors=True)
-    try:
-        yield scratch
-    finally:
-        shutil.rmtree(scratch, ignore_errors=True)
 
 
 def _ingest(rows: Path, index_ids: list[int], files: IndexFiles) -> None:
@@ -108,10 +97,6 @@ def _ingest(rows: Path, index_ids: list[int], files: IndexFiles) -> None:
         machine = Machine(engine)
         build = BulkIndexBuild(machine, index_ids)
         build.supply(files)
-        while True:
-            try:
-                if not build.step():
-                    break
-            except Overloaded:
-                time.sleep(STALL_RETRY_S)
+        while outlasting_stalls(build.step):
+            pass
         machine.flush()

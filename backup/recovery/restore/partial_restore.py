@@ -6,7 +6,6 @@ or not at all, and missing tables are reported if any backup names them.
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
@@ -21,7 +20,7 @@ from rewinddb.backup.recovery.reading.restore_plan import (
     suggesting_workarounds,
 )
 from rewinddb.backup.recovery.reading.target_scan import TargetScan, scan_to_target, select_tables
-from rewinddb.backup.recovery.restore.rebuild import RebuildResult, TableSubset, rebuild
+from rewinddb.backup.recovery.restore.rebuild import RebuildResult, TableSubset, rebuild, scratch_directory
 from rewinddb.backup.vaults.format.plan import NoBaseImage
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, plan_recovery
@@ -124,8 +123,7 @@ def rebuild_from_partial_backups(
                     source = planned.source
                     surveys.append(found := scan_to_target(source))
                     chosen = [table for table in select_tables(found, ()) if table.table_id not in tables]
-                    scratch = folder.with_name(f"{folder.name}.part{number}")
-                    images.callback(shutil.rmtree, scratch, ignore_errors=True)
+                    scratch = images.enter_context(scratch_directory(folder.with_name(f"{folder.name}.part{number}")))
                     rebuild(source, scratch, progress, TableSubset(found, chosen))
                 image = images.enter_context(CheckpointReader(scratch))
                 tables.update((table.table_id, image) for table in chosen)

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import shutil
 import time
-from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import closing
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Final, cast
+from typing import Final, TypeVar, cast
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import SCRATCH_SETTINGS
@@ -46,6 +47,7 @@ STALL_RETRY_S: Final = 0.005
 MERGED: Final = b"merged"  # placeholder payload of a merged batch
 
 IndexFunctions = Callable[[Table, Index], IndexFunction]
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +74,26 @@ class RebuildResult:
         return sum(self.counts.values())
 
 
+@contextmanager
+def scratch_directory(path: Path) -> Iterator[Path]:
+    """Reserves a path for the block to create. Deletes what is there, both from an earlier attempt and afterwards."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    shutil.rmtree(path, ignore_errors=True)
+    try:
+        yield path
+    finally:
+        shutil.rmtree(path, ignore_errors=True)
+
+
+def outlasting_stalls(write: Callable[[], T]) -> T:
+    """Repeats a write for as long as a slow disk stalls the storage engine."""
+    while True:
+        try:
+            return write()
+        except Overloaded:
+            time.sleep(STALL_RETRY_S)
+
+
 def rebuild(
     source: RestoreSource,
     folder: Path,
@@ -91,18 +113,14 @@ def rebuild(
 
     Raises UnfitArchive, Corrupt, VaultUnavailable or DiskFull.
     """
-    loading = folder.with_name(folder.name + ".rebuilding")
-    shutil.rmtree(loading, ignore_errors=True)
-    try:
+    with scratch_directory(folder.with_name(folder.name + ".rebuilding")) as loading:
         with rejecting_malformed_effects():
             source.rows.load_into(loading, None if chosen is None else chosen.tables, workers, progress)
             rebuilt = _replay(source, loading, progress, chosen, index_functions, changed)
         if chosen is not None and not source.is_trusted:
             _validate_rows(loading, chosen, progress)
         loading.rename(folder)
-        return rebuilt
-    finally:
-        shutil.rmtree(loading, ignore_errors=True)
+    return rebuilt
 
 
 def _replay(
@@ -119,10 +137,8 @@ def _replay(
         table_ids = {table.table_id for table in chosen.tables}
         needed = touching(source, chosen.survey, table_ids, with_catalog=True)
         only, last_index = rows_of(table_ids, within=needed), max(needed.last, plan.image.log_index)
-    engine = RocksEngine(
-        folder, LINKED_SETTINGS if source.is_trusted else FULL_SETTINGS if chosen is None else SCRATCH_SETTINGS
-    )
-    try:
+    settings = LINKED_SETTINGS if source.is_trusted else FULL_SETTINGS if chosen is None else SCRATCH_SETTINGS
+    with closing(RocksEngine(folder, settings)) as engine:
         machine = Machine(engine, index_functions)
         machine.replaced.disable()
         replay = LogReplay(machine, table_ids, last_index, progress, changed=changed)
@@ -131,8 +147,6 @@ def _replay(
         machine.flush()
         requested = machine.catalog.tables if table_ids is None else table_ids
         counts = {one: machine.store.count(one) if one in machine.catalog.tables else 0 for one in requested}
-    finally:
-        engine.close()
     return RebuildResult(
         replay.log_index,
         replay.raft_term or plan.image.raft_term,
@@ -234,11 +248,7 @@ class LogReplay:
         if log_index > machine.applied_index:
             entries.append((log_index, MERGED))
             machine.note_proposed(log_index, MERGED, (0, effects))
-        while True:
-            try:
-                return machine.apply(entries)
-            except Overloaded:  # a write stall on a slow disk
-                time.sleep(STALL_RETRY_S)
+        outlasting_stalls(partial(machine.apply, entries))
 
 
 def _validate_rows(folder: Path, chosen: TableSubset, progress: Progress) -> None:

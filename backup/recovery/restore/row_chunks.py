@@ -10,7 +10,7 @@ theirs.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from operator import lt
 from pathlib import Path
@@ -79,7 +79,7 @@ def table_chunks(
             with CheckpointReader(scratch) as rebuilt:
                 for table in others:
                     for block in rebuilt.blocks(table.table_id, block_bytes=CHUNK_BYTES):
-                        yield from _split_into_chunks(table.table_id, block.keys, block.rows)
+                        yield from pack_chunks(table.table_id, zip(block.keys, block.rows, strict=True), CHUNK_BYTES)
 
     return total, chunks()
 
@@ -106,22 +106,28 @@ def _chunks_from_blocks(
         if packed is not None and row_bytes <= MAX_CHUNK_BYTES:
             yield RowChunk(table.table_id, packed, plain, len(rows), row_bytes)
         else:
-            yield from _split_into_chunks(table.table_id, keys, rows)
+            yield from pack_chunks(table.table_id, zip(keys, rows, strict=True), CHUNK_BYTES)
     check_count(image, count)
 
 
-def _split_into_chunks(table_id: int, keys: list[bytes], rows: list[bytes]) -> Iterator[RowChunk]:
-    """Splits rows into chunks of at most CHUNK_BYTES, or of a single row."""
-    begin = size = 0
-    for at, row in enumerate(rows):
-        if at > begin and size + len(row) > CHUNK_BYTES:
-            yield _chunk(table_id, keys[begin:at], rows[begin:at], size)
-            begin, size = at, 0
+def pack_chunks(
+    table_id: int, pairs: Iterable[tuple[bytes, bytes]], max_bytes: int, max_rows: int = 0, compresses: bool = True
+) -> Iterator[RowChunk]:
+    """Packs (key, row) pairs into chunks of at most `max_bytes`, or of a single row. `max_rows` is 0 for no limit."""
+
+    def chunk() -> RowChunk:
+        plain = encode_rows(keys, rows)
+        return RowChunk(table_id, compress_rows(plain) if compresses else b"", plain, len(rows), size)
+
+    keys: list[bytes] = []
+    rows: list[bytes] = []
+    size = 0
+    for key, row in pairs:
+        if rows and (size + len(row) > max_bytes or len(rows) == max_rows):
+            yield chunk()
+            keys, rows, size = [], [], 0
+        keys.append(key)
+        rows.append(row)
         size += len(row)
-    if begin < len(rows):
-        yield _chunk(table_id, keys[begin:], rows[begin:], size)
-
-
-def _chunk(table_id: int, keys: list[bytes], rows: list[bytes], row_bytes: int) -> RowChunk:
-    plain = encode_rows(keys, rows)
-    return RowChunk(table_id, compress_rows(plain), plain, len(rows), row_bytes)
+    if rows:
+        yield chunk()

@@ -6,10 +6,10 @@ A rebuilt directory gets its final name only after its indexes are built.
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -28,7 +28,7 @@ from rewinddb.backup.recovery.reading.target_scan import (
     touching,
 )
 from rewinddb.backup.recovery.restore.gap_report import format_gap, resolve_target_time
-from rewinddb.backup.recovery.restore.rebuild import TableSubset, rebuild, replay_more_tables
+from rewinddb.backup.recovery.restore.rebuild import TableSubset, rebuild, replay_more_tables, scratch_directory
 from rewinddb.backup.vaults.planning.replication_gaps import ReplicationGap
 from rewinddb.model.catalog import Table
 from rewinddb.model.effect import Effect
@@ -44,6 +44,8 @@ from rewinddb.storage.table_copy import copy_table
 
 COMPRESSION_RATIO: Final = 4  # assumed compression ratio of the archived log
 MAX_SINGLE_ADDITIONS: Final = 3  # then all other tables are replayed together, so that reading all takes few jobs
+
+T = TypeVar("T")
 
 
 class PastCatalog(Struct, frozen=True, kw_only=True):
@@ -139,10 +141,8 @@ def _visible_effects(scan: TargetScan) -> list[Effect]:
 
 def rebuild_table(request: RebuildTable, pipe: SimplePipe) -> PastStorage:
     planned, folder = request.source.plan(request.to), request.folder
-    source, building = planned.source, folder.with_name(f"{folder.name}.building")
-    folder.parent.mkdir(parents=True, exist_ok=True)
-    shutil.rmtree(building, ignore_errors=True)  # left by an attempt with another source
-    with suggesting_workarounds(planned):
+    source = planned.source
+    with suggesting_workarounds(planned), scratch_directory(folder.with_name(f"{folder.name}.building")) as building:
         scan = scan_to_target(source)
         table = scan.state.catalog.tables.get(request.table_id)
         if table is None:
@@ -150,7 +150,7 @@ def rebuild_table(request: RebuildTable, pipe: SimplePipe) -> PastStorage:
         check_free_space(folder.parent, scan.table_name(table), estimate_table_bytes(source, scan, table))
         add_table = _add_from_checkpoint if source.is_trusted else _add_from_vault
         storage = add_table(source, TableSubset(scan, [table]), building, request.previous, pipe.step)
-    building.rename(folder)
+        building.rename(folder)
     return replace(storage, folder=folder)
 
 
@@ -161,19 +161,14 @@ def _add_from_checkpoint(
     scan, base = chosen.survey, f"{source.plan.image.image}@{source.plan.image.log_index}"
     tables = scan.state.catalog.tables
     if previous is None or previous.base != base:
-        _rebuild(source, folder, progress, chosen)
+        _with_indexes(rebuild, source, folder, progress, chosen)
         unchanged = _with_ready_indexes(folder, [tables[table_id] for table_id in tables.keys() - scan.touched.keys()])
         return PastStorage(folder, _ids([*chosen.tables, *unchanged]), base)
     if previous.additions >= MAX_SINGLE_ADDITIONS:
         missing = [tables[table_id] for table_id in tables.keys() - previous.table_ids - _ids(chosen.tables)]
         chosen = TableSubset(scan, [*chosen.tables, *_with_ready_indexes(previous.folder, missing)])
     link_storage(previous.folder, folder)
-    if any(table.indexes for table in chosen.tables):
-        from rewinddb.backup.service.time_travel.indexes import replay_more_with_indexes
-
-        replay_more_with_indexes(source, folder, progress, chosen)
-    else:
-        replay_more_tables(source, folder, progress, chosen)
+    _with_indexes(replay_more_tables, source, folder, progress, chosen)
     return PastStorage(folder, previous.table_ids | _ids(chosen.tables), base, previous.additions + 1)
 
 
@@ -181,23 +176,29 @@ def _add_from_vault(
     source: RestoreSource, chosen: TableSubset, folder: Path, previous: PastStorage | None, progress: Progress
 ) -> PastStorage:
     if previous is None:
-        _rebuild(source, folder, progress, chosen)
+        _with_indexes(rebuild, source, folder, progress, chosen)
         return PastStorage(folder, _ids(chosen.tables))
     with TemporaryDirectory(dir=folder.parent) as scratch:
-        _rebuild(source, alone := Path(scratch) / "rows", progress, chosen)
+        _with_indexes(rebuild, source, alone := Path(scratch) / "rows", progress, chosen)
         link_storage(previous.folder, folder)
         for table in chosen.tables:
             copy_table(alone, folder, table)
     return replace(previous, table_ids=previous.table_ids | _ids(chosen.tables))
 
 
-def _rebuild(source: RestoreSource, folder: Path, progress: Progress, chosen: TableSubset) -> None:
-    if any(table.indexes for table in chosen.tables):
-        from rewinddb.backup.service.time_travel.indexes import rebuild_with_indexes  # the import takes 0.3 s
+def _with_indexes(
+    replay: Callable[..., T], source: RestoreSource, folder: Path, progress: Progress, chosen: TableSubset | None
+) -> T:
+    """Calls `rebuild` or `replay_more_tables`, and completes the indexes of the chosen tables, or of all."""
+    indexes = None if chosen is None else [index for table in chosen.tables for index in table.indexes.values()]
+    if indexes == []:
+        return replay(source, folder, progress, chosen)
+    from rewinddb.backup.recovery.restore.index_build import build_indexes  # loads all ReQL terms, in 0.3 s
+    from rewinddb.reql.compilation.index_functions import index_function
 
-        rebuild_with_indexes(source, folder, progress, chosen)
-    else:
-        rebuild(source, folder, progress, chosen)
+    result = replay(source, folder, progress, chosen, index_functions=index_function)
+    build_indexes(folder, progress, indexes)
+    return result
 
 
 def _with_ready_indexes(folder: Path, tables: Iterable[Table]) -> list[Table]:
@@ -210,14 +211,10 @@ def _ids(tables: Iterable[Table]) -> frozenset[int]:
 
 
 def rebuild_all(request: RebuildAll, pipe: SimplePipe) -> Checkpoint:
-    from rewinddb.backup.service.time_travel.indexes import rebuild_with_indexes
-
     planned, folder = request.source.plan(request.to), request.folder
-    building = folder.with_name(f"{folder.name}.building")
-    shutil.rmtree(building, ignore_errors=True)
-    with suggesting_workarounds(planned):
-        rebuilt = rebuild_with_indexes(planned.source, building, pipe.step)
-    building.rename(folder)
+    with suggesting_workarounds(planned), scratch_directory(folder.with_name(f"{folder.name}.building")) as building:
+        rebuilt = _with_indexes(rebuild, planned.source, building, pipe.step, None)
+        building.rename(folder)
     return Checkpoint(rebuilt.log_index, rebuilt.raft_term, rebuilt.time_ms)
 
 

@@ -138,6 +138,12 @@ def plan_restore(
     return plan
 
 
+def plan_between(base: BaseState, segments: Sequence[SliceName], last_index: int) -> ReplayPlan | None:
+    """Returns the plan from a base state to a later entry, or None if the log does not connect them."""
+    is_connected = base.log_index <= last_index <= IndexRanges.of(segments).reach(base.log_index)
+    return plan_restore([base], segments, StopPoint(index=last_index), (), base.selection) if is_connected else None
+
+
 def replay_steps(segments: Sequence[SliceName], first: int, last: int) -> Iterator[ReplayStep]:
     """Divides a range of entries among `outermost` segments, which must have all of them."""
     at = bisect_left(segments, first, key=lambda segment: segment.last_index)

@@ -20,6 +20,7 @@ from rewinddb.backup.vaults.format.plan import (
     StopPoint,
     covers,
     oldest_restorable_times,
+    plan_between,
     plan_restore,
     restorable_ranges,
 )
@@ -54,11 +55,11 @@ def plan_target(contents: HistoryListing, stop: StopPoint, requested: Collection
 
 def older_base(contents: HistoryListing, plan: ReplayPlan, without: Collection[str]) -> BaseState | None:
     """Returns the newest base backup that has a plan's tables and reaches its end without the named backups."""
-    segments, end = _intact_segments(contents, contents.segments), StopPoint(index=plan.last_index)
+    segments = _intact_segments(contents, contents.segments)
     for image in reversed(contents.without(without).images):
-        if covers(image.selection, plan.image.selection) and image.log_index <= plan.image.log_index:
-            with suppress(LogGap, LogEndsEarly):
-                return plan_restore([image], segments, end, requested=plan.image.selection).image
+        is_older = covers(image.selection, plan.image.selection) and image.log_index <= plan.image.log_index
+        if is_older and plan_between(image, segments, plan.last_index):
+            return image
     return None
 
 
