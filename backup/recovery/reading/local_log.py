@@ -20,7 +20,7 @@ from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR, RETAINED_L
 from rewinddb.backup.recovery.reading.erased_rows import logged_erasures
 from rewinddb.backup.recovery.reading.image_rows import CheckpointRows
 from rewinddb.backup.recovery.reading.local_filters import LocalFilters
-from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.vaults.format.entries import LogEntry, as_log_entry
 from rewinddb.backup.vaults.format.log import Entries, Log
 from rewinddb.backup.vaults.format.manifest import LOG_START, BareState, BaseState, SliceName, TableImage
 from rewinddb.backup.vaults.format.row_filter import EntryRun, RowFilter, skip_runs
@@ -136,7 +136,7 @@ class LocalLog(Log):
                 raise LogSegmentReleased(f"The server's log ends unexpectedly before entry {low}.", "Try again.")
             for kind, raft_term, log_index, data in records:
                 payload = data if kind == FIRST_ENTRY_KIND else b""
-                yield LogEntry(log_index, raft_term, time_of(payload) if payload else 0, payload)
+                yield as_log_entry((log_index, raft_term, time_of(payload) if payload else 0, payload))
             low = records[-1].log_index + 1
 
     def term(self, index: int) -> int | None:

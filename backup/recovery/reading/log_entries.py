@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Final
 
-from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.vaults.format.entries import LogEntry, as_log_entry
 from rewinddb.backup.vaults.format.key_filters import decode_filter, filter_name
 from rewinddb.backup.vaults.format.log import Entries, Log
 from rewinddb.backup.vaults.format.manifest import BaseState, SliceName
@@ -80,10 +80,9 @@ class VaultLog(Log):
         if part.cluster_id != self._cluster_id:
             with reading(run.location.name):
                 raise UnfitArchive(f"{run.location.name} belongs to another cluster ({part.cluster_id}).")
+        normal = EntryKind.NORMAL  # looking up a member of an enum is slow
         return (
-            LogEntry(index, term, time_of(data), data)
-            if data and kind == EntryKind.NORMAL
-            else LogEntry(index, term, 0, b"")
+            as_log_entry((index, term, time_of(data), data) if data and kind == normal else (index, term, 0, b""))
             for index, term, kind, data in part.entries[run.first_index - first : run.last_index + 1 - first]
         )
 

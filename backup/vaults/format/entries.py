@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Callable
+from functools import partial
+from typing import Final, NamedTuple
 
 
 class StoredEntry(NamedTuple):
@@ -21,3 +23,7 @@ class LogEntry(NamedTuple):
     raft_term: int
     time_ms: int
     payload: bytes
+
+
+as_log_entry: Final[Callable[[tuple[int, int, int, bytes]], LogEntry]] = partial(tuple.__new__, LogEntry)
+"""For loops over a whole log: the constructor of a named tuple is Python code, which this skips."""

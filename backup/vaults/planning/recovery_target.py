@@ -13,6 +13,8 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
+from msgspec import Struct
+
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.manifest import BaseState, ImageManifest
@@ -163,8 +165,7 @@ def _offset(time: datetime) -> str:
 # --- reading the log while tracking the catalog
 
 
-@dataclass(frozen=True, slots=True)
-class DecodedEntry:
+class DecodedEntry(Struct, frozen=True):
     """A decoded log entry. `catalog_effects` is the subset of `effects` that changed the catalog."""
 
     log_index: int
