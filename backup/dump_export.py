@@ -6,13 +6,13 @@ and the same code writes it.
 
 from __future__ import annotations
 
-import shutil
 import sys
-import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import IO, Any, Final
 
 from rewinddb.backup.images.image_loading import Progress
@@ -21,6 +21,7 @@ from rewinddb.backup.recovery.reading.target_scan import PastTable, scan_to_targ
 from rewinddb.backup.recovery.restore.definitions import check_definitions
 from rewinddb.backup.recovery.restore.gap_report import format_gaps, resolve_target_time
 from rewinddb.backup.recovery.restore.rebuild import TableSubset, rebuild
+from rewinddb.backup.vaults.planning.recovery_target import LogWalk
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport
 from rewinddb.dump.archive_format import CONTENTS, MANIFEST, DumpContents, DumpManifest, encode_info, encode_member
 from rewinddb.dump.codec import get_codec
@@ -78,35 +79,36 @@ class RebuiltTable:
     rows: int
 
 
+@contextmanager
+def rebuilt_state(
+    planned: RestorePlan, names: Collection[TableName], progress: Progress, temp_dir: Path | None = None
+) -> Iterator[tuple[CheckpointReader, list[RebuiltTable], LogWalk, list[GapReport]]]:
+    """Provides the validated rows, tables, catalog and replication gaps at a planned target. Raises RewindError."""
+    sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
+    source = planned.source
+    scan = scan_to_target(source)
+    tables = select_tables(scan, names)
+    check_definitions([PastTable.of(scan.state.catalog, table) for table in tables])
+    named = {table.table_id: str(scan.table_name(table)) for table in tables}
+    gaps = format_gaps(scan.state.replication_gaps, named, resolve_target_time(source, scan.state))
+    with TemporaryDirectory(prefix="rewinddb-restore-", dir=temp_dir, ignore_cleanup_errors=True) as scratch:
+        rebuild(source, Path(scratch, "rows"), progress, TableSubset(scan, tables))
+        with CheckpointReader(Path(scratch, "rows")) as image:
+            found = [RebuiltTable(scan.table_name(table), table, image.count(table.table_id)) for table in tables]
+            yield image, found, scan.state, gaps
+
+
 def export(
     planned: RestorePlan, options: DumpExportOptions, progress: Progress, bar: ProgressBar
 ) -> tuple[DumpSummary, list[GapReport]]:
     """Writes the archive and returns its summary and any replication gaps. On RewindError, no archive is left."""
-    with open_destination(options.file, options.overwrite) as raw:
-        return _export(raw, planned, options, progress, bar)
-
-
-def _export(
-    raw: IO[bytes], planned: RestorePlan, options: DumpExportOptions, progress: Progress, bar: ProgressBar
-) -> tuple[DumpSummary, list[GapReport]]:
     began_s = time.monotonic()
-    sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
-    source = planned.source
-    surveyed = scan_to_target(source)
-    tables = select_tables(surveyed, options.names)
-    check_definitions([PastTable.of(surveyed.state.catalog, table) for table in tables])
-    names = {table.table_id: str(surveyed.table_name(table)) for table in tables}
-    gaps = format_gaps(surveyed.state.replication_gaps, names, resolve_target_time(source, surveyed.state))
-    scratch = Path(tempfile.mkdtemp(prefix="rewinddb-export-", dir=options.temp_dir))
-    try:
-        rebuilt = rebuild(source, scratch / "rows", progress, TableSubset(surveyed, tables))
-        bar.start_phase("writing", rebuilt.rows)
-        with CheckpointReader(scratch / "rows") as image:
-            catalog, log_index = surveyed.state.catalog, surveyed.state.log_index
-            found = [RebuiltTable(surveyed.table_name(table), table, image.count(table.table_id)) for table in tables]
-            summary = _write(raw, image, found, catalog, log_index, options, bar)
-    finally:
-        shutil.rmtree(scratch, ignore_errors=True)
+    with (
+        open_destination(options.file, options.overwrite) as raw,
+        rebuilt_state(planned, options.names, progress, options.temp_dir) as (image, tables, state, gaps),
+    ):
+        bar.start_phase("writing", sum(table.rows for table in tables))
+        summary = _write(raw, image, tables, state.catalog, state.log_index, options, bar)
     summary.seconds = time.monotonic() - began_s
     return summary, gaps
 

@@ -5,25 +5,16 @@ They are first rebuilt in a scratch directory, where every row is validated.
 
 from __future__ import annotations
 
-import shutil
-import sys
-import tempfile
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
-from pathlib import Path
 
-from rewinddb.backup.dump_export import RebuiltTable, encode_table_info
+from rewinddb.backup.dump_export import encode_table_info, rebuilt_state
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
-from rewinddb.backup.recovery.reading.target_scan import PastTable, scan_to_target, select_tables
-from rewinddb.backup.recovery.restore.definitions import check_definitions
-from rewinddb.backup.recovery.restore.gap_report import format_gaps, resolve_target_time
-from rewinddb.backup.recovery.restore.rebuild import TableSubset, rebuild
 from rewinddb.dump.archive_format import parse_info
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
 from rewinddb.model.row_digests import KeyDigests, row_digest
 from rewinddb.model.selection import TableName
-from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 
@@ -62,31 +53,15 @@ def rebuilt_tables(
     planned: RestorePlan, requested: Collection[TableName], progress: Progress
 ) -> Iterator[list[TableAtTarget]]:
     """Provides the selected tables at a planned target for the duration of the block. Raises RewindError."""
-    sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
-    source = planned.source
-    surveyed = scan_to_target(source)
-    tables = select_tables(surveyed, requested)
-    reached = surveyed.state
-    check_definitions([PastTable.of(reached.catalog, table) for table in tables])
-    time_ms = resolve_target_time(source, reached)
-    scratch = Path(tempfile.mkdtemp(prefix="rewinddb-restore-"))
-    try:
-        rebuild(source, scratch / "rows", progress, TableSubset(surveyed, tables))
-        with CheckpointReader(scratch / "rows") as image:
-            found = [RebuiltTable(surveyed.table_name(table), table, image.count(table.table_id)) for table in tables]
-            yield [
-                TableAtTarget(
-                    table.name,
-                    table.table.uuid,
-                    parse_info(encode_table_info(reached.catalog, table), table.name),
-                    table.rows,
-                    RebuiltRows(image, table.table.table_id),
-                    next(
-                        iter(format_gaps(reached.replication_gaps, {table.table.table_id: str(table.name)}, time_ms)),
-                        None,
-                    ),
-                )
-                for table in found
-            ]
-    finally:
-        shutil.rmtree(scratch, ignore_errors=True)
+    with rebuilt_state(planned, requested, progress) as (image, tables, state, gaps):
+        yield [
+            TableAtTarget(
+                table.name,
+                table.table.uuid,
+                parse_info(encode_table_info(state.catalog, table), table.name),
+                table.rows,
+                RebuiltRows(image, table.table.table_id),
+                next((gap for gap in gaps if gap["table"] == str(table.name)), None),
+            )
+            for table in tables
+        ]

@@ -8,7 +8,7 @@ computed on request from a few minutes of log.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -25,7 +25,7 @@ from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import BareState, BaseState
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
-from rewinddb.model.effect import decode_stored, row_changes
+from rewinddb.model.effect import Effect, decode_stored, row_changes
 from rewinddb.model.effect_types import CreateDatabase, CreateTable, named
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.formatting import format_time
@@ -84,9 +84,7 @@ class ActivityCounter:
             if 0 < cache.log_index < image.log_index:
                 cache.gaps.append((cache.time_ms, image.time_ms))
             image = span.with_known_tables(image_catalog(self._counted(image))).base
-            cache.catalog = [
-                effect for effect in image.catalog if isinstance(named(effect), CreateDatabase | CreateTable)
-            ]
+            cache.catalog = _databases_and_tables(image.catalog)
             cache.log_index, cache.time_ms = image.log_index, image.time_ms
             if not cache.since_ms:
                 cache.since_ms, cache.since_index = image.time_ms, image.log_index
@@ -107,11 +105,7 @@ class ActivityCounter:
                     is_complete = False
                     break
         cache.log_index, cache.time_ms, cache.large.origins = scan.walk.log_index, scan.walk.time_ms, origins.known
-        cache.catalog = [
-            effect
-            for effect in creation_effects(scan.catalog)
-            if isinstance(named(effect), CreateDatabase | CreateTable)
-        ]
+        cache.catalog = _databases_and_tables(creation_effects(scan.catalog))
         return is_complete
 
     def _counted(self, base: BaseState) -> BareState:
@@ -127,6 +121,10 @@ class ActivityCounter:
             minute = self.cache.minutes.setdefault(time_ms // MINUTE_MS, [0, 0, log_index])
             minute[0] += written
             minute[1] += deleted
+
+
+def _databases_and_tables(effects: Iterable[Effect]) -> list[tuple[Any, ...]]:
+    return [effect for effect in effects if isinstance(named(effect), CreateDatabase | CreateTable)]
 
 
 def _count_rows(effects: Sequence[Any]) -> tuple[int, int]:

@@ -16,6 +16,7 @@ from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.restore_plan import (
     RestorePlan,
     history_for,
+    plan_from_history,
     plan_from_vault,
     suggesting_workarounds,
 )
@@ -23,7 +24,7 @@ from rewinddb.backup.recovery.reading.target_scan import TargetScan, scan_to_tar
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult, TableSubset, rebuild, scratch_directory
 from rewinddb.backup.vaults.format.plan import NoBaseImage
 from rewinddb.backup.vaults.format.vault import Vault
-from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, plan_recovery
+from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import TableEffect
@@ -102,8 +103,8 @@ def plan_partial_restore(
     found: dict[str, RestorePlan] = {}
     for selection in dict.fromkeys(image.selection for image in known.contents.images):
         with suppress(NoBaseImage):  # taken after the target
-            plan = plan_recovery(known.contents, target, known.log, selection)
-            found.setdefault(plan.image.image, RestorePlan(target, known, plan))
+            planned = plan_from_history(known, target, selection)
+            found.setdefault(planned.plan.image.image, planned)
     newest_first = sorted(found.values(), key=lambda planned: -planned.plan.image.log_index)
     return PartialRestorePlan(tuple(newest_first)) if newest_first else None
 
