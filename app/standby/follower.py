@@ -19,6 +19,7 @@ from rewinddb.app.standby.files import Position
 from rewinddb.app.standby.replayed_rows import ReplayedRows
 from rewinddb.app.standby.vault_watch import VaultWatch
 from rewinddb.backup.images.integrity import damaged_ancestor
+from rewinddb.backup.recovery.reading.erased_rows import logged_documents
 from rewinddb.backup.recovery.reading.history import History, vault_history
 from rewinddb.backup.recovery.reading.restore_plan import RetryPolicy, image_error
 from rewinddb.backup.service.erasure.member import PURGES
@@ -31,8 +32,6 @@ from rewinddb.backup.vaults.planning.forks import with_predecessors
 from rewinddb.backup.vaults.planning.history_choice import select_history
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, resolve_stop
 from rewinddb.model.clocks import MonotonicClock, WallClock
-from rewinddb.model.effect import decode_stored, has_row_effects
-from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.formatting import format_size, format_time
 
@@ -237,10 +236,8 @@ class Follower:
         log = history.log
         for first, last in log.ranges.between(max(self._searched_index, self._position.log_index) + 1, sys.maxsize):
             for entry in log.read(first, last):
-                if entry.payload and not has_row_effects(entry.payload):
-                    puts = PutSystem.among(decode_stored(entry.payload).effects)
-                    if any(put.collection == PURGES.name for put in puts):
-                        return True
+                if logged_documents(entry.payload, PURGES.name):
+                    return True
                 self._searched_index = entry.log_index
         return False
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import hashlib
 import shutil
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -26,6 +26,7 @@ from rewinddb.backup.images.blocks import read_block
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.images.integrity import record_damage, record_segments
 from rewinddb.backup.images.table_reader import read_rows, whole_table
+from rewinddb.backup.recovery.reading.erased_rows import logged_documents
 from rewinddb.backup.recovery.restore.raw_source import RawSource
 from rewinddb.backup.recovery.restore.rebuild import scratch_directory
 from rewinddb.backup.stores.store import PARTIAL_MARKER
@@ -64,7 +65,6 @@ from rewinddb.backup.vaults.planning.forks import with_predecessors
 from rewinddb.backup.vaults.planning.history_choice import describe_fork, select_history
 from rewinddb.backup.vaults.planning.recovery_target import LATEST_TARGET
 from rewinddb.backup.vaults.planning.successors import ID_DIGITS, base_url
-from rewinddb.model.effect import Effect, decode_stored
 from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError, SyncFailed, UnfitArchive
@@ -218,7 +218,8 @@ def _check_erasures(vault: Vault, contents: VaultContents, report: VerifyReport,
     except UnfitArchive as error:
         report.add(str(error))
         return
-    recorded = report.erasures.union(*(_erasures_in(image.catalog) for image in contents.images))
+    puts = (put for image in contents.images for put in PutSystem.among(image.catalog))
+    recorded = report.erasures | {put.key for put in puts if put.collection == ERASURE_LIST.name}
     if (lacking := recorded - listed) and wait_s:
         sleep(1)
         _check_erasures(vault, contents, report, wait_s - 1)
@@ -227,10 +228,6 @@ def _check_erasures(vault: Vault, contents: VaultContents, report: VerifyReport,
             f"the erasure list lacks {plural(len(lacking), 'erasure')}, so a restore would return erased rows; "
             "a running server repairs it"
         )
-
-
-def _erasures_in(effects: Iterable[Effect]) -> set[str]:
-    return {put.key for put in PutSystem.among(effects) if put.collection == ERASURE_LIST.name}
 
 
 # -- manifest
@@ -355,10 +352,9 @@ def _read_slice(vault: Vault, reader: SegmentReader, segment: SliceName, erasure
         if (merged := reader.read_elsewhere(segment)) is None:
             raise
         entries = merged.entries
-    marker = ERASURE_LIST.name.encode()
     for log_index, _, _, payload in entries:
         try:
-            erasures.update(_erasures_in(decode_stored(payload).effects) if marker in payload else ())
+            erasures.update(put.key for put in logged_documents(payload, ERASURE_LIST.name))
         except Corrupt as error:
             raise UnfitArchive(f"Log entry {log_index} in {segment.name} is invalid: {error}") from error
     return 0, segment.stored_bytes

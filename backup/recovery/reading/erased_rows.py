@@ -21,7 +21,7 @@ from rewinddb.backup.vaults.format.manifest import BaseState, TableImage
 from rewinddb.model.catalog import Table
 from rewinddb.model.effect import Effect, decode_stored, encode, packed_contents
 from rewinddb.model.effect_types import DeleteRow, PutRows, PutSystem, SingleRowEffect, named
-from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, Erasure, ErasureList
+from rewinddb.model.erasure import HIDDEN_KEY, ErasureList
 from rewinddb.model.errors import Corrupt, UnfitArchive
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.server.data.disk_space import spare_bytes
@@ -65,13 +65,10 @@ def _hide_in_effect(erased: ErasureList, log_index: int, effect: Effect) -> Effe
     return effect
 
 
-def logged_erasures(entries: Iterable[LogEntry]) -> Iterator[Erasure]:
-    """Yields the erasures that the entries add to the list."""
-    collection = ERASURE_LIST.name.encode()
-    for _, _, _, payload in entries:
-        for effect in decode_stored(payload).effects if collection in payload else ():
-            if (put := PutSystem.of(effect)) and put.collection == ERASURE_LIST.name:
-                yield ERASURE_LIST.decode(put.document)
+def logged_documents(payload: bytes, collection: str) -> list[PutSystem]:
+    """Returns an entry's writes to a system collection. Decodes only an entry that names it. Raises Corrupt."""
+    effects = decode_stored(payload).effects if collection.encode() in payload else ()
+    return [put for put in PutSystem.among(effects) if put.collection == collection]
 
 
 def hide_in_rows(erased: ErasureList, image: BaseState, rows: ImageRows) -> ImageRows:

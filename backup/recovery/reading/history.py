@@ -166,10 +166,8 @@ def vault_history(vault: Vault, contents: VaultContents | None = None) -> Histor
     vaults = {image.cluster_id: contents.holder(image, vault) for image in reversed(contents.images)}
     log: Log
     if contents.inherited:
-        log, owners = (
-            ForkedLog(vault, contents),
-            [*(part.cluster_id for part in contents.inherited), contents.cluster_id],
-        )
+        owners = [*(part.cluster_id for part in contents.inherited), contents.cluster_id]
+        log = ForkedLog(vault, contents)
     else:
         label = vault.label() if len(vaults) > 1 else None  # someone has copied a base backup into it
         owners = [label["cluster_id"]] if label else list(vaults)[:1]

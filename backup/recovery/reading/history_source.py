@@ -69,9 +69,8 @@ class HistorySource(Struct, frozen=True, kw_only=True):
         """Of a forked log only the common part is used; the rest is in the local log. Raises NoBaseImage."""
         assert self.vault is not None
         vault = self.vault.open()
-        contents = without_wrong_rows(with_predecessors(vault, common_prefix(list_contents(vault)))).without(
-            self.without
-        )
+        listed = with_predecessors(vault, common_prefix(list_contents(vault)))
+        contents = without_wrong_rows(listed).without(self.without)
         if self.without and not contents.images:
             raise NoBaseImage("All base backups in the vault are damaged.")
         return vault_history(vault, contents)

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR, RETAINED_LOG_DIR, Checkpoint
-from rewinddb.backup.recovery.reading.erased_rows import logged_erasures
+from rewinddb.backup.recovery.reading.erased_rows import logged_documents
 from rewinddb.backup.recovery.reading.image_rows import CheckpointRows
 from rewinddb.backup.recovery.reading.local_filters import LocalFilters
 from rewinddb.backup.vaults.format.entries import LogEntry, as_log_entry
@@ -29,7 +29,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.effect import Effect, time_of
 from rewinddb.model.effect_types import CreateDatabase
-from rewinddb.model.erasure import Erasure
+from rewinddb.model.erasure import ERASURE_LIST, Erasure
 from rewinddb.model.errors import RewindError
 from rewinddb.storage.catalog_documents import creation_effects
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -85,7 +85,9 @@ class LocalLogInfo:
         state = scan(folder).log_state
         terms = tuple(state.terms.runs(state.first_index - 1, state.last_index))
         info = cls(folder, state.first_index, state.last_index, terms, now_ms, erasures=())
-        return replace(info, erasures=tuple(logged_erasures(LocalLog(info).read(info.first_index, info.last_index))))
+        entries = LocalLog(info).read(info.first_index, info.last_index)
+        puts = (put for entry in entries for put in logged_documents(entry.payload, ERASURE_LIST.name))
+        return replace(info, erasures=tuple(ERASURE_LIST.decode(put.document) for put in puts))
 
     @property
     def known(self) -> Known:

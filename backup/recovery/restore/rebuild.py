@@ -171,10 +171,8 @@ def replay_more_tables(
     """
     table_ids = {table.table_id for table in chosen.tables}
     needed = touching(source, chosen.survey, table_ids)
-    entries, count = (
-        source.entries(rows_of(table_ids, within=needed)),
-        max(needed.last - source.plan.image.log_index, 0),
-    )
+    entries = source.entries(rows_of(table_ids, within=needed))
+    count = max(needed.last - source.plan.image.log_index, 0)
     with closing(RocksEngine(folder, LINKED_SETTINGS)) as engine, rejecting_malformed_effects():
         machine = Machine(engine, index_functions)
         machine.replaced.disable()
