@@ -58,3 +58,18 @@ def test_origin_is_recorded_through_readers_and_followers(tmp_path, monkeypatch)
     finally:
         print(cluster.output())  # noqa: T201
         cluster.close()
+
+
+def test_server_is_the_user_of_its_own_change_after_a_restart(start):
+    def lines(**options):
+        found = r.db("rethinkdb").table("writes").get(["-1h", "latest", options]).run(conn)["writes"]
+        return [(one["user"], one["address"], [change["what"] for change in one["changes"]]) for one in found]
+
+    first = start()
+    with first.connect() as conn:
+        r.table_create("items").run(conn)
+    first.stop()
+    with start().connect() as conn:
+        wait_until(lambda: len(lines()) > 1, "the server's report of its start")
+        assert lines(user="(server)")[0] == ("(server)", "", ["members"])
+        assert lines(user="admin") == [("admin", "127.0.0.1", ["table"])]

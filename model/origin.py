@@ -100,6 +100,7 @@ def displayed(origin: Origin | UnknownOrigin) -> Origin:
 UNMARKED: Final = UnknownOrigin()
 UNKNOWN_MARK: Final = 0
 EXPIRY_USER: Final = "(expiry)"  # the user of the deletions by row expiry
+SERVER_USER: Final = "(server)"  # the user of the changes that a server makes to `members` and `invitations` itself
 
 
 class QueryId(NamedTuple):

@@ -43,7 +43,7 @@ from rewinddb.model.documents import Row, replace, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import EXPIRY_USER
+from rewinddb.model.origin import EXPIRY_USER, SERVER_USER
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.users import USERS
 from rewinddb.reql.context.env import Env
@@ -233,7 +233,7 @@ def _unknown_names(catalog: Catalog, writes_filter: WritesFilter, report: Writes
     }
     unknown, user = [name for name in report.unknown or () if name not in present], writes_filter.user
     has_none = not report.writes and not report.unknown_origin
-    if writes_filter.readable is None and has_none and user not in (None, EXPIRY_USER, *USERS.all(catalog)):
+    if writes_filter.readable is None and has_none and user not in (None, EXPIRY_USER, SERVER_USER, *USERS.all(catalog)):
         unknown.append(f"user {user}")
     return unknown
 

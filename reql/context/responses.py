@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from rewinddb.model.errors import ReqlError
+from rewinddb.model.origin import SERVER_USER
 from rewinddb.model.users import Login
 
 ATOM: Final = "atom"
@@ -22,6 +23,9 @@ SEQUENCE_FEED: Final = 1
 ATOM_FEED: Final = 2
 ORDER_BY_LIMIT_FEED: Final = 3
 INCLUDES_STATES: Final = 5
+
+SERVER_ADDRESS: Final = (SERVER_USER, 0)
+"""Marks a server's own query, which runs as `admin`. No client has this address, and forwarding preserves it."""
 
 
 class Interrupted(BaseException):
@@ -219,7 +223,7 @@ class QueryContext:
         self.user = user
         self.login = login
         self.address = address
-        self.client = (user, address[0])  # identifies the writer in the log
+        self.client = (SERVER_USER, "") if address == SERVER_ADDRESS else (user, address[0])  # the writer in the log
         self.queries: Any = None  # the evaluator's state for this client's writes
         self.connection_id = connection_id
         self.fibers = fibers

@@ -24,7 +24,7 @@ from rewinddb.model.effect_types import SystemEffect
 from rewinddb.model.errors import NotLeader, RewindError
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, Forwarder
-from rewinddb.reql.context.responses import ATOM, QueryContext, Response
+from rewinddb.reql.context.responses import ATOM, SERVER_ADDRESS, QueryContext, Response
 from rewinddb.server.cluster.health import member_health, member_metrics
 from rewinddb.server.cluster.member_queries import update_member
 from rewinddb.server.cluster.member_status import (
@@ -600,7 +600,7 @@ class Cluster:
 
     def run_query(self, body: bytes) -> Any:
         """Runs an internal query on the leader. Must be called in a fiber. Raises ReqlError."""
-        answer = self._forwarder.start(body, QueryContext("admin", ("127.0.0.1", 0), 0, self.fibers))
+        answer = self._forwarder.start(body, QueryContext("admin", SERVER_ADDRESS, 0, self.fibers))
         assert isinstance(answer, Response) and answer.kind == ATOM, answer
         result = orjson.loads(answer.items[0])
         if isinstance(result, dict) and result.get("errors"):
