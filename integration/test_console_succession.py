@@ -1,4 +1,4 @@
-"""The Cluster page follows a switchover, on the old cluster and on its successor."""
+"""The Cluster page follows a switchover, on the old cluster and on its successor. A standby has its own page."""
 
 from integration.backup_kit import SYSTEM, add_vault, done
 from integration.cli import run_cli
@@ -16,6 +16,11 @@ def test_switchover_is_shown_on_both_clusters(start, browser, tmp_path):
     assert old_id in browser.until(".succession", "is current")
     with Standby(tmp_path / "standby", url) as standby:
         standby.wait_for(0)
+        browser.open(f"http://127.0.0.1:{standby.port('metrics')}")
+        facts = browser.until("main", r"(?s)following \(healthy\).*Lag\s+\d+ seconds?\s+Vault")
+        assert url in facts and old_id in facts
+        capture(browser, "standby")
+        browser.open(f"{address(server)}/#/cluster")
         run_cli("demote", "-c", f"127.0.0.1:{server.port}")
         browser.until(".succession", "(?s)demoted.*rewinddb standby promote")
         run_cli("standby", "promote", "--data-dir", standby.directory)
