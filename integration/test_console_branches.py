@@ -5,6 +5,7 @@ import re
 import pytest
 from rethinkdb import r
 
+from integration.branch_kit import enter
 from integration.console_kit import address, capture, now, paste
 
 BRANCHES = r.db("rethinkdb").table("branches")
@@ -17,7 +18,7 @@ def test_branch_is_created_reset_and_deleted(conn, people, page):
     browser.fill(".dialog input", "incident")
     browser.click("text=Create")
     [port] = re.findall(r"port=(\d+)\)", browser.until(".dialog pre", "port="))
-    with r.connect(host="127.0.0.1", port=int(port)) as branch:
+    with enter({"port": int(port)}) as branch:
         assert people.delete().run(branch)["deleted"] == people.count().run(conn) == 30
         browser.click("text=Close")
         browser.until("[aria-label=incident]", r"created .*, expires in 7 days[\s\S]*shared with the server")
@@ -25,7 +26,7 @@ def test_branch_is_created_reset_and_deleted(conn, people, page):
         browser.click("text=Reset")
         browser.click(".dialog .danger")
         browser.until(".toast", "incident was reset")
-    with r.connect(host="127.0.0.1", port=int(port)) as branch:
+    with enter({"port": int(port)}) as branch:
         assert people.count().run(branch) == 30
     browser.click("[aria-label='Actions for incident']")
     browser.click("[aria-label=incident] .menu .bad")
@@ -45,7 +46,7 @@ def test_branch_is_created_from_the_viewed_time(conn, people, page):
     browser.click("text=Create")
     [port] = re.findall(r"port=(\d+)\)", browser.until(".dialog pre", "port="))
     try:
-        with r.connect(host="127.0.0.1", port=int(port)) as branch:
+        with enter({"port": int(port)}) as branch:
             assert people.count().run(branch) == 30
     finally:
         BRANCHES.delete().run(conn)
@@ -118,7 +119,7 @@ def test_diff_of_a_branch_is_shown_and_a_change_reverted(server, conn, people, p
         browser = page("branches")
         browser.click("[aria-label=staging] a[href$='branches/staging']")
         browser.until("#main", "No difference")
-        with r.connect(host="127.0.0.1", port=BRANCHES.get("staging")["port"].run(conn)) as branch:
+        with enter(BRANCHES.get("staging").run(conn)) as branch:
             people.filter(r.row["id"] < 20).update({"contact": {"email": r.row["name"] + "@example.com"}}).run(branch)
             people.get(0).update({"name": "Ann"}).run(branch)
             people.get(29).delete().run(branch)
