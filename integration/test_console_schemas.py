@@ -26,6 +26,14 @@ def test_document_editor_marks_the_line_of_a_syntax_error(conn, people, page):  
     browser.until(".drawer [role=alert]", "^Line 3, column 6")
     capture(browser, "document-syntax")
 
+    long_text = '{"a": [\n' + "1,\n" * 200 + "oops]}"
+    browser.fill(".drawer textarea", long_text)
+    browser.until(".syntax", "^Line 202,")
+    browser.js("find('.json-area').scrollTop = 0")
+    browser.click(".syntax button")
+    assert browser.js("return document.activeElement.selectionStart") == long_text.index("oops")
+    assert browser.js("return find('.json-area').scrollTop") > 3000
+
 
 def test_refused_schema_counts_and_opens_the_documents(conn, people, page):  # noqa: F811
     people.get(3).update({"name": None}).run(conn)
@@ -41,6 +49,9 @@ def test_refused_schema_counts_and_opens_the_documents(conn, people, page):  # n
     browser.click(".dialog .main")
     browser.until(".violations", "13 of 30 documents do not match")
     capture(browser, "schema-violations")
+    assert not browser.exists(".violations [title='29']")
+    browser.click("text=Show more")
+    browser.until(".violations [title='29']")
     people.filter(r.row["age"] > 37).delete().run(conn)
     browser.click(".violations li:last-child .link")
     browser.until(".drawer", "age: 23")

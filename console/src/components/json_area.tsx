@@ -1,6 +1,6 @@
 // A text area for JSON, which marks the line of a syntax error when typing pauses.
 import type { Ref } from 'preact';
-import { useEffect, useState } from 'preact/hooks';
+import { useEffect, useRef, useState } from 'preact/hooks';
 import { TextError, parseEdited } from '../state/syntax_error';
 
 const TYPING_MS = 500;
@@ -26,12 +26,19 @@ export function JsonArea({ label, text, allowsLiterals, onChange, field }: JsonA
     return () => clearTimeout(timer);
   }, [text]);
   const error = checked?.text === text ? checked.error : undefined;
+  const area = useRef<HTMLDivElement>(null);
+  const goTo = (offset: number): void => {
+    const input = area.current!.querySelector('textarea')!;
+    input.setSelectionRange(offset, offset);
+    input.focus({ preventScroll: true });
+    area.current!.querySelector('mark')!.scrollIntoView({ block: 'center' });
+  };
   const lines = text.split('\n'),
     marked = (error?.line ?? 0) - 1;
   // The copy behind the text area wraps in the same way. It sets the height, and carries the mark.
   return (
     <>
-      <div class="json-area">
+      <div class="json-area" ref={area}>
         <div aria-hidden="true">
           {error ? (
             <>
@@ -54,7 +61,14 @@ export function JsonArea({ label, text, allowsLiterals, onChange, field }: JsonA
         />
       </div>
       <small class="bad syntax" role="status">
-        {error?.message}
+        {error && (
+          <>
+            {error.message}{' '}
+            <button type="button" class="link" onClick={() => goTo(error.offset)}>
+              Go to line
+            </button>
+          </>
+        )}
       </small>
     </>
   );

@@ -109,7 +109,11 @@ export function useTabs(editor: RefObject<Editor | undefined>): Tabs {
 }
 
 const TITLE = 28;
-const titleOf = ({ text }: Tab): string => text.slice(0, 1000).trim().split('\n')[0]!.slice(0, TITLE) || 'New query';
+
+function titleOf({ text }: Tab): string {
+  const line = text.slice(0, 1000).trim().split('\n')[0]!;
+  return line.length > TITLE ? `${line.slice(0, TITLE - 1)}…` : line || 'New query';
+}
 
 export function TabRow({ tabs, chosen, choose, add, close }: Tabs) {
   return (

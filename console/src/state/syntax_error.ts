@@ -10,7 +10,11 @@ export class TextError extends Error {
   /** From 1. */
   readonly line: number;
 
-  constructor(text: string, offset: number, reason: string) {
+  constructor(
+    text: string,
+    readonly offset: number,
+    reason: string,
+  ) {
     const lines = text.slice(0, offset).split('\n');
     super(`Line ${lines.length}, column ${lines.at(-1)!.length + 1}: ${reason}`);
     this.line = lines.length;

@@ -21,12 +21,18 @@ function Rule({ rule, onOpen }: { rule: ViolatedRule; onOpen: (key: unknown) => 
       <Message text={`${plural(rule.rows, 'document')}, ${rule.problem}.`} />
       <div class="row wrap">
         {keys.map(key => (
-          <button type="button" class="link mono truncate" key={JSON.stringify(key)} onClick={() => onOpen(key)}>
+          <button
+            type="button"
+            class="link mono truncate"
+            key={JSON.stringify(key)}
+            title={formatLine(key)}
+            onClick={() => onOpen(key)}
+          >
             {formatLine(key)}
           </button>
         ))}
         {keys.length < rule.keys.length ? (
-          <button type="button" class="button plain" onClick={() => setShowsAll(true)}>
+          <button type="button" class="link" onClick={() => setShowsAll(true)}>
             Show more
           </button>
         ) : (
