@@ -27,7 +27,11 @@ def test_switchover_is_shown_on_both_clusters(start, browser, tmp_path):
         with standby.connect() as conn:
             new_id = SYSTEM.table("succession")[0]["id"].run(conn)
         browser.until(".succession", rf"(?s)rewinddb promote --discard.*Replaced by\s+{new_id}")
+        browser.until(".headline", "not current")
         capture(browser, "replaced-cluster")
+        browser.click("nav a[title=Overview]")
+        browser.until("#main", "(?s)not current, and is read-only.*Reads and writes")
+        assert not browser.exists(".coverage")  # it would promise an undo
         browser.open(f"{address(standby.process)}/#/cluster")
         browser.until(".succession", rf"(?s)is current.*Predecessor\s+{old_id}, up to log index \d+")
         capture(browser, "successor")

@@ -4,7 +4,7 @@ import { ErrorMessage, Message, Pill } from '../components/controls';
 import type { SuccessionRow } from '../reql/rows';
 import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
-import { issues } from '../state/server';
+import { isNotCurrent, issues } from '../state/server';
 import { fetchNow } from '../state/session';
 
 const ISSUES = ['cluster_not_current', 'cluster_has_rival']; // their descriptions have the commands to run
@@ -25,7 +25,7 @@ export function Succession() {
         {row && <Pill tone={row.state === 'current' ? 'good' : 'bad'}>{row.state}</Pill>}
       </div>
       <ErrorMessage error={error} />
-      {row && !open.some(issue => issue.type === 'cluster_not_current') && <p>{STATES[row.state]}</p>}
+      {row && !isNotCurrent.value && <p>{STATES[row.state]}</p>}
       {open.map(issue => (
         <div class={issue.critical ? 'error' : 'note'} key={issue.id}>
           <Message text={issue.description} />

@@ -5,7 +5,9 @@ import { Icon } from '../components/icons';
 import { href } from '../state/route';
 import { span } from '../state/activity';
 import {
+  NOT_CURRENT,
   type Vault,
+  isNotCurrent,
   isUnavailable,
   issues,
   recoveryWindow,
@@ -46,7 +48,7 @@ export function Summary() {
   return (
     <>
       <Headline />
-      {status && !isLeaderless.value && !statusError.value && (
+      {status && !isLeaderless.value && !statusError.value && !isNotCurrent.value && (
         <Coverage vaults={status.vaults} wholeMs={recoveryWindow.value?.since} restorable={status.restorable} />
       )}
     </>
@@ -61,6 +63,7 @@ function Headline() {
         Writes are unavailable. <span class="muted">The state of the backups is unknown until there is a leader.</span>
       </p>
     );
+  if (isNotCurrent.value) return <p class="headline bad">{NOT_CURRENT}.</p>;
   if (statusError.value)
     return (
       <>

@@ -12,7 +12,7 @@ import { send } from '../reql/connection';
 import type { MemberRow } from '../reql/rows';
 import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
-import { isAdmin } from '../state/server';
+import { NOT_CURRENT, isAdmin, isNotCurrent } from '../state/server';
 import { fetchNow } from '../state/session';
 
 /** This server's log and storage metrics, from /metrics. */
@@ -56,7 +56,11 @@ export default function Cluster() {
         <Empty title="Only admin can view the cluster" />
       </div>
     );
-  const state = value && faultTolerance(value);
+  const tolerance = value && faultTolerance(value);
+  const state =
+    isNotCurrent.value && !tolerance?.isBad
+      ? { text: NOT_CURRENT, more: 'Succession, below, has the next step.', isBad: true }
+      : tolerance;
   return (
     <div class="page">
       <header class="row wrap apart">

@@ -119,3 +119,7 @@ export const recoveryWindow = computed(() => {
 export const shippedIndex = computed(() =>
   Math.max(0, ...(serverStatus.value?.vaults ?? []).map(vault => vault.shipped_index ?? 0)),
 );
+
+/** Whether the cluster was demoted or replaced. */
+export const isNotCurrent = computed(() => issues.value.some(issue => issue.type === 'cluster_not_current'));
+export const NOT_CURRENT = 'This cluster is not current, and is read-only';
