@@ -233,7 +233,11 @@ def _unknown_names(catalog: Catalog, writes_filter: WritesFilter, report: Writes
     }
     unknown, user = [name for name in report.unknown or () if name not in present], writes_filter.user
     has_none = not report.writes and not report.unknown_origin
-    if writes_filter.readable is None and has_none and user not in (None, EXPIRY_USER, SERVER_USER, *USERS.all(catalog)):
+    if (
+        writes_filter.readable is None
+        and has_none
+        and user not in (None, EXPIRY_USER, SERVER_USER, *USERS.all(catalog))
+    ):
         unknown.append(f"user {user}")
     return unknown
 
