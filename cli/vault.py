@@ -153,14 +153,23 @@ def check(name: str | None, **flags: Any) -> None:
             checks = _check_contents(str(vault_args.vault), to_builtins(list_vault(vault_args.open().vault)))
         else:
             with AdminClient(pop_connection_params(flags)) as client:
-                name = name or vault_args.vault
-                rows = [client.row_by_name("vaults", name)] if name else client.rows("vaults")
+                rows = started_vaults(client, name or vault_args.vault)
                 checks = [check for row in rows for check in _check_server_vault(client, row)]
         output.done(
             [_format_check(label, reason) for label, reason in checks],
             {"checks": [{"check": label, "ok": not reason, "why": reason or None} for label, reason in checks]},
             EXIT_FAILED if any(reason for _, reason in checks) else EXIT_OK,
         )
+
+
+def started_vaults(client: AdminClient, name: str | None) -> list[Row]:
+    """Returns the vaults once archiving has started, which takes a moment after a restart, or after a timeout."""
+    deadline_s = time.monotonic() + PROBE_TIMEOUT_S
+    while True:
+        rows = [client.row_by_name("vaults", name)] if name else client.rows("vaults")
+        if all(row["state"] != STARTING for row in rows) or time.monotonic() >= deadline_s:
+            return rows
+        time.sleep(POLL_INTERVAL_S)
 
 
 def _format_check(label: str, reason: str) -> str:
@@ -171,8 +180,9 @@ def _format_check(label: str, reason: str) -> str:
 # Scripts identify a check in the JSON output by its label, so the labels must not change.
 def _check_server_vault(client: AdminClient, row: Row) -> list[Check]:
     name, missing = row["name"], row["missing"]
+    trouble = f"{format_state(row)}, {row['error']}" if row["error"] else format_state(row)
     checks = [
-        (f"{name}: log is shipped", "" if row["state"] == OK else f"{format_state(row)}, {row['error'] or ''}"),
+        (f"{name}: log is shipped", "" if row["state"] == OK else trouble),
         (f"{name}: log without holes", f"lacks entries {missing[0]} to {missing[1]}" if missing else ""),
     ]
     try:
@@ -185,6 +195,7 @@ def _check_server_vault(client: AdminClient, row: Row) -> list[Check]:
 def _check_contents(name: str, contents: Row) -> list[Check]:
     damaged = contents["damaged"]
     has_backup = any(not image["selection"] and not image.get("damage") for image in contents["images"])
+    has_backup = has_backup or bool(contents["ranges"])  # a successor is restored from its predecessor's
     return [
         (f"{name}: can be read", ""),
         (f"{name}: manifests open", damaged[0]["why"] if damaged else ""),

@@ -145,6 +145,7 @@ def test_successor_is_followed_and_restorable_without_a_backup_of_its_own(primar
     [backups] = (tmp_path / "vault/clusters").glob("*/images")
     backups.rename(tmp_path / "lost")
     assert [row["id"] for row in restored_rows(tmp_path / "vault", tmp_path / "restored")] == ["after", "before"]
+    run_cli("vault", "check", "--vault", (tmp_path / "vault").as_uri())
     third = follow("third")
     third.wait_for(second.status().log_index)
     result, conn = promote(third)

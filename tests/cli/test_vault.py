@@ -1,8 +1,10 @@
 """`rewinddb vault add` leaves no row behind if it fails, at whichever step."""
 
+from types import SimpleNamespace
+
 import pytest
 
-from rewinddb.cli.vault import add_and_probe
+from rewinddb.cli.vault import add_and_probe, started_vaults
 from rewinddb.model.errors import ToolFailed
 
 NEW = {"id": "new", "name": "away"}
@@ -54,3 +56,9 @@ def test_interrupted_add_is_removed(step, error):
     with pytest.raises(type(error)):
         add_and_probe(client, NEW)
     assert set(client.vaults) == {"old"}
+
+
+def test_check_waits_until_archiving_has_started():
+    states = iter(["starting", "starting", "unavailable"])
+    client = SimpleNamespace(rows=lambda table: [{"state": "ok"}, {"state": next(states)}])
+    assert [row["state"] for row in started_vaults(client, None)] == ["ok", "unavailable"]
