@@ -81,6 +81,7 @@ def _preview(output: Output, inspection: Inspection, options: RestoreOptions, do
     users = sorted(inspection.source.users.keys() - {"admin"})
     if users and options.with_users and options.selection.is_everything:
         lines.append(f"would restore the users {', '.join(users)}")
+    output.notice("NOTE: a dry run does not connect to the server, so it does not check which names exist there.")
     if inspection.findings:
         lines.append(f"The restore needs --salvage: {_total_loss(inspection)}.")
     document |= {"rows_by_table": rows, "warnings": output.warnings}
