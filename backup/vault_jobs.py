@@ -19,6 +19,7 @@ from rewinddb.backup.images.named_deletion import delete_images
 from rewinddb.backup.recovery.backups.incremental import capture_incremental
 from rewinddb.backup.recovery.backups.synthesis import synthesise as synthesise_image
 from rewinddb.backup.recovery.checks.verify import verify as verify_vault
+from rewinddb.backup.stores.factory import import_client
 from rewinddb.backup.vault_requests import (
     CapturedImage,
     CaptureImage,
@@ -133,6 +134,8 @@ def check_access(request: CheckAccess, pipe: SimplePipe) -> None:
 
 
 def probe(request: ProbeVault, pipe: SimplePipe) -> None:
+    import_client(request.vault.access.url)
+    pipe.progress("request", 0, 0)
     open_vault(request.vault.access).label()
 
 

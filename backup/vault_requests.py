@@ -306,7 +306,7 @@ class ListVault(VaultRequest[VaultListing], tag="look", frozen=True, kw_only=Tru
 
 
 class ProbeVault(VaultRequest[None], tag="probe", frozen=True, kw_only=True):
-    """Makes one small request, to find out whether the vault responds at all."""
+    """Makes one small request, to find out whether the vault responds at all. Reports progress just before it."""
 
 
 class FindDeleted(VaultRequest[list[str]], tag="find_deleted", frozen=True, kw_only=True):

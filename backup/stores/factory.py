@@ -6,6 +6,7 @@ Every call creates a new connection. The instance that fsspec caches may be disc
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from importlib.util import find_spec
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -30,10 +31,24 @@ The writer retries after checking its lease.
 
 def open_store(url: str, options: Mapping[str, Any]) -> tuple[ObjectStore, str]:
     """Returns the store and the vault's root path in it. Raises BadSetting or an error of the client library."""
-    if url.startswith("file:///") and "::" not in url:  # fsspec takes longer to import than most jobs take to run
+    if _is_plain_directory(url):
         root = url.removeprefix("file://").rstrip("/")
         return DirectoryStore(root), root
     return _open_with_fsspec(url, options)
+
+
+def import_client(url: str) -> None:
+    """Imports the library that `open_store` needs, which takes up to a second of CPU time. Makes no request."""
+    if not _is_plain_directory(url):
+        from fsspec import get_filesystem_class  # type: ignore[import-untyped]
+
+        with suppress(ImportError, ValueError):  # `open_store` reports them
+            get_filesystem_class(urlsplit(url).scheme)
+
+
+def _is_plain_directory(url: str) -> bool:
+    """Whether the URL can be opened without fsspec, which takes longer to import than most jobs take to run."""
+    return url.startswith("file:///") and "::" not in url
 
 
 def _open_with_fsspec(url: str, options: Mapping[str, Any]) -> tuple[ObjectStore, str]:

@@ -89,8 +89,10 @@ def test_problem_in_one_vault_does_not_stop_the_others(server):
 def test_silent_worker_is_killed(server):
     _, done = server.start("verify", "main")
     server.runner.list_in_background(server.vault())
-    server.clock.pump([1] * 60)
+    server.clock.pump([1] * 5)
     verification, listing, probe = server.workers
+    probe.report(None)
+    server.clock.pump([1] * 55)
     assert (verification.is_killed, listing.is_killed, probe.is_killed) == (False, True, True)
     server.advance(1)
     assert all(worker.is_killed for worker in server.workers)

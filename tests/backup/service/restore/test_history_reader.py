@@ -13,6 +13,7 @@ from rewinddb.backup.service.checkpoints.lifecycle import RetainedHistory
 from rewinddb.backup.service.documents import VAULTS, parse_vault
 from rewinddb.backup.service.restore.history_reader import ARCHIVE_WAIT_S, HistoryReader
 from rewinddb.backup.service.time_travel.rebuild_jobs import ReadCatalog
+from rewinddb.backup.vault_requests import ProbeVault
 from rewinddb.backup.vaults.format.plan import LogEndsEarly
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import BadSetting
@@ -123,8 +124,10 @@ def test_failed_vault_falls_back_to_next(server):
 def test_hanging_vault_is_given_up(server):
     clock = Clock()
 
-    def start_silent(*arguments, **options):
+    def start_silent(request, *arguments, **options):
         done = Deferred()
+        if isinstance(request, ProbeVault):
+            options["on_progress"](None)
         return SimpleNamespace(
             done=done, last_output_s=0, kill=lambda text, **how: done.errback(WorkerFailed(text, **how))
         )
