@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from itertools import pairwise, takewhile
 from typing import Final
 
-from rewinddb.dump.csv_values import LineEvidence, compare_line, is_value, kind_of
+from rewinddb.dump.csv_values import USUAL_NAMES, LineEvidence, compare_line, is_value, kind_of
 
 _MAX_LABELED_VALUES: Final = 30
 _UNIFORM_SHARE: Final = 0.8  # of lines with one kind of value, from which on they look like a column
@@ -93,6 +93,7 @@ def is_evident_title(title: Sequence[CsvRecord], header: CsvRecord, evidence: Li
         or (
             all(record.is_comment or len(record.cells) == 1 < len(record.fields) for record in title)
             and not evidence.is_row
+            and title[-1].cells[0].lower() not in USUAL_NAMES
         )
     )
 

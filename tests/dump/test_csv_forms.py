@@ -267,3 +267,9 @@ def test_questions_below_the_names_do_not_make_them_values():
 
 def test_tab_in_a_quoted_name_of_several_lines_is_text():
     assert read('"\t\na\t\nb",c\nd,e\n') == [{"a\t\nb": "d", "c": "e"}]
+
+
+def test_usual_name_above_words_is_not_skipped_as_a_title():
+    rows = "Ann,Oslo\r\nBob,Lima\r\nCy,Rome\r\n"
+    assert "--custom-header" in refusal(f"name,\r\n{rows}").hint
+    assert len(read(f"Guests,\r\nname,city\r\n{rows}")) == 3
