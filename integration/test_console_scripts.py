@@ -71,6 +71,8 @@ STOPPED = {
     "t.get(010).delete()": "octal number 8",
     "const used = () => misspelled; console.log(await t.delete()); used()": "not defined",
     "const apply = q => true ? q : q.run(conn); const result = apply(t.delete()); result": "decides whether it runs",
+    "const w = t.delete(); const result = true ? w : await w.run(conn); result": "decides whether it runs",
+    "const w = t.delete(); let x; if (true) x = w; else x = await w.run(conn); x": "decides whether it runs",
     "t.update({n: Date('yesterday')})": "not a valid time",
     "t.update({n: new Date('yesterday')})": "invalid date",
     "t.update({n: new Date() + 1000})": "cannot be applied",

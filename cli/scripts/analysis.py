@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import linecache
+from collections import defaultdict
 from collections.abc import Iterator
 from functools import lru_cache
 from types import CodeType
@@ -45,6 +46,21 @@ def skipped_branches(choice: ast.IfExp, functions: list[ast.FunctionDef | ast.La
                     continue
             if ast.dump(query) == ast.dump(branch):
                 yield branch
+
+
+def stored_in_place_of_result(module: ast.Module) -> Iterator[ast.expr]:
+    """Yields each query that goes where its result goes otherwise, as in `result = q if dry_run else q.run()`."""
+    stored: dict[object, list[ast.expr]] = defaultdict(list)
+    for node in ast.walk(module):
+        match node:
+            case ast.Assign([target], value) | ast.Call(ast.Attribute(target, "append"), [value]):
+                stored[ast.unparse(target)].append(value)
+            case ast.IfExp(_, first, second):
+                stored[node] += first, second
+    for values in stored.values():
+        called = (value.func for value in values if isinstance(value, ast.Call))
+        run = {ast.dump(one.value) for one in called if isinstance(one, ast.Attribute) and one.attr == "run"}
+        yield from (value for value in values if run and ast.dump(value) in run)
 
 
 def _is_runner(function: ast.FunctionDef | ast.Lambda, name: str) -> bool:

@@ -16,6 +16,7 @@ from rewinddb.cli.scripts.analysis import (
     result_parts,
     return_roles,
     skipped_branches,
+    stored_in_place_of_result,
     tests_for_none,
     unread_values,
 )
@@ -76,6 +77,7 @@ def _hooks(module: ast.Module, is_shell: bool) -> Iterator[tuple[Any, ...]]:
     functions = [node for node in ast.walk(module) if isinstance(node, FUNCTIONS)]
     nested = {node for function in functions for node in ast.walk(function)}
     yield from ((value, "returned", role) for _, value, role in return_roles(module))
+    yield from ((value, "returned", "runs") for value in stored_in_place_of_result(module))
     yield from ((value, "unread") for value in unread_values(module))
     yield from ((value, "optional") for value in tests_for_none(module))
     for node in ast.walk(module):

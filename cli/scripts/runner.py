@@ -60,7 +60,7 @@ class Script:
             if any(frame.f_code is Func.__init__.__code__ for frame, _ in walk_stack(sys._getframe())):
                 raise refuse("This query would not run: only the result of a ReQL function does.", "Return it.")
             if any(getattr(term, "_role", None) in _KEPT for term in walk(value)):
-                raise refuse("This write comes from a function that decides whether it runs.", "Add .run().")
+                raise refuse("This write comes from code that decides whether it runs.", "Add .run().")
             value = raise_hidden_failures(r.expr(value)).run(self._session, group_format="raw", **RAW_FORMATS)
         failures = unused_failures(value)
         if shows_query if is_query else is_shown and value is not None:

@@ -31,10 +31,14 @@ const bodies = new WeakMap<object, (args: unknown[]) => Steps>();
 const runners = new WeakSet<object>();
 const syntax = new WeakMap<js.Node, js.Node[]>();
 
-/** The variables that a function may run, as in `dryRun ? write : write.run(conn)`, or passes to a function that does. */
-function variablesRun({ body }: FunctionNode, scope: Scope): string[] {
-  if (!syntax.has(body)) syntax.set(body, descendants(body));
-  return syntax.get(body)!.flatMap(part => {
+function partsOf(node: js.Node): js.Node[] {
+  if (!syntax.has(node)) syntax.set(node, descendants(node));
+  return syntax.get(node)!;
+}
+
+/** The variables that some code may run, as in `dryRun ? write : write.run(conn)`, or passes to a function that does. */
+function variablesRun(body: js.Node, scope: Scope): string[] {
+  return partsOf(body).flatMap(part => {
     if (methodOf(part) === 'run') return receiverOf(part) ?? [];
     const isPassed =
       part.type === 'CallExpression' &&
@@ -43,6 +47,14 @@ function variablesRun({ body }: FunctionNode, scope: Scope): string[] {
     const operands = isPassed ? part.arguments : part.type === 'AwaitExpression' ? [part.argument] : [];
     return operands.flatMap(operand => (operand.type === 'Identifier' ? operand.name : []));
   });
+}
+
+/** Withholds each write that the chosen branch yields or assigns, if only the other branch would run it. */
+export function withholdSkipped(context: Context, chosen: js.Node, other: js.Node, scope: Scope): void {
+  const assigned = partsOf(chosen).flatMap(part => (part.type === 'AssignmentExpression' ? [part.right] : []));
+  const run = variablesRun(other, scope);
+  for (const value of [chosen, ...assigned])
+    if (value.type === 'Identifier' && run.includes(value.name)) context.writes.withhold(scope.peek(value.name));
 }
 
 /** Returns a function that ReQL and the library can call too, though it cannot run a query for them. */
@@ -57,7 +69,7 @@ export function closure(context: Context, node: FunctionNode, outer: Scope): Cal
     const value =
       node.body.type === 'BlockStatement' ? jump?.value : yield* evaluateOrPending(context, node.body, scope);
     const visible = jump?.scope ?? scope;
-    if (isTerm(value) && variablesRun(node, visible).some(name => visible.peek(name) === value))
+    if (isTerm(value) && variablesRun(node.body, visible).some(name => visible.peek(name) === value))
       context.writes.withhold(value);
     return value;
   }
@@ -76,7 +88,7 @@ export function closure(context: Context, node: FunctionNode, outer: Scope): Cal
   }
 
   bodies.set(callback, body);
-  if (variablesRun(node, outer).length) runners.add(callback);
+  if (variablesRun(node.body, outer).length) runners.add(callback);
   const length = node.params.findIndex(param => /^(AssignmentPattern|RestElement)$/.test(param.type));
   return Object.defineProperty(callback, 'length', { value: length < 0 ? node.params.length : length });
 }

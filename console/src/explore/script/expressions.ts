@@ -5,7 +5,7 @@
 import type * as js from '@babel/types';
 import { isPlain, isTerm } from '../../reql/terms';
 import { CONSTRUCTORS, FORBIDDEN_PROPERTY, GLOBALS, termsIn } from './builtins';
-import { call, closure } from './calls';
+import { call, closure, withholdSkipped } from './calls';
 import { type Context, Pending, type Steps } from './context';
 import { binary, checkEscapes, refuseTerms, unary } from './operators';
 import type { Scope } from './scope';
@@ -262,7 +262,9 @@ export function* evaluateLink(context: Context, node: js.Node, scope: Scope): St
     case 'LogicalExpression':
       return yield* logical(context, node.operator, yield* evaluate(context, node.left, scope), node.right, scope);
     case 'ConditionalExpression': {
-      const chosen = (yield* condition(context, node.test, scope)) ? node.consequent : node.alternate;
+      const isTrue = yield* condition(context, node.test, scope);
+      const chosen = isTrue ? node.consequent : node.alternate;
+      withholdSkipped(context, chosen, isTrue ? node.alternate : node.consequent, scope);
       return yield* evaluateOrPending(context, chosen, scope);
     }
     case 'AssignmentExpression':

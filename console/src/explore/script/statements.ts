@@ -2,7 +2,7 @@
 import type * as js from '@babel/types';
 import { isTerm } from '../../reql/terms';
 import { GLOBALS, termsIn } from './builtins';
-import { CONNECTION, closure } from './calls';
+import { CONNECTION, closure, withholdSkipped } from './calls';
 import { type Context, Pending, type Steps } from './context';
 import {
   assign,
@@ -101,7 +101,7 @@ function* runExpression(context: Context, node: js.Expression, scope: Scope, isL
   const terms = [...new Set(termsIn(value))];
   const handled = terms.filter(term => context.writes.isHandled(term, sent));
   if (handled.length && (handled.length < terms.length || isVariable(node)))
-    throw errorAt(node, 'This write comes from a function that decides whether it runs. To run it, add .run(conn).');
+    throw errorAt(node, 'This write comes from code that decides whether it runs. To run it, add .run(conn).');
   if (handled.length) return;
   if (terms.length || (isLast && value !== undefined)) yield* context.query(value, node, false);
 }
@@ -180,7 +180,9 @@ function* run(context: Context, node: js.Statement, scope: Scope): Steps<Jump> {
     case 'BlockStatement':
       return yield* runBlock(context, node.body, scope);
     case 'IfStatement': {
-      const chosen = (yield* condition(context, node.test, scope)) ? node.consequent : node.alternate;
+      const isTrue = yield* condition(context, node.test, scope);
+      const [chosen, other] = isTrue ? [node.consequent, node.alternate] : [node.alternate, node.consequent];
+      if (chosen && other) withholdSkipped(context, chosen, other, scope);
       return chosen ? yield* run(context, chosen, scope) : undefined;
     }
     case 'ForStatement':

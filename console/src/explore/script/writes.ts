@@ -38,7 +38,7 @@ export class WriteTracker {
   readonly #known = new WeakSet<object>();
   /** The number of each query that has written. */
   readonly #sent = new WeakMap<object, number>();
-  /** The writes that were returned by a function which decides itself whether they run. */
+  /** The writes that come from code which decides itself whether they run. */
   readonly #withheld = new WeakSet<object>();
   readonly #failures = new Map<unknown, Node>();
   #depth = 0;
