@@ -162,9 +162,14 @@ def test_standby_equals_the_model_after_random_events(site, seed):
     for _ in range(10):
         history.churn()
         history.ship(vault)
-        rng.choice(events)()
+        (event := rng.choice(events))()
         history.put([1])
         status = site.follow()
+        if delay_s and event is events[-1] and not status.healthy:  # the only backup is younger than the delay
+            assert "keeps its rows" in status.detail
+            site.sleep(delay_s)
+            site.mark()
+            status = site.follow()
         assert status.healthy and status.log_index >= history.last_index - delay_s, site.lines
     target = rng.randint(status.log_index, history.last_index)
     site.promote(f"index:{target}", target)
