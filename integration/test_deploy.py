@@ -110,8 +110,7 @@ def test_service_allows_enough_time_for_shutdown():
     assert int(unit["TimeoutStopSec"]) > Settings().server.shutdown_timeout_ms / 1000 + FLUSH_TIMEOUT_S
     assert unit["ExecStart"].startswith("/opt/rewinddb/bin/rewinddb serve --config")
     assert (unit["KillMode"], unit["OOMPolicy"]) == ("mixed", "continue")
-    [file] = re.findall(r"audit_file: (\S+)", (ROOT / "docs/audit-log.md").read_text())
-    assert file.startswith(f"/var/log/{unit['LogsDirectory']}/")
+    assert f"/var/log/{unit['LogsDirectory']}/audit.log" in (ROOT / "docs/audit-log.md").read_text()
 
 
 def test_default_image_has_the_client_for_the_manifest_vault():
