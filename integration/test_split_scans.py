@@ -56,7 +56,8 @@ def test_all_processes_work_on_one_scan(start, count):
         while min(spent) < max(spent) / 4:  # a process that just declined a part sits out the next query
             assert time.monotonic() < until, spent
             before = [processor_s(pid) for pid in pids]
-            assert SLOW.run(conn) == SLOW_SUM
+            with server.connect() as new:  # after a stall, `conn` is in the scan reader, which only the server helps
+                assert SLOW.run(new) == SLOW_SUM
             spent = [processor_s(pid) - begin for pid, begin in zip(pids, before, strict=True)]
 
 
