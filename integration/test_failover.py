@@ -306,6 +306,7 @@ def test_failover_and_return_on_s3(start, follow, tmp_path, s3):  # noqa: F811
     on(production, "promote", "--discard", STATE["id"].run(conn))
     standby.crash()
     assert_read_only(standby.connect())
+    standby.process.kill()  # no promotion succeeds while a cluster of the family still archives
     put(production.connect(), "production", "again")
     assert production.stop() == 0
     _, conn = promote(follow("next", "--config", str(config), url=url))
