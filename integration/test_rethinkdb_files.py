@@ -95,7 +95,7 @@ def test_conf_file_starts_a_server(start, tmp_path, name):
 def command_of_image():
     """The command that the container runs in its volume when this image replaces RethinkDB's."""
     _, _, stage = (ROOT / "deploy/Dockerfile").read_text().partition("FROM server AS rethinkdb\n")
-    return shlex.join(json.loads(stage.partition("\n")[0].removeprefix("CMD ")))
+    return shlex.join(json.loads(stage.partition("\nCMD ")[2].partition("\n")[0]))
 
 
 def test_container_command_runs_in_an_empty_volume(start, tmp_path):
