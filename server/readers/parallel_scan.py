@@ -20,7 +20,7 @@ import msgspec
 from msgspec.structs import replace
 
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.errors import ReqlError
+from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.key_splits import Range
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import DoneCallback
@@ -270,10 +270,14 @@ class ParallelScan:
     def _store_result(self, keys: Range, result: Any, rest: Range | None) -> None:
         end = keys[not self._scan.is_reverse] if rest is None else self._start_key(rest)
         self._results[self._start_key(keys)] = end, result
-        if rest is not None:
-            workers = len(self._peers) + 1
-            is_enough = len(self._unassigned) >= workers
+        if rest is None:
+            return
+        workers = len(self._peers) + 1
+        is_enough = len(self._unassigned) >= workers
+        try:
             self._add_unassigned([rest] if is_enough else self._scan.cut(self._env, rest, workers))
+        except (ReqlError, RewindError):  # as after a drop; a peer's result is handled outside the query's fiber
+            self._is_abandoned = True  # the sequential scan raises the error there
 
     def _add_unassigned(self, ranges: list[Range]) -> None:
         self._unassigned += ranges

@@ -2,6 +2,8 @@
 
 import itertools
 import math
+from contextlib import contextmanager
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -11,6 +13,7 @@ from rethinkdb import r
 
 from rewinddb.model.errors import ReqlError
 from rewinddb.reql.context.responses import ATOM, Response
+from rewinddb.server.readers.parallel_scan import SOLO_SCAN_S
 from rewinddb.server.readers.scans import ServerEvaluator
 from tests.reql.conftest import InstantFibers, SmallWorld
 
@@ -45,6 +48,7 @@ class Partner:
         self.asked = []
         self.done = self.stopped = 0
         self.is_free = True
+        self.before_answer = {}  # the number of a part -> what happens while its result is on its way
 
     def request_part(self, part, answered):
         if self.parts == 0:
@@ -62,13 +66,18 @@ class Partner:
         self.parts -= 1
         self.done += 1
         self.is_free = self.parts >= 0
-        answered(self.world.evaluator.run_part(part, self.world.fibers) if self.parts >= 0 else None)
+        result = self.world.evaluator.run_part(part, self.world.fibers) if self.parts >= 0 else None
+        self.before_answer.get(self.done, int)()
+        try:
+            answered(result)
+        except ReqlError as error:
+            pytest.fail(f"{error!r} would close the channel to this process")
 
 
 class DividedWorld(SmallWorld):
     """`run` splits scans among peers; `run_whole` scans sequentially."""
 
-    def __init__(self, *parts, step_s=0.007):
+    def __init__(self, *parts, step_s=0.8 * SOLO_SCAN_S):  # after a longer step, no scan would be split
         super().__init__()
         self.fibers = Clock(step_s)
         self.data._fibers = self.fibers
@@ -91,6 +100,23 @@ def outcome(run, query, **optargs):
         return repr(run(query, **optargs))
     except ReqlError as error:
         return type(error), error.message, error.path
+
+
+@contextmanager
+def small_chunks():
+    with pytest.MonkeyPatch.context() as patch:
+        for name in ("MAX_CHUNK", "FIRST_CHUNK", "FIRST_ENTRIES"):
+            patch.setattr(f"rewinddb.reql.tables.stored_tables.{name}", 2)
+        yield
+
+
+def test_few_rows_in_small_chunks_are_split():
+    """Otherwise the comparison with a sequential scan would compare two sequential scans."""
+    world = DividedWorld(math.inf)
+    world.make_table("t", [{"id": number} for number in range(10)])
+    with small_chunks():
+        assert world.run(TABLE.sum("id")) == 45
+    assert world.peers[0].done
 
 
 def test_point_reads_shorten_parts():
@@ -207,10 +233,7 @@ def test_parallel_result_equals_sequential_result(rows, scan, before, at_the_end
     query = at_the_end(before(scan))
     # Both sides read chunks of one size. An operation sees a whole chunk before the next operation does, so the size
     # decides which of several failing rows is reported, and which of equal group keys (0 and -0) stands for its group.
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("rewinddb.reql.tables.stored_tables.MAX_CHUNK", 2)
-        patch.setattr("rewinddb.reql.tables.stored_tables.FIRST_CHUNK", 2)
-        patch.setattr("rewinddb.reql.tables.stored_tables.FIRST_ENTRIES", 2)
+    with small_chunks():
         assert outcome(world.run, query, **options) == outcome(world.run_whole, query, **options)
 
 
@@ -236,6 +259,22 @@ def test_long_scans_are_split(query):
     world.run(TABLE.index_create("n"))
     assert world.run(query) == world.run_whole(query)
     assert world.peers[0].done
+
+
+@pytest.mark.parametrize("rows", [TABLE, TABLE.between(0, r.maxval, index="n")], ids=["table", "index"])
+def test_drop_before_any_result_arrives_fails_only_the_query(rows):
+    for dropped_at in itertools.count(1):
+        world = DividedWorld(math.inf)
+        world.evaluator.has_capacity = lambda: False  # the peer runs every part
+        world.make_table("t", [{"id": number, "n": number} for number in range(200)])
+        world.run(TABLE.index_create("n"))
+        world.peers[0].before_answer = {dropped_at: partial(world.run_whole, r.table_drop("t"))}
+        with small_chunks():
+            result = outcome(world.run, rows.sum("id"))
+        assert result == "19900" or "dropped" in result[1]
+        if world.peers[0].done < dropped_at:
+            break
+    assert dropped_at > 10
 
 
 def test_indivisible_scan_goes_to_the_scan_reader():
