@@ -251,7 +251,8 @@ def read_rows(
             cursor.items.clear()
             yield batch
     finally:
-        cursor.close()
+        with suppress(*CONNECTION_ERRORS):  # the cursor has ended with its connection
+            cursor.close()
 
 
 def run_with_rows(connection: Any, make_query: Callable[[str], Any], rows: Sequence[bytes], **options: Any) -> Any:

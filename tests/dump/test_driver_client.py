@@ -292,6 +292,16 @@ def test_rows_are_read_raw_and_abandoned_cursor_is_closed(server):
 
 
 @in_thread
+def test_cursor_can_be_abandoned_after_its_connection_is_lost(server):
+    with server.connect() as connection:
+        batches = read_rows(connection, r.range(), {"max_batch_rows": 3})
+        next(batches)
+        abort_connection(connection)
+        batches.close()
+        assert not connection.is_open()
+
+
+@in_thread
 def test_keepalive_and_abort(server):
     connection = ConnectionParams("127.0.0.1", server.port).connect()
     enable_keepalive(connection)

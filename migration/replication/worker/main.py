@@ -41,7 +41,15 @@ Pipe = WorkerPipe[ReplicationEvent, ReplicationCommand]
 def follow(request: ReadSource, pipe: Pipe) -> None:
     """Runs until standard input is closed."""
     target = find_reachable_server(request.url, request.password_file, request.tls_ca_file)
-    _ReplicationWorker(request, pipe, CountingTarget(**vars(target))).run()
+    try:
+        worker = _ReplicationWorker(request, pipe, CountingTarget(**vars(target)))
+    except ReqlDriverError as error:
+        raise RewindError(_describe_loss(error)) from error
+    worker.run()
+
+
+def _describe_loss(error: ReqlDriverError) -> str:
+    return f"The connection to the source was lost: {error.message}"
 
 
 class _ReplicationWorker:
@@ -125,7 +133,7 @@ class _ReplicationWorker:
         except ToolFailed as error:
             self._failure = str(error)
         except ReqlDriverError as error:
-            self._failure = f"The connection to the source was lost: {error.message}"
+            self._failure = _describe_loss(error)
         except ReqlPermissionError as error:
             self._failure = f"The source's tables cannot be listed: {error.message} {PERMISSION_HINT}"
         except ReqlError as error:

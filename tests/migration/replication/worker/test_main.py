@@ -1,11 +1,15 @@
 """The replication worker's main loop: its commands, and the errors that end it."""
 
+import socket
+import threading
 import time
+from itertools import count
 from types import SimpleNamespace
 
 import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError
+from rethinkdb.net import SocketWrapper
 
 from rewinddb.migration.cutover.worker.messages import Connect, RequestResult, RunRequest
 from rewinddb.migration.replication.worker import main, messages
@@ -73,6 +77,27 @@ def test_user_who_may_not_list_tables_gets_a_hint(source):
 
     with pytest.raises(RewindError, match="`grant`"):
         run(source, user="eve")
+
+
+@in_thread
+def test_connection_lost_at_any_step_of_the_start_is_reported(source, monkeypatch):
+    send, starting_thread = SocketWrapper.sendall, threading.current_thread()
+
+    def lose_connection(wrapper, data):
+        if threading.current_thread() is starting_thread and next(is_lost):
+            wrapper._socket.shutdown(socket.SHUT_RDWR)
+        send(wrapper, data)
+
+    monkeypatch.setattr(SocketWrapper, "sendall", lose_connection)
+    request = messages.ReadSource(url=f"rethinkdb://127.0.0.1:{source.port}")
+    for step in count():
+        is_lost = map(step.__eq__, count())
+        with pytest.raises((RewindError, ScriptEnded)) as ended:
+            follow(request, Pipe(lambda pipe: iter(())))
+        if ended.type is ScriptEnded:
+            break
+        assert f"127.0.0.1:{source.port}" in str(ended.value)
+    assert step > 8, "three logins, and the queries for the server IDs and the load"
 
 
 def test_server_ids_include_members_if_they_are_listed():
