@@ -9,8 +9,8 @@ theme:
   name: readthedocs
   highlightjs: false # it would be loaded from a CDN
 extra_css: [docs/site.css]
-hooks: [docs/site_search.py]
-exclude_docs: docs/site_search.py
+hooks: [docs/site_hooks.py]
+exclude_docs: docs/site_hooks.py
 validation:
   omitted_files: warn
   absolute_links: warn

@@ -66,7 +66,7 @@ const CARRY_NESTED_TERMS = new Set<unknown>([
   values,
 ]);
 const EXAMINE_ITEMS = new Set(arrayMethods('includes indexOf lastIndexOf sort toSorted join toString'));
-/** With `item => item`, these only tell terms from missing items. */
+/** With `item => item`, these only distinguish terms from missing items. */
 const SELECT_ITEMS = new Set(arrayMethods('filter find findLast'));
 export const STORE_ARGUMENTS = new Set([assign, ...arrayMethods('push unshift fill')]);
 

@@ -1,8 +1,6 @@
-"""An MkDocs hook that makes the site's search rank headings above text, and the user's manual above design notes.
+"""MkDocs hooks for what the site needs and MkDocs has no setting for."""
 
-The built-in search has no setting for either, so this edits the script that builds its index.
-"""
-
+import re
 from pathlib import Path
 
 from mkdocs.exceptions import PluginError
@@ -13,7 +11,13 @@ EDITS = {
 }
 
 
+def on_page_content(html, **_):
+    """Shows an escaped pipe in a table's code as a pipe, as code hosts do."""
+    return re.sub(r"<td>.*?</td>", lambda cell: cell[0].replace("\\|", "|"), html)
+
+
 def on_post_build(config):
+    """Makes the search rank headings above text, and the user's manual above design notes."""
     worker = Path(config.site_dir, "search/worker.js")
     script = worker.read_text(encoding="utf-8")
     for old, new in EDITS.items():
