@@ -48,10 +48,11 @@ def pytest_runtest_setup(item):
 
 
 class FileScheduling(LoadFileScheduling):
-    """Keeps a file's tests on one worker, since they may share servers. The long stateful tests share none."""
+    """Keeps a file's tests on one worker, since they may share servers. Stateful tests and guides share none."""
 
     def _split_scope(self, nodeid):
-        return nodeid if nodeid.startswith("integration/stateful/") else super()._split_scope(nodeid)
+        is_separate = nodeid.startswith(("integration/stateful/", "integration/test_guides.py"))
+        return nodeid if is_separate else super()._split_scope(nodeid)
 
 
 @pytest.hookimpl(optionalhook=True)
