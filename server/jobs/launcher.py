@@ -82,6 +82,7 @@ class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):
         self._stderr = b""
         self._result: ResultT | msgspec.UnsetType = msgspec.UNSET
         self._failure: WorkerFailed | None = None
+        self._is_aborted = False  # killed for another reason than silence
         self._has_ended = False
 
     def send(self, command: CommandT) -> None:
@@ -94,7 +95,12 @@ class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):
             stdin.write(encode_line(command))
 
     def kill(self, reason: str, is_of_source: bool = False) -> None:
-        """Kills the worker. `done` fails within KILL_TIMEOUT_S, even if a hung disk keeps the process alive."""
+        """Kills the worker. `done` fails within KILL_TIMEOUT_S, even if a hung disk keeps the process alive.
+
+        `is_of_source` blames the worker's input for its silence. If the worker turns out to have finished, and the
+        server had only not noticed it yet, `done` fires with the result.
+        """
+        self._is_aborted |= not is_of_source
         self._failure = self._failure or WorkerFailed(reason, is_of_source=is_of_source)
         if self._transport is not None and not self._has_ended:
             self._transport.kill()
@@ -164,10 +170,8 @@ class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):
         code = None if self._transport is None else self._transport.get_returncode()
         if self.done.called:
             return  # it was cancelled
-        if self._failure is not None:
-            self.done.errback(self._failure)
-        elif self._result is msgspec.UNSET or code != 0:
-            self.done.errback(WorkerFailed(_describe_exit(code)))
+        if self._is_aborted or self._result is msgspec.UNSET or code != 0:
+            self.done.errback(self._failure or WorkerFailed(_describe_exit(code)))
         else:
             self.done.callback(self._result)
 

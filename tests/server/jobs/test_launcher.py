@@ -7,6 +7,7 @@ import signal
 import sys
 import time
 import weakref
+from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any
 
@@ -16,7 +17,7 @@ import pytest_twisted
 from twisted.internet.defer import Deferred
 
 from rewinddb.server.jobs import fork_client, launcher
-from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher
+from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher, kill_stalled
 from rewinddb.server.jobs.messages import Command, Event, Progress, WorkerRequest
 
 
@@ -133,6 +134,29 @@ async def test_kill_and_stop_end_the_process(workers, request_type, monkeypatch)
     assert str(await failure_of(first)) == "enough"
     await failure_of(workers.start(request_type(ECHO), lambda event: workers.stop()))
     await failure_of(workers.start(request_type()))
+
+
+@pytest_twisted.ensureDeferred
+async def test_worker_that_has_finished_unnoticed_does_not_count_as_stalled(workers, request_type):
+    def finish_and_check(event):
+        """Blocks the event loop until the worker has exited."""
+        [process] = [child for child in psutil.Process(event.parent).children() if child not in earlier]
+        worker.send(Resume(7))
+        with suppress(psutil.NoSuchProcess):
+            while process.status() != psutil.STATUS_ZOMBIE:
+                time.sleep(0.01)
+        kill_stalled([worker], workers.seconds() + 3600, 600)
+
+    earlier = psutil.Process().children()
+    worker = workers.start(request_type(ECHO), finish_and_check)
+    assert await worker.done == 7
+
+
+@pytest_twisted.ensureDeferred
+async def test_stalled_worker_fails_and_its_source_is_blamed(workers, request_type):
+    worker = workers.start(request_type(ECHO), lambda event: kill_stalled([worker], workers.seconds() + 3600, 600))
+    error = await failure_of(worker)
+    assert "600 seconds" in str(error) and error.is_of_source
 
 
 @pytest_twisted.ensureDeferred
