@@ -405,11 +405,9 @@ def test_secrets_do_not_leak(start, tmp_path, monkeypatch):
     seen = set()
 
     def finished():
-        for process in Path("/proc").glob("[0-9]*/cmdline"):
-            try:
-                seen.add(process.read_bytes())
-            except OSError:
-                continue
+        for process in psutil.Process(server.pid).children(recursive=True):
+            with suppress(psutil.NoSuchProcess):
+                seen.add(" ".join(process.cmdline()).encode())
         return SYSTEM.table("backups").filter({"state": "successful"}).count().run(conn)
 
     until(finished)

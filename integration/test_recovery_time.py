@@ -12,7 +12,7 @@ from integration.cluster_kit import LONG_ELECTION_MS, Cluster, wait_until
 from rewinddb.app.server_process import ServerProcess
 from rewinddb.backup.service.restore.index_builds import MIN_ENTRIES
 
-TABLE = r.table("t")
+TABLE, LOCAL = r.table("t"), r.table("t", read_mode="outdated")
 INDEXES = {f"mod{divisor}": r.row["id"] % divisor for divisor in range(2, 12)}
 ROWS = MIN_ENTRIES // len(INDEXES)
 SHORT_LOG = """
@@ -21,10 +21,8 @@ storage: {flush_interval_ms: 500, cache_bytes: 67_108_864}
 """
 
 
-def fill(conn, vault):
-    """Backs up a table with many index entries."""
+def back_up(conn, vault):
     add_vault(conn, f"file://{vault}")
-    create_table(conn)
     done(conn)
     shipped(conn)
 
@@ -37,6 +35,12 @@ def create_table(conn):
     TABLE.index_wait().run(conn)
 
 
+def wait_for_local_indexes(conn):
+    """Each member builds its indexes by itself."""
+    for name in INDEXES:
+        wait_until(lambda name=name: LOCAL.get_all(0, index=name).nth(0).run(conn), "the member's index")
+
+
 def assert_indexed(conn, table=TABLE, rows=ROWS):
     assert table.index_status()["ready"].run(conn) == [True] * len(INDEXES)
     for divisor in (2, 11):
@@ -47,7 +51,8 @@ def assert_indexed(conn, table=TABLE, rows=ROWS):
 def test_restored_directory_is_ready_with_its_indexes(start, tmp_path):
     server = start()
     with server.connect() as conn:
-        fill(conn, tmp_path / "vault")
+        create_table(conn)
+        back_up(conn, tmp_path / "vault")
     server.kill()
     vault = ("--vault", f"file://{tmp_path}/vault")
     drill = json.loads(run_cli("drill", *vault, "--json").stdout)
@@ -62,7 +67,10 @@ def test_every_member_builds_the_indexes_of_an_undropped_table(tmp_path):
     with closing(Cluster(tmp_path, "--log-level", "info", election_timeout_ms=LONG_ELECTION_MS)) as cluster:
         cluster.grow(2)
         with cluster.leader().connect() as conn:
-            fill(conn, tmp_path / "vault")
+            create_table(conn)
+            with cluster.followers()[0].connect() as follower:  # it takes the backup, with the entries that it has
+                wait_for_local_indexes(follower)
+            back_up(conn, tmp_path / "vault")
             r.table_drop("t").run(conn)
             done(conn, "restores", undrop="test.t", vault="main")
             assert_indexed(conn)
@@ -71,12 +79,10 @@ def test_every_member_builds_the_indexes_of_an_undropped_table(tmp_path):
             lambda: "built 10 indexes of restored tables, 10 from stored entries" in cluster.output(), "a bulk build"
         )
         with cluster.followers()[0].connect() as conn:
-            local = r.table("t", read_mode="outdated")
             wait_until(lambda: "t" in r.table_list().run(conn, read_mode="outdated"), "the table on the follower")
-            wait_until(lambda: local.count().run(conn) == ROWS - 100, "the deletion on the follower")
-            for name in INDEXES:
-                wait_until(lambda name=name: local.get_all(0, index=name).nth(0).run(conn), "the follower's index")
-            assert_indexed(conn, local, ROWS - 100)
+            wait_until(lambda: LOCAL.count().run(conn) == ROWS - 100, "the deletion on the follower")
+            wait_for_local_indexes(conn)
+            assert_indexed(conn, LOCAL, ROWS - 100)
         assert "one core" not in cluster.output()
 
 
