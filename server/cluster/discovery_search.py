@@ -160,7 +160,7 @@ class PeerSearch:
 
     async def _broadcast(self, request: PeerRequest) -> PeerStates:
         names = self.peer_state.names
-        responses = await gatherResults([self._io.send(name, request) for name in names])
+        responses = await gatherResults([self._io.send(name, request) for name in names], consumeErrors=True)
         return {name: one if isinstance(one, PeerState) else None for name, one in zip(names, responses, strict=True)}
 
     def report_once(self, text: str) -> None:

@@ -63,3 +63,14 @@ def test_restored_data_are_used_only_if_no_cluster_appeared():
         network.servers.update(meanwhile)
         restoring.callback(True)
         assert found == [expected]
+
+
+def test_interrupted_search_leaves_no_unhandled_error():
+    """Twisted would log each one with a traceback, when a server is stopped while it waits for responses."""
+    network, requests, errors = Network(), {name: Deferred() for name in NAMES}, []
+    network.send = lambda name, request: requests[name]
+    running = ensureDeferred(PeerSearch(PeerState("c", "", NAMES), network, "1", ()).run())
+    running.cancel()
+    for ended in (running, *requests.values()):
+        ended.addErrback(lambda failure, ended=ended: errors.append(ended))
+    assert errors == [running]
