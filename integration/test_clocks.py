@@ -77,8 +77,8 @@ def test_archiving_and_schedules_continue_after_backward_jump(clock, tmp_path, s
     clock.set(-600)
     until(lambda: "clock_leap" in alarms(conn))
     say(conn, "after")
-    before = vault(conn)["shipped_index"]
-    until(lambda: vault(conn)["shipped_index"] > before)
+    written = SYSTEM.table("recovery_targets").get("latest")["log_index"].run(conn)
+    until(lambda: vault(conn)["shipped_index"] >= written)
     SYSTEM.table("backup_schedules").insert({"name": "often", "cron": "* * * * *"}).run(conn)
     until(lambda: SYSTEM.table("backups").filter({"schedule": "often", "state": "successful"}).count().run(conn))
     assert server.stop() == 0

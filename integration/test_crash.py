@@ -211,7 +211,8 @@ def test_truncated_log_recovers_a_prefix(start, rng, rounds, tmp_path):
     for n in range(6):
         r.table("t").insert({"id": n, "text": "x" * 40}).run(conn)
     server.kill()
-    ends = ends_of_entries(server.data_dir)[-6:]
+    ends = ends_of_entries(server.data_dir, b"x" * 40)  # without the entry in which the server reports its start
+    assert len(ends) == 6
     cuts = range(ends[2], ends[5] + 1) if rounds >= 200 else sorted(rng.sample(range(ends[2], ends[5] + 1), 8))
     for cut in cuts:
         directory = tmp_path / f"cut-{cut}"
@@ -244,14 +245,14 @@ def last_segment(data_dir):
     return max(path for path in (data_dir / "log").glob("*.wal") if not path.name.startswith("spare"))
 
 
-def ends_of_entries(data_dir):
+def ends_of_entries(data_dir, containing=b""):
     """The end offsets of the entries in the open segment."""
     path = last_segment(data_dir)
     found = record.decode(path.read_bytes(), int(path.name.split("-")[0], 16))
     return [
         offset + record.HEADER_BYTES + len(one.payload)
         for one, offset in zip(found.records, found.offsets, strict=True)
-        if one.kind == record.Kind.ENTRY
+        if one.kind == record.Kind.ENTRY and containing in bytes(one.payload)
     ]
 
 
