@@ -14,6 +14,7 @@ from integration.backup_kit import add_vault, done, restored_rows, until
 from integration.cluster_kit import Cluster
 
 ELECTION_MS = 5000  # a busy machine must not depose the leader, which may lose soft writes
+WARNING = re.compile(r"warning .* may lack.*")  # a wait of some seconds logs the same words, but not as a warning
 
 
 @contextmanager
@@ -58,7 +59,7 @@ def test_single_server_archives_every_acknowledged_write(start, tmp_path):
     prepare(server, tmp_path / "vault")
     with writers([server]) as acknowledged:
         assert server.stop() == 0
-    assert "may lack" not in server.output
+    assert WARNING.findall(server.output) == []
     assert not missing(acknowledged, tmp_path)
 
 
@@ -76,7 +77,7 @@ def test_cluster_archives_every_acknowledged_write(tmp_path, order):
                 if order != "together":
                     member.process.wait()
             assert [member.process.wait() for member in members] == [0, 0, 0]
-        assert "may lack" not in cluster.output()
+        assert WARNING.findall(cluster.output()) == []
         assert not missing(acknowledged, tmp_path)
     finally:
         cluster.close()
@@ -89,7 +90,8 @@ def test_missing_range_is_logged_and_archived_by_following_the_advice(start, tmp
     (tmp_path / "vault").rename(tmp_path / "unmounted")
     with writers([server]) as acknowledged:
         assert server.stop() == 0
-    assert re.search(r"warning.* vault main may lack the log entries \d+ to \d+\..* start the server", server.output)
+    [warning] = WARNING.findall(server.output)
+    assert re.search(r"vault main may lack the log entries \d+ to \d+\..* start the server", warning)
     (tmp_path / "unmounted").rename(tmp_path / "vault")
     assert start("--no-http").stop() == 0
     assert not missing(acknowledged, tmp_path)
