@@ -12,7 +12,7 @@ from rewinddb.backup.vaults.format import writable
 from rewinddb.model.errors import ReqlError, RewindError
 from tests.backup.races.test_job_races import race
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]  # one test runs up to MAX_SEEDS races
 
 MAX_SEEDS = 200
 
