@@ -118,7 +118,7 @@ from rewinddb.storage.pending_writes import PendingWrites
 from rewinddb.storage.rocks import RocksEngine
 
 if TYPE_CHECKING:
-    from rewinddb.proxy.http import HttpListener
+    from rewinddb.proxy.web.http import HttpListener
 
 log = logging.getLogger("rewinddb.server")
 
@@ -599,7 +599,7 @@ class Assembly:
         from rewinddb.backup.service.metrics import BackupCollector
         from rewinddb.branches.http_relay import connect_to_branch
         from rewinddb.migration.replication.metrics import ReplicationCollector
-        from rewinddb.proxy.http import HttpListener
+        from rewinddb.proxy.web.http import HttpListener
         from rewinddb.server.monitoring.server_metrics import LiveCollector, monitoring_pages
 
         tls = load_certificate(http.tls.certificate_file, http.tls.key_file, http.tls.ca_file)

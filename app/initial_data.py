@@ -19,7 +19,7 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
 from rewinddb.model.users import USERS, with_credential
 from rewinddb.proxy.auth import make_credential, passwordless_admin
-from rewinddb.proxy.request_origin import is_loopback
+from rewinddb.proxy.web.request_origin import is_loopback
 
 log = logging.getLogger("rewinddb.server")
 

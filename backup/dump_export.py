@@ -23,11 +23,18 @@ from rewinddb.backup.recovery.restore.gap_report import format_gaps, resolve_tar
 from rewinddb.backup.recovery.restore.rebuild import TableSubset, rebuild
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport
-from rewinddb.dump.archive_format import CONTENTS, MANIFEST, DumpContents, DumpManifest, encode_info, encode_member
-from rewinddb.dump.codec import get_codec
 from rewinddb.dump.dump import DumpSummary, default_top_directory, now_iso, open_destination, write_rows
+from rewinddb.dump.formats.archive_format import (
+    CONTENTS,
+    MANIFEST,
+    DumpContents,
+    DumpManifest,
+    encode_info,
+    encode_member,
+)
+from rewinddb.dump.formats.codec import get_codec
+from rewinddb.dump.formats.tar_writer import TarWriter
 from rewinddb.dump.progress import ProgressBar
-from rewinddb.dump.tar_writer import TarWriter
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import TableDefinition, dumped_fields

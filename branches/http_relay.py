@@ -23,7 +23,7 @@ from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError
 from rewinddb.model.users import Login
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.frames import error_frame
-from rewinddb.proxy.http_reql import HttpConnection, Reply, split_request
+from rewinddb.proxy.web.http_reql import HttpConnection, Reply, split_request
 from rewinddb.reql.context.permissions import ADMIN
 
 MAX_PENDING: Final = 64  # requests per connection

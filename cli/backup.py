@@ -145,8 +145,8 @@ def export_archive(to: str, image: str | None, file: str | None, selected: tuple
     from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_vault, retry_with_older_image
     from rewinddb.backup.recovery.restore.partial_restore import plan_partial_restore
     from rewinddb.backup.vaults.format.plan import NoBaseImage
-    from rewinddb.dump.codec import codec_for_file, get_codec
     from rewinddb.dump.dump import default_top_directory
+    from rewinddb.dump.formats.codec import codec_for_file, get_codec
     from rewinddb.publishing import check_file
 
     output, vault_args = Output(flags, to_stderr=file == "-"), VaultArguments.pop_from(flags)

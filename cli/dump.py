@@ -64,9 +64,9 @@ def dump(
 
     On RewindDB, all tables are read from one snapshot. `rethinkdb restore` accepts the archive unless it is zst.
     """
-    from rewinddb.dump.codec import codec_for_file, get_codec
     from rewinddb.dump.dump import DumpOptions, default_top_directory
     from rewinddb.dump.dump import dump as run
+    from rewinddb.dump.formats.codec import codec_for_file, get_codec
 
     top = default_top_directory()
     codec = compress or codec_for_file(file or "")
@@ -250,8 +250,8 @@ def import_(
     **flags: Any,
 ) -> None:
     """Load a directory written by `export`, or one file into one table."""
+    from rewinddb.dump.formats.text_decoder import parse_encoding
     from rewinddb.dump.imports import ImportOptions, import_files
-    from rewinddb.dump.text_decoder import parse_encoding
 
     output = Output(flags)
     only_for_file = {

@@ -44,8 +44,8 @@ SECTIONS: dict[str, dict[str, Subcommand]] = {
         "version": Subcommand("main", "version", "Print the version."),
     },
     "Queries": {
-        "query": Subcommand("query", "query", "Run one query and print its result."),
-        "shell": Subcommand("query", "shell", "Run queries interactively."),
+        "query": Subcommand("querying.query", "query", "Run one query and print its result."),
+        "shell": Subcommand("querying.query", "shell", "Run queries interactively."),
         "queries": Subcommand("queries", "queries", "Show statistics for each shape of query."),
     },
     "Backup": {

@@ -11,8 +11,8 @@ import secrets
 from collections.abc import Callable
 from typing import Any
 
-from rewinddb.dump.archive_format import DumpManifest
 from rewinddb.dump.driver_client import DriverSession, r
+from rewinddb.dump.formats.archive_format import DumpManifest
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE, Renames, TableName
 

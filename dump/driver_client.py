@@ -3,7 +3,7 @@
 The driver accepts a custom JSON encoder and decoder per query. The decoder here keeps the rows of a response as the
 bytes that the server sent, and the encoder splices row texts into a query unchanged.
 
-Invariant: only texts verified to be one JSON object each (`dump/json_splitter`) are spliced into a query.
+Invariant: only texts verified to be one JSON object each (`dump/formats/json_splitter`) are spliced into a query.
 """
 
 from __future__ import annotations

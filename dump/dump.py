@@ -16,7 +16,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO
 
-from rewinddb.dump.archive_format import (
+from rewinddb.dump.driver_client import ConnectionParams, r
+from rewinddb.dump.formats.archive_format import (
     CONTENTS,
     MANIFEST,
     DumpContents,
@@ -25,8 +26,8 @@ from rewinddb.dump.archive_format import (
     encode_info,
     encode_member,
 )
-from rewinddb.dump.codec import get_codec
-from rewinddb.dump.driver_client import ConnectionParams, r
+from rewinddb.dump.formats.codec import get_codec
+from rewinddb.dump.formats.tar_writer import TarWriter
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.source import (
     DumpSource,
@@ -36,7 +37,6 @@ from rewinddb.dump.source import (
     open_source,
     read_accounts,
 )
-from rewinddb.dump.tar_writer import TarWriter
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import plural
 from rewinddb.model.selection import Selection

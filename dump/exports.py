@@ -20,9 +20,9 @@ from typing import Any
 
 import orjson
 
-from rewinddb.dump.archive_format import encode_info
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.dump.dump import DumpSummary, remove_line_breaks
+from rewinddb.dump.formats.archive_format import encode_info
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.projection import Projection
 from rewinddb.dump.source import SourceTable, TablePrefetcher, check_tables_not_replaced, open_source

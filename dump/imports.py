@@ -16,13 +16,15 @@ from typing import IO, Any, cast
 
 import msgspec
 
-from rewinddb.dump.archive_format import CONTENTS, MANIFEST, MAX_MANIFEST_BYTES, TableInfo, parse_manifest
 from rewinddb.dump.cleanup import CreatedObjects, drop_on_failure
-from rewinddb.dump.codec import CountingReader, open_decompressed
-from rewinddb.dump.csv_quoting import Quoting
-from rewinddb.dump.csv_rows import csv_rows
 from rewinddb.dump.driver_client import DriverSession, server_version
-from rewinddb.dump.json_splitter import JsonRowSplitter
+from rewinddb.dump.formats.archive_format import CONTENTS, MANIFEST, MAX_MANIFEST_BYTES, TableInfo, parse_manifest
+from rewinddb.dump.formats.codec import CountingReader, open_decompressed
+from rewinddb.dump.formats.csv_quoting import Quoting
+from rewinddb.dump.formats.csv_rows import csv_rows
+from rewinddb.dump.formats.json_splitter import JsonRowSplitter
+from rewinddb.dump.formats.text_decoder import TextDecoder
+from rewinddb.dump.formats.wrapped_rows import reject_possible_container, rows_at, unwrap_rows
 from rewinddb.dump.loader import BATCH_ROWS, DuplicateKey, LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.projection import Projection, decode_row
@@ -37,8 +39,6 @@ from rewinddb.dump.schema import (
     restore_write_rules,
 )
 from rewinddb.dump.table_files import TableFile, describe_file, scan_export_directory
-from rewinddb.dump.text_decoder import TextDecoder
-from rewinddb.dump.wrapped_rows import reject_possible_container, rows_at, unwrap_rows
 from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
 from rewinddb.model.selection import Selection, TableName
 

@@ -26,7 +26,7 @@ from rewinddb.dump.driver_client import (
     r,
     run_with_rows,
 )
-from rewinddb.dump.json_splitter import MAX_ROW_BYTES
+from rewinddb.dump.formats.json_splitter import MAX_ROW_BYTES
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.write_order import BatchOrder, WriteOrder
 from rewinddb.model.errors import RewindError, ToolFailed

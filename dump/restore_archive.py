@@ -24,7 +24,9 @@ from typing import IO, cast
 import zstandard
 
 from rewinddb.dump.accounts import restore_accounts
-from rewinddb.dump.archive_format import (
+from rewinddb.dump.cleanup import CreatedObjects, drop_on_failure
+from rewinddb.dump.driver_client import DriverSession, server_version
+from rewinddb.dump.formats.archive_format import (
     MAX_INFO_BYTES,
     MAX_MANIFEST_BYTES,
     MAX_TABLES,
@@ -38,11 +40,11 @@ from rewinddb.dump.archive_format import (
     parse_manifest,
     parse_member_path,
 )
-from rewinddb.dump.cleanup import CreatedObjects, drop_on_failure
-from rewinddb.dump.codec import CountingReader, open_decompressed
-from rewinddb.dump.csv_rows import csv_rows
-from rewinddb.dump.driver_client import DriverSession, server_version
-from rewinddb.dump.json_splitter import json_rows
+from rewinddb.dump.formats.codec import CountingReader, open_decompressed
+from rewinddb.dump.formats.csv_rows import csv_rows
+from rewinddb.dump.formats.json_splitter import json_rows
+from rewinddb.dump.formats.tar_reader import TarMember, TarReader
+from rewinddb.dump.formats.text_decoder import TextDecoder
 from rewinddb.dump.key_exchange import KeyExchange
 from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
@@ -55,8 +57,6 @@ from rewinddb.dump.schema import (
     restore_indexes,
     restore_write_rules,
 )
-from rewinddb.dump.tar_reader import TarMember, TarReader
-from rewinddb.dump.text_decoder import TextDecoder
 from rewinddb.model.errors import ToolFailed, UnfitArchive
 from rewinddb.model.formatting import plural
 from rewinddb.model.selection import Renames, TableName

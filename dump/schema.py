@@ -11,9 +11,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from rewinddb.dump.archive_format import TableInfo
 from rewinddb.dump.cleanup import CreatedObjects
 from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, r
+from rewinddb.dump.formats.archive_format import TableInfo
 from rewinddb.dump.loader import LoadedTable
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.server_versions import ServerVersion, create_index, has_write_hooks

@@ -9,8 +9,15 @@ import shlex
 from dataclasses import dataclass
 from pathlib import Path
 
-from rewinddb.dump.archive_format import CONTENTS, MANIFEST, MAX_INFO_BYTES, TableInfo, is_macos_metadata, parse_info
-from rewinddb.dump.codec import open_decompressed
+from rewinddb.dump.formats.archive_format import (
+    CONTENTS,
+    MANIFEST,
+    MAX_INFO_BYTES,
+    TableInfo,
+    is_macos_metadata,
+    parse_info,
+)
+from rewinddb.dump.formats.codec import open_decompressed
 from rewinddb.model.errors import ToolFailed, UnfitArchive
 from rewinddb.model.selection import NAME, SYSTEM_DATABASE, Selection, TableName
 

@@ -5,7 +5,7 @@ import subprocess
 
 from integration import DEADLINE_S, ROOT
 from integration.js_kit import programs  # noqa: F401
-from rewinddb.proxy.pages import terms_json
+from rewinddb.proxy.web.pages import terms_json
 
 
 def test_every_method_matches_the_driver_in_node(programs):  # noqa: F811

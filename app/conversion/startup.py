@@ -20,7 +20,7 @@ from rewinddb.app.conversion.job import Message
 from rewinddb.app.standby.ports import DriverRefusal
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import RewindError
-from rewinddb.proxy.probes import ProbesOnly
+from rewinddb.proxy.web.probes import ProbesOnly
 from rewinddb.server.cluster.startup_ports import StartupInterrupted, StartupPorts
 from rewinddb.server.host.event_loop import install_reactor
 

@@ -15,8 +15,8 @@ from twisted.web import resource
 from rewinddb.app.standby.control import StandbyStatus
 from rewinddb.app.standby.status_page import status_page
 from rewinddb.proxy.handshake import MAGIC_BYTES, refusal_for
-from rewinddb.proxy.http_responses import error_response
-from rewinddb.proxy.web_login import HttpError
+from rewinddb.proxy.web.http_responses import error_response
+from rewinddb.proxy.web.web_login import HttpError
 
 NOT_SERVING: Final = "This server is a standby. It serves no queries until `rewinddb standby promote` is run."
 CONNECTION_TIMEOUT_S: Final = 5.0

@@ -31,7 +31,7 @@ PRELOADED = (
     "rewinddb.app.assembly",
     "rewinddb.app.lifecycle",
     "rewinddb.backup.service.metrics",
-    "rewinddb.proxy.http",
+    "rewinddb.proxy.web.http",
     "rewinddb.server.host.error_reporting_loop",
     "caio",
     "multiprocessing.popen_forkserver",

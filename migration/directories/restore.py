@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from rewinddb.dump.archive_format import DumpManifest, IndexInfo, TableInfo
 from rewinddb.dump.cleanup import CreatedObjects, drop_on_failure
 from rewinddb.dump.driver_client import DriverSession, r, server_version
+from rewinddb.dump.formats.archive_format import DumpManifest, IndexInfo, TableInfo
 from rewinddb.dump.key_exchange import KeyExchange
 from rewinddb.dump.loader import BATCH_BYTES, BATCH_ROWS, RowLoader
 from rewinddb.dump.progress import ProgressBar

@@ -8,8 +8,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport
-from rewinddb.dump.archive_format import TableInfo, encode_info, parse_info
 from rewinddb.dump.driver_client import ConnectionParams, DriverSession, r
+from rewinddb.dump.formats.archive_format import TableInfo, encode_info, parse_info
 from rewinddb.migration.restore_into.remote_table import RemoteTable
 from rewinddb.migration.restore_into.table_diff import RowSource
 from rewinddb.model.selection import Selection, TableName

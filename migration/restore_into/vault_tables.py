@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from rewinddb.backup.dump_export import encode_table_info, rebuilt_state
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
-from rewinddb.dump.archive_format import parse_info
+from rewinddb.dump.formats.archive_format import parse_info
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
 from rewinddb.model.row_digests import KeyDigests, row_digest
 from rewinddb.model.selection import TableName

@@ -63,7 +63,7 @@ class StartupPorts:
                 if announce:
                     self.say(f"Refusing client driver connections on port {ports[-1].getHost().port}")
             if http.enabled:
-                from rewinddb.proxy.probes import ProbesOnly, probes_site  # Twisted's web server is slow to import
+                from rewinddb.proxy.web.probes import ProbesOnly, probes_site  # Twisted's web server is slow to import
 
                 tls = load_certificate(http.tls.certificate_file, http.tls.key_file, http.tls.ca_file)
                 path = "".join(f"/{part}" for part in http.path.split("/") if part)

@@ -19,7 +19,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.issue import Issue
 from rewinddb.model.users import SYSTEM_DB_UUID, current_grants
 from rewinddb.proxy.metrics import ClientsCollector
-from rewinddb.proxy.pages import HttpContent
+from rewinddb.proxy.web.pages import HttpContent
 from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.cluster import Cluster

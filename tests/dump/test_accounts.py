@@ -8,8 +8,8 @@ from typing import Any
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.dump.accounts import restore_accounts
-from rewinddb.dump.archive_format import DumpManifest
 from rewinddb.dump.driver_client import ConnectionParams, DriverSession, r
+from rewinddb.dump.formats.archive_format import DumpManifest
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import Renames
 from tests.dump.fake_server import SYSTEM, populated_server

@@ -15,7 +15,7 @@ from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError, ReqlPermissionE
 from rewinddb.cli import dump
 from rewinddb.dump.driver_client import r
 from rewinddb.dump.dump import open_destination
-from rewinddb.dump.tar_writer import TarMemberWriter
+from rewinddb.dump.formats.tar_writer import TarMemberWriter
 from rewinddb.model.errors import ToolFailed
 from tests.dump.fake_server import LINES, ORDERS, ROWS, FakeServer, fail_query, populated_server, read_tar
 

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from rewinddb.dump.driver_client import ConnectionParams
-from rewinddb.dump.encodings import detect_encoding
+from rewinddb.dump.formats.encodings import detect_encoding
 from rewinddb.dump.imports import ImportOptions, read_rows
 from rewinddb.dump.table_files import describe_file
 from rewinddb.model.errors import UnfitArchive

@@ -17,8 +17,8 @@ from rewinddb.cli import dump
 from rewinddb.dump import cleanup, index_rebuild, loader, progress, restore_archive
 from rewinddb.dump import source as source_module
 from rewinddb.dump.accounts import restore_accounts
-from rewinddb.dump.archive_format import DumpManifest
 from rewinddb.dump.driver_client import MAX_ATTEMPTS, ConnectionParams, DriverSession
+from rewinddb.dump.formats.archive_format import DumpManifest
 from rewinddb.dump.index_rebuild import TEMPORARY_PREFIX
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.rethinkdb.function_blob import encode_index_function, encode_write_hook, from_func_term

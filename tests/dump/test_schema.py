@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from rewinddb.dump.archive_format import IndexInfo, TableInfo
 from rewinddb.dump.cleanup import CreatedObjects
 from rewinddb.dump.driver_client import DriverSession, r
+from rewinddb.dump.formats.archive_format import IndexInfo, TableInfo
 from rewinddb.dump.loader import LoadedTable
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.schema import TableLoadPlan, check_counts, prepare_tables, restore_indexes, restore_write_rules

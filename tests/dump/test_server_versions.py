@@ -4,8 +4,8 @@ import orjson
 import pytest
 from rethinkdb.ast import ReQLEncoder
 
-from rewinddb.dump.archive_format import IndexInfo, TableInfo
 from rewinddb.dump.driver_client import RAW_FORMATS, r
+from rewinddb.dump.formats.archive_format import IndexInfo, TableInfo
 from rewinddb.dump.schema import TableLoadPlan, restore_indexes, restore_write_rules
 from rewinddb.dump.server_versions import has_write_hooks
 from rewinddb.dump.stored_functions import is_same_index

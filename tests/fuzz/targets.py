@@ -68,8 +68,8 @@ def halves(data):
 
 @target
 def tar(directory):
-    from rewinddb.dump.codec import open_decompressed
-    from rewinddb.dump.tar_reader import TarReader
+    from rewinddb.dump.formats.codec import open_decompressed
+    from rewinddb.dump.formats.tar_reader import TarReader
 
     def read(data):
         for member in TarReader(open_decompressed(io.BytesIO(data))):
@@ -96,7 +96,7 @@ def tar(directory):
 
 @target
 def dump_metadata(directory):
-    from rewinddb.dump import archive_format
+    from rewinddb.dump.formats import archive_format
     from rewinddb.model.rethinkdb.function_blob import encode_index_function, field_function
     from rewinddb.model.selection import TableName
 
@@ -119,9 +119,9 @@ def dump_metadata(directory):
 
 @target
 def json_import(directory):
-    from rewinddb.dump.json_splitter import json_rows
+    from rewinddb.dump.formats.json_splitter import json_rows
+    from rewinddb.dump.formats.wrapped_rows import unwrap_rows
     from rewinddb.dump.projection import decode_row
-    from rewinddb.dump.wrapped_rows import unwrap_rows
 
     def read(data):
         chunks = filter(None, halves(data))
@@ -136,8 +136,8 @@ def json_import(directory):
 
 @target
 def csv_import(directory):
-    from rewinddb.dump.csv_rows import csv_rows
-    from rewinddb.dump.text_decoder import TextDecoder
+    from rewinddb.dump.formats.csv_rows import csv_rows
+    from rewinddb.dump.formats.text_decoder import TextDecoder
 
     def read(data):
         chunks = filter(None, halves(data))
@@ -427,9 +427,9 @@ def arguments(directory):
 @target
 def http_headers(directory):
     from rewinddb.proxy.auth import UserDirectory, make_credential
-    from rewinddb.proxy.http_session import _credentials
-    from rewinddb.proxy.request_origin import header
-    from rewinddb.proxy.web_login import HttpError, RequestCredentials, WebLogin
+    from rewinddb.proxy.web.http_session import _credentials
+    from rewinddb.proxy.web.request_origin import header
+    from rewinddb.proxy.web.web_login import HttpError, RequestCredentials, WebLogin
 
     users = {"admin": make_credential("secret", 1)}
 

@@ -13,8 +13,8 @@ from rewinddb.backup.vaults.format import manifest
 from rewinddb.backup.vaults.format.vault import LABEL, DamagedLabel
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.conf.settings import load
-from rewinddb.dump.json_splitter import JsonRowSplitter
-from rewinddb.dump.tar_reader import TarReader
+from rewinddb.dump.formats.json_splitter import JsonRowSplitter
+from rewinddb.dump.formats.tar_reader import TarReader
 from rewinddb.model import effect
 from rewinddb.model.errors import BadSetting, Corrupt, ReqlQueryLogicError, ReqlUserError, UnfitArchive
 from rewinddb.model.keys import key_from_bytes

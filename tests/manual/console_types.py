@@ -21,7 +21,7 @@ from rewinddb.branches.diff.report import BranchDiff
 from rewinddb.branches.table import BranchRow
 from rewinddb.migration.cutover.steps import CutoverJob
 from rewinddb.migration.replication.status import SourceStatus
-from rewinddb.proxy.http_session import SessionState
+from rewinddb.proxy.web.http_session import SessionState
 from rewinddb.reql.context.index_suggestion import IndexSuggestion
 from rewinddb.reql.context.trace import ProfileTask
 from rewinddb.reql.terms.indexes import IndexStatusRow

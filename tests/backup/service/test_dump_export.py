@@ -14,7 +14,7 @@ from rewinddb.backup.dump_export import DumpExportOptions, export
 from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault
 from rewinddb.backup.recovery.reading.target_scan import NotFoundAtTarget
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
-from rewinddb.dump.archive_format import CONTENTS, MANIFEST, parse_info
+from rewinddb.dump.formats.archive_format import CONTENTS, MANIFEST, parse_info
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.migration.restore_into.vault_tables import rebuilt_tables
 from rewinddb.model.effect import Kind

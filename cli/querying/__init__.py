@@ -1,0 +1,1 @@
+"""The commands `rewinddb query` and `rewinddb shell`."""

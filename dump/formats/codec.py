@@ -1,0 +1,311 @@
+"""Compression and decompression of dump files.
+
+A file consists of `head`, any number of parts and `tail`. Parts are compressed independently, so threads can produce
+them in any order. A `stored` part is uncompressed and its length is predictable, so a tar header can be written as a
+placeholder and corrected later.
+
+    gz     a single gzip member, because Python's tar stream reader stops after the first:
+           byte-aligned raw deflate parts (Z_SYNC_FLUSH) and stored blocks; the tail has the overall CRC
+    zst    one zstd frame per part
+    none   uncompressed
+"""
+
+from __future__ import annotations
+
+import bz2
+import gzip
+import io
+import lzma
+import struct
+import zlib
+from collections.abc import Callable
+from typing import IO, Protocol, cast
+
+import zstandard
+
+from rewinddb.dump.formats.file_types import SNIFF_BYTES, detect_compression, reject_unsupported_type
+from rewinddb.model.errors import UnfitArchive
+
+TRUNCATED_HINT = "Copy or download it again; --keep-partial keeps the rows that can be read."
+GZ_LEVEL, ZST_LEVEL = 6, 3
+_MAX_STORED_BLOCK = 0xFFFF
+_MAX_LZMA_MEMORY = 256 << 20
+_MAX_ZST_WINDOW = 128 << 20
+_ZST_INPUT_BYTES = 1 << 10  # expands to at most 32 MiB
+_READ_BYTES = 1 << 18
+
+
+class Codec(Protocol):
+    """A compression format. `compress` must be thread-safe."""
+
+    suffix: str
+
+    def head(self) -> bytes: ...
+
+    def compress(self, data: bytes) -> bytes: ...
+
+    def stored(self, data: bytes) -> bytes: ...
+
+    def tail(self, crc: int, length: int) -> bytes: ...
+
+
+class GzCodec:
+    suffix = ".gz"
+
+    def __init__(self, level: int | None = None) -> None:
+        self.level = GZ_LEVEL if level is None else level
+
+    def head(self) -> bytes:
+        return b"\x1f\x8b\x08\0\0\0\0\0\0\xff"
+
+    def compress(self, data: bytes) -> bytes:
+        deflate = zlib.compressobj(self.level, zlib.DEFLATED, -zlib.MAX_WBITS)
+        return deflate.compress(data) + deflate.flush(zlib.Z_SYNC_FLUSH)
+
+    def stored(self, data: bytes) -> bytes:
+        blocks = []
+        for start in range(0, len(data), _MAX_STORED_BLOCK):
+            block = data[start : start + _MAX_STORED_BLOCK]
+            blocks.append(struct.pack("<BHH", 0, len(block), len(block) ^ 0xFFFF) + block)
+        return b"".join(blocks)
+
+    def tail(self, crc: int, length: int) -> bytes:
+        return b"\x03\0" + struct.pack("<LL", crc, length & 0xFFFFFFFF)
+
+
+class ZstCodec:
+    suffix = ".zst"
+
+    def __init__(self, level: int | None = None) -> None:
+        self.level = ZST_LEVEL if level is None else level
+
+    def head(self) -> bytes:
+        return b""
+
+    def compress(self, data: bytes) -> bytes:
+        return zstandard.ZstdCompressor(level=self.level, write_checksum=True).compress(data)
+
+    def stored(self, data: bytes) -> bytes:
+        """Builds a frame of raw blocks: magic, a single segment with an 8-byte size, blocks of at most 128 KiB."""
+        parts = [b"\x28\xb5\x2f\xfd\xe0", struct.pack("<Q", len(data))]
+        starts = range(0, len(data), 1 << 17) or (0,)
+        for start in starts:
+            block = data[start : start + (1 << 17)]
+            is_last = start == starts[-1]
+            parts += [struct.pack("<L", len(block) << 3 | is_last)[:3], block]
+        return b"".join(parts)
+
+    def tail(self, crc: int, length: int) -> bytes:
+        return b""
+
+
+class PlainCodec:
+    suffix = ""
+
+    def head(self) -> bytes:
+        return b""
+
+    def compress(self, data: bytes) -> bytes:
+        return data
+
+    def stored(self, data: bytes) -> bytes:
+        return data
+
+    def tail(self, crc: int, length: int) -> bytes:
+        return b""
+
+
+def get_codec(name: str, level: int | None = None) -> Codec:
+    """The codec `gz`, `zst` or `none`."""
+    if name == "none":
+        return PlainCodec()
+    return ZstCodec(level) if name == "zst" else GzCodec(level)
+
+
+def codec_for_file(name: str) -> str:
+    """Returns the codec that a file name implies. The default is gz, as for RethinkDB's dump."""
+    if name.endswith((".zst", ".tzst")):
+        return "zst"
+    return "none" if name.endswith(".tar") else "gz"
+
+
+def open_decompressed(raw: IO[bytes], name: str = "The archive", *, is_archive: bool = True) -> IO[bytes]:
+    """Returns a stream that decompresses `raw`: gz (even with several members), zst, bz2, xz or uncompressed.
+
+    Memory is bounded whatever the input demands. Raises UnfitArchive, also during reads, if the input is damaged or of
+    another type. For `name` and `is_archive`, see `reject_unsupported_type`.
+    """
+    start = raw.read(SNIFF_BYTES)
+    rest = cast(IO[bytes], io.BufferedReader(_PrefixedReader(start, raw), _READ_BYTES))
+    compression = detect_compression(start)
+    if compression is None:
+        reject_unsupported_type(start, name, is_archive)
+        return rest
+    content = _ErrorTranslatingReader(_decompressing_reader(rest, compression), name)
+    start = content.peek()
+    if detect_compression(start) is not None:
+        raise UnfitArchive(
+            f"{name} is compressed twice: {detect_compression(start)} inside {compression}.", "Decompress it once."
+        )
+    reject_unsupported_type(start, f"The content of {name}", is_archive)
+    return content
+
+
+def _decompressing_reader(raw: IO[bytes], compression: str) -> IO[bytes]:
+    if compression == "gz":
+        return cast(IO[bytes], gzip.GzipFile(fileobj=raw))
+    if compression == "bz2":
+        return cast(IO[bytes], bz2.BZ2File(raw))
+    if compression == "xz":
+        return cast(IO[bytes], io.BufferedReader(_XzReader(raw), _READ_BYTES))
+    return cast(IO[bytes], io.BufferedReader(_ZstReader(raw), _READ_BYTES))
+
+
+class CountingReader:
+    """A file wrapper that reports the bytes read, for a progress bar."""
+
+    def __init__(self, raw: IO[bytes], on_read: Callable[[int], None]) -> None:
+        self._raw = raw
+        self._on_read = on_read
+
+    def read(self, size: int = -1) -> bytes:
+        data = self._raw.read(size)
+        self._on_read(len(data))
+        return data
+
+
+class _PrefixedReader(io.RawIOBase):
+    """Reads `start`, then the rest of an unseekable stream."""
+
+    def __init__(self, start: bytes, raw: IO[bytes]) -> None:
+        self._start = start
+        self._raw = raw
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: bytearray | memoryview) -> int:  # type: ignore[override]
+        data = self._start[: len(buffer)] or self._raw.read(len(buffer))
+        self._start = self._start[len(buffer) :]
+        buffer[: len(data)] = data
+        return len(data)
+
+
+class _XzReader(io.RawIOBase):
+    """An xz reader with a memory limit, which `lzma.LZMAFile` lacks."""
+
+    def __init__(self, raw: IO[bytes]) -> None:
+        self._raw = raw
+        self._lzma = self._decompressor()
+
+    @staticmethod
+    def _decompressor() -> lzma.LZMADecompressor:
+        return lzma.LZMADecompressor(format=lzma.FORMAT_XZ, memlimit=_MAX_LZMA_MEMORY)
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: bytearray | memoryview) -> int:  # type: ignore[override]
+        data = b""
+        while not data:
+            source = b""
+            if self._lzma.eof:
+                source = self._lzma.unused_data
+                while not (source := source.lstrip(b"\0")):  # zeros may pad each stream
+                    if not (source := self._raw.read(_READ_BYTES)):
+                        return 0
+                self._lzma = self._decompressor()
+            elif self._lzma.needs_input:
+                source = self._raw.read(_READ_BYTES)
+                if not source:
+                    raise EOFError("the xz stream ends too early")
+            data = self._lzma.decompress(source, max_length=len(buffer))
+        buffer[: len(data)] = data
+        return len(data)
+
+
+class _ZstReader(io.RawIOBase):
+    """A zstd reader that detects truncation, which zstandard's `stream_reader` treats as end of file."""
+
+    def __init__(self, raw: IO[bytes]) -> None:
+        self._raw = raw
+        self._decompressor = zstandard.ZstdDecompressor(max_window_size=_MAX_ZST_WINDOW)
+        self._frame = self._decompressor.decompressobj()
+        self._ready = memoryview(b"")
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: bytearray | memoryview) -> int:  # type: ignore[override]
+        while not self._ready:
+            source = self._frame.unused_data or self._raw.read(_ZST_INPUT_BYTES)
+            if self._frame.eof:
+                if not source:
+                    return 0
+                self._frame = self._decompressor.decompressobj()
+            elif not source:
+                raise EOFError("the zst stream ends too early")
+            self._ready = memoryview(self._frame.decompress(source))
+        data, self._ready = self._ready[: len(buffer)], self._ready[len(buffer) :]
+        buffer[: len(data)] = data
+        return len(data)
+
+
+class _ErrorTranslatingReader(io.BufferedIOBase, IO[bytes]):
+    """Converts the errors of a decompressing stream to UnfitArchive, naming the file."""
+
+    def __init__(self, stream: IO[bytes], name: str) -> None:
+        self._stream = stream
+        self._name = name
+        self._start = b""
+
+    def peek(self) -> bytes:
+        """Returns the first bytes without consuming them."""
+        self._start = self.read(SNIFF_BYTES)
+        return self._start
+
+    def read(self, size: int | None = -1, /) -> bytes:
+        size = -1 if size is None else size
+        start, self._start = self._start, b""
+        if start and 0 <= size <= len(start):
+            self._start = start[size:]
+            return start[:size]
+        try:
+            return start + self._stream.read(size if size < 0 else size - len(start))
+        except (OSError, EOFError, zlib.error, lzma.LZMAError, zstandard.ZstdError, MemoryError) as error:
+            raise UnfitArchive(
+                f"{self._name} is truncated or damaged: {str(error).rstrip('.')}.", TRUNCATED_HINT
+            ) from error
+
+
+# CRC-32 of a concatenation, from the CRC-32 of its parts. Appending `length` zero bytes to a message multiplies its CRC
+# by x^(8·length) modulo the CRC polynomial. zlib has this as crc32_combine, which Python does not expose.
+
+_POLYNOMIAL = 0xEDB88320
+
+
+def _multiply(a: int, b: int) -> int:
+    """a·b in the field; the highest bit is x^0, as in the reflected CRC."""
+    product = 0
+    for bit in range(31, -1, -1):
+        if a >> bit & 1:
+            product ^= b
+        b = b >> 1 ^ (_POLYNOMIAL if b & 1 else 0)
+    return product
+
+
+_SQUARES = [1 << 30]  # x^(2^n)
+while len(_SQUARES) < 32:
+    _SQUARES.append(_multiply(_SQUARES[-1], _SQUARES[-1]))
+
+
+def crc32_combine(first: int, second: int, second_length: int) -> int:
+    """Returns the CRC-32 of two concatenated messages, given the CRC of each and the second's length in bytes."""
+    shift = 1 << 31
+    exponent, power = second_length, 3
+    while exponent:
+        if exponent & 1:
+            shift = _multiply(_SQUARES[power % 32], shift)
+        exponent >>= 1
+        power += 1
+    return _multiply(shift, first) ^ second

@@ -1,0 +1,1 @@
+"""The web server: ReQL over HTTP, logins, the console's files, metrics and health probes."""

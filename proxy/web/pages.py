@@ -1,0 +1,167 @@
+"""Content served on the HTTP port: the console's static files and the metrics registry.
+
+The content security policy lets pages load and run only this server's files. They are built from `console/` into
+`proxy/console/`. Asset URLs contain a content hash, so browsers can cache them indefinitely.
+"""
+
+from __future__ import annotations
+
+import gzip
+import hashlib
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from functools import cached_property, partial
+from importlib import resources
+from typing import Any, Final
+
+import orjson
+from prometheus_client import CollectorRegistry, Metric
+
+from rewinddb.proxy.server_state import ServerState
+from rewinddb.proxy.web.http_reql import ConnectToBranch
+from rewinddb.reql import terms as _terms  # noqa: F401  (fills the term registry)
+from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB
+from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.registry import TERMS
+from rewinddb.reql.terms.help import HELP
+
+MayRead = Callable[[str, str, str], bool]
+"""(user, database, table) -> whether the user may read it."""
+
+_TABLE_BY_LABEL: Final = {
+    "vault": "vaults",
+    "member": "members",
+    "source": "sources",
+}  # metric label -> the system table whose read permission it requires
+
+_CONTENT_SECURITY_POLICY: Final = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; "
+    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+)
+_CONTENT_TYPES: Final = {
+    "html": "text/html; charset=utf-8",
+    "js": "text/javascript; charset=utf-8",
+    "css": "text/css; charset=utf-8",
+    "svg": "image/svg+xml",
+}
+SMALL_BYTES: Final = 16 << 10
+_CACHE_FOREVER: Final = "public, max-age=31536000, immutable"
+
+
+@dataclass(frozen=True, slots=True)
+class HttpContent:
+    """The server state that the HTTP routes expose.
+
+    Attributes:
+        name: The server's name.
+        registry: All metric collectors.
+        may_read: Decides which tables' metrics a user sees.
+        environment: A user-defined label for the server's purpose.
+        state: Returns the current readiness state.
+    """
+
+    name: str
+    registry: CollectorRegistry
+    may_read: MayRead
+    environment: str = ""
+    state: Callable[[], ServerState] = lambda: ServerState.READY
+    connect_to_branch: ConnectToBranch = lambda name, address, on_close: None
+
+    def metrics_for(self, user: str) -> Any:
+        """Returns the metrics visible to a user. Those of a table, vault or member require read permission on it."""
+        return self.registry if user == ADMIN else _FilteredRegistry(self, user)
+
+
+class _FilteredRegistry:
+    """A registry for `generate_latest`, filtered by a user's permissions."""
+
+    def __init__(self, pages: HttpContent, user: str) -> None:
+        self._pages = pages
+        self._user = user
+
+    def collect(self) -> Iterator[Metric]:
+        for metric in self._pages.registry.collect():
+            samples = [sample for sample in metric.samples if self._is_visible(sample.labels)]
+            if samples or not metric.samples:
+                filtered = Metric(metric.name, metric.documentation, metric.type, metric.unit)
+                filtered.samples = samples
+                yield filtered
+
+    def _is_visible(self, labels: dict[str, str]) -> bool:
+        may_read = partial(self._pages.may_read, self._user)
+        if "table" in labels:  # `stats` lists all tables
+            return may_read(labels.get("db", ""), labels["table"]) or may_read(SYSTEM_DB, "stats")
+        return all(may_read(SYSTEM_DB, table) for label, table in _TABLE_BY_LABEL.items() if label in labels)
+
+
+@dataclass(frozen=True)
+class StaticFile:
+    """A static file."""
+
+    content: bytes
+    headers: dict[str, str]
+
+    @property
+    def is_cheap_to_compress(self) -> bool:
+        """Whether `packed` takes at most a millisecond, because the file is small or already compressed."""
+        return len(self.content) < SMALL_BYTES or "packed" in self.__dict__
+
+    @cached_property
+    def packed(self) -> bytes:
+        """The gzip-compressed content."""
+        return gzip.compress(self.content, 9, mtime=0)
+
+    @cached_property
+    def tag(self) -> bytes:
+        """The ETag."""
+        return b'W/"%s"' % hashlib.sha256(self.content).hexdigest()[:20].encode()
+
+
+def terms_json() -> bytes:
+    """Returns the term table for the editor: [[name, number, minimum arguments, [option, ...], *help], ...]."""
+    rows = [
+        [
+            Term(number).name,
+            number,
+            spec.low,
+            [name for name in spec.optargs if not name.startswith("_")],
+            *HELP.get(Term(number), ()),
+        ]
+        for number, spec in sorted(TERMS.items())
+    ]
+    return orjson.dumps(rows)
+
+
+def load_static_files() -> dict[bytes, StaticFile]:
+    """Loads the static files, by URL path."""
+    directory = resources.files("rewinddb.proxy") / "console"
+    assets = {file.name: file.read_bytes() for file in (directory / "assets").iterdir()}
+    asset_prefix = f"assets/{_version(assets)}/".encode()
+    text = (directory / "index.html").read_bytes().replace(b"./assets/", b"./" + asset_prefix)
+    index = _static_file("index.html", text, "no-cache")
+    found = {b"/": index, b"/explorer": index}
+    for name, content in assets.items():
+        found[b"/" + asset_prefix + name.encode()] = _static_file(name, content, _CACHE_FOREVER)
+    terms = _static_file("terms.js", terms_json(), "no-cache")
+    found[b"/explorer/terms.json"] = replace(terms, headers={**terms.headers, "content-type": "application/json"})
+    return found
+
+
+def _version(assets: Mapping[str, bytes]) -> str:
+    """Returns a hash that identifies the console build."""
+    digest = hashlib.sha256()
+    for name, content in sorted(assets.items()):
+        digest.update(b"%s %d " % (name.encode(), len(content)) + content)
+    return digest.hexdigest()[:12]
+
+
+def _static_file(name: str, content: bytes, cache_control: str) -> StaticFile:
+    headers = {
+        "content-type": _CONTENT_TYPES[name.rpartition(".")[2]],
+        "content-security-policy": _CONTENT_SECURITY_POLICY,
+        "cache-control": cache_control,
+        "vary": "accept, accept-encoding",
+        "x-frame-options": "DENY",
+        "referrer-policy": "no-referrer",
+    }
+    return StaticFile(content, headers)
