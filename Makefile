@@ -99,44 +99,44 @@ integration-extended: $(VENV)/.tools $(VENV)/.compiled  ## the others: see integ
 	$(ALONE)
 
 conformance: $(VENV)/.tools $(VENV)/.compiled  ## compares answers with those recorded from RethinkDB
-	$(BIN)/python -m integration.conformance check
+	$(BIN)/python -m integration.reql.conformance check
 
 conformance-readers: $(VENV)/.tools $(VENV)/.compiled  ## the same, served by reader processes
-	$(BIN)/python -m integration.conformance check --readers
+	$(BIN)/python -m integration.reql.conformance check --readers
 
 checkout = $(or $($1),$(error $1 must name a checkout: see "Conformance" in CONTRIBUTING.md))
 POLYGLOT = $(call checkout,RETHINKDB_SOURCE)/test/rql_test/src
 conformance-upstream: $(VENV)/.tools $(VENV)/.compiled  ## the suites of RETHINKDB_SOURCE=DIRECTORY and RAFT_SOURCE=DIRECTORY
 	$(BIN)/python -m tests.consensus.vectors "$(call checkout,RAFT_SOURCE)"
-	$(BIN)/python -m integration.conformance polyglot "$(POLYGLOT)"
+	$(BIN)/python -m integration.reql.conformance polyglot "$(POLYGLOT)"
 
 upgrades: $(VENV)/.tools $(VENV)/.compiled  ## opens what each release stores, and upgrades a cluster of each
-	$(BIN)/pytest integration/test_released_data.py integration/test_rolling_upgrade.py integration/test_public_surface.py \
-		integration/test_failover_upgrade.py \
+	$(BIN)/pytest integration/app/test_released_data.py integration/app/test_rolling_upgrade.py integration/test_public_surface.py \
+		integration/app/test_failover_upgrade.py \
 		$(REAL) -n $(CORES) --dist worksteal $(ARGS)
 
 dist: $(VENV)/.tools $(VENV)/.extra-release  ## an sdist and a wheel in dist/, each checked by a backup and a restore
 	rm -rf dist src/*.egg-info/SOURCES.txt
 	$(BIN)/python -m build --quiet --no-isolation
 	$(BIN)/twine check --strict dist/*
-	$(BIN)/pytest integration/test_dist.py $(REAL) -n $(CORES) --dist load $(ARGS)
+	$(BIN)/pytest integration/app/test_dist.py $(REAL) -n $(CORES) --dist load $(ARGS)
 
 bench: $(VENV)/.tools $(VENV)/.extra-plots $(VENV)/.compiled  ## measures and writes the manual's figures, or ONLY="filters undo"; SHORT=1 for a trial
 	$(BIN)/python -m benchmarks.report $(ONLY) $(if $(SHORT),--short)
 
 explore: $(VENV)/.tools  ## random tests with new examples, many more of them
 	HYPOTHESIS_PROFILE=explore $(BIN)/pytest $(TESTS) --timeout 1200
-	HYPOTHESIS_PROFILE=explore $(BIN)/pytest integration/stateful $(REAL) --dist load $(ARGS)
-	$(BIN)/python -m integration.chaos --seeds 20 --rounds 3 --jobs $(CORES)
+	HYPOTHESIS_PROFILE=explore $(BIN)/pytest integration/backup/stateful $(REAL) --dist load $(ARGS)
+	$(BIN)/python -m integration.consensus.chaos --seeds 20 --rounds 3 --jobs $(CORES)
 
 crash: $(VENV)/.tools  ## the long crash test
-	$(BIN)/pytest integration/test_crash.py $(REAL) --dist load --rounds 200 $(ARGS)
+	$(BIN)/pytest integration/consensus/test_crash.py $(REAL) --dist load --rounds 200 $(ARGS)
 
 starts: $(VENV)/.tools  ## a hundred starts of three servers at once, with changed addresses: always one cluster
-	$(BIN)/pytest integration/test_peers.py $(REAL) -k many_starts --rounds 100 --timeout 0 $(ARGS)
+	$(BIN)/pytest integration/consensus/test_peers.py $(REAL) -k many_starts --rounds 100 --timeout 0 $(ARGS)
 
 soak: $(VENV)/.tools  ## ten minutes of every kind of load, and what of the memory does not come back
-	$(BIN)/pytest integration/test_soak.py $(REAL) --soak-seconds $(SOAK_S) --timeout 0 -s $(ARGS)
+	$(BIN)/pytest integration/server/test_soak.py $(REAL) --soak-seconds $(SOAK_S) --timeout 0 -s $(ARGS)
 
 sim: $(VENV)/.tools  ## a simulated cluster: SEEDS=20000 histories, JOBS=2 processes
 	$(BIN)/python -m tests.sim --start $(START) --seeds $(SEEDS) --jobs $(JOBS)
@@ -158,7 +158,7 @@ console-check:  ## fails if the committed files of the console differ from a bui
 	else echo "SKIPPED console-check: npm is missing or cannot reach its registry"; fi
 
 pictures: $(VENV)/.tools  ## the console's pictures in docs/ (needs chromedriver; writes a history of three weeks first)
-	$(BIN)/python -m integration.console_pictures docs/pictures
+	$(BIN)/python -m integration.console.pictures docs/pictures
 
 docs: $(VENV)/.tools  ## regenerates the reference pages in docs/ from the code
 	$(BIN)/python -m rewinddb.cli.compatibility > docs/compatibility.md
@@ -166,7 +166,7 @@ docs: $(VENV)/.tools  ## regenerates the reference pages in docs/ from the code
 
 site: $(VENV)/.extra-site  ## the manual as a searchable site in build/site/; fails on a broken link
 	rm -rf build/manual && mkdir -p build/manual
-	tar cf - *.md docs conf/*.yaml integration/*/__init__.py $$(find $(filter-out src/%,$(FOLDERS)) -name DESIGN.md) \
+	tar cf - *.md docs conf/*.yaml integration/*/*/__init__.py $$(find $(filter-out src/%,$(FOLDERS)) -name DESIGN.md) \
 		| tar xf - -C build/manual
 	$(BIN)/mkdocs build
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 from rethinkdb import r
 from rethinkdb.errors import ReqlAuthError
 
-from integration.raw_driver import RawDriver
+from integration.kit.raw_driver import RawDriver
 
 USER: Final = "app"
 PASSWORD: Final = "benchmark"

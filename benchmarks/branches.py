@@ -23,7 +23,7 @@ from rethinkdb.ast import ReQLEncoder
 from benchmarks.closed_loop import cpu_seconds
 from benchmarks.mixed_load import TABLE, FixedRateGets, background_process
 from benchmarks.tables import print_columns, print_row
-from integration.cluster_kit import free_port_range
+from integration.kit.clusters import free_port_range
 from rewinddb.app.server_process import ServerProcess
 
 BATCH = 5000

@@ -28,7 +28,7 @@ from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
 from rewinddb.backup.recovery.restore.rebuild import rebuild
 
-FREQUENT_CHECKPOINTS = (sys.executable, "-m", "integration.altered_server", "hasty")
+FREQUENT_CHECKPOINTS = (sys.executable, "-m", "integration.kit.faults.altered_server", "hasty")
 ROUND_S = 8.0
 ROUNDS = 6
 PAD = "x" * 150

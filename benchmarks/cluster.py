@@ -21,7 +21,7 @@ import click
 from rethinkdb import errors, r
 
 from benchmarks import app_user
-from integration.cluster_kit import Cluster, wait_until
+from integration.kit.clusters import Cluster, wait_until
 
 THREADS = 16
 SECONDS = 4.0

@@ -24,7 +24,7 @@ from rethinkdb import r
 
 from benchmarks.tables import print_columns, print_row
 from benchmarks.timing import MB, Timing, cpu_seconds
-from integration.rethinkdb_process import BINARY, RethinkDB
+from integration.kit.rethinkdb_process import BINARY, RethinkDB
 from rewinddb.app.server_process import COMMAND, ServerProcess
 from rewinddb.dump.driver_client import run_with_rows
 from rewinddb.model import datum as d

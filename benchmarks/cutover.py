@@ -16,9 +16,9 @@ from typing import Any
 
 import click
 
-from integration.cutover_kit import Front, Writers, compare, cut_over, make_shop, prepared
-from integration.replication_kit import SHOP, Rewind
-from integration.rethinkdb_process import BINARY, RethinkDB
+from integration.kit.cutovers import Front, Writers, compare, cut_over, make_shop, prepared
+from integration.kit.replication import SHOP, Rewind
+from integration.kit.rethinkdb_process import BINARY, RethinkDB
 
 ROW = {"name": "lorem ipsum dolor sit amet " * 8, "tags": ["a", "b"], "sub": {"x": 1.5, "y": None}}
 

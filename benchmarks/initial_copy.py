@@ -28,7 +28,7 @@ from rethinkdb import r
 
 from benchmarks import app_user
 from benchmarks.tables import print_columns, print_row
-from integration.rethinkdb_process import BINARY, RethinkDB
+from integration.kit.rethinkdb_process import BINARY, RethinkDB
 from rewinddb.app.server_process import ServerProcess
 
 DUMP = Path(sys.executable).parent / "rethinkdb-dump"

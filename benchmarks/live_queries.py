@@ -21,7 +21,7 @@ from rethinkdb import r
 from benchmarks import app_user
 from benchmarks.closed_loop import encode
 from benchmarks.tables import print_columns, print_row
-from integration import census
+from integration.server import census
 from rewinddb.app.server_process import ServerProcess
 
 ORDERS, ITEMS, UNWATCHED = map(r.table, ("orders", "items", "unwatched"))

@@ -31,7 +31,7 @@ from rethinkdb import r
 
 from benchmarks import app_user
 from benchmarks.tables import print_columns, print_row
-from integration.raw_driver import CONTINUE, DriverPool, RawDriver, encode
+from integration.kit.raw_driver import CONTINUE, DriverPool, RawDriver, encode
 from rewinddb.app.server_process import ServerProcess
 
 BIN = Path(sys.executable).parent

@@ -22,7 +22,7 @@ from benchmarks.load.generator import Result, background_load, frames
 from benchmarks.load.workloads import FILTER, Target, filter_scan, mix
 from benchmarks.scale.serving import Endpoint, in_turns
 from benchmarks.tables import print_columns, print_row
-from integration.readers_kit import wait_for_readers
+from integration.kit.readers import wait_for_readers
 from rewinddb.app.server_process import ServerProcess
 
 CACHE: Final = ("--cache-bytes", str(2 << 30))

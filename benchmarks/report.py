@@ -26,7 +26,7 @@ from benchmarks import headlines
 from benchmarks.scale.serving import RETHINKDB
 from benchmarks.tables import read_rows
 from integration import ROOT
-from integration.rethinkdb_process import BINARY
+from integration.kit.rethinkdb_process import BINARY
 from rewinddb.source_commit import source_commit
 
 README: Final = "README.md"

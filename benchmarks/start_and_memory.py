@@ -21,7 +21,7 @@ from rethinkdb import r
 from benchmarks import app_user
 from benchmarks.closed_loop import cpu_seconds, run
 from benchmarks.tables import print_columns, print_row
-from integration.raw_driver import CONTINUE, DriverPool, RawDriver, encode, resident_bytes
+from integration.kit.raw_driver import CONTINUE, DriverPool, RawDriver, encode, resident_bytes
 from rewinddb.app.server_process import ServerProcess
 
 BATCH = 200

@@ -16,8 +16,8 @@ from rethinkdb import r
 
 from benchmarks import app_user
 from benchmarks.closed_loop import cpu_seconds
-from integration.raw_driver import RawDriver, encode
-from integration.rethinkdb_process import BINARY, RethinkDB
+from integration.kit.raw_driver import RawDriver, encode
+from integration.kit.rethinkdb_process import BINARY, RethinkDB
 from rewinddb.app.server_process import ServerProcess
 
 GETS = 200

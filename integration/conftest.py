@@ -11,15 +11,15 @@ from rethinkdb import r
 from xdist.scheduler import LoadFileScheduling
 
 from integration import DEADLINE_S
-from integration.aging import OLD_ROWS, OLD_TABLE, AgingCluster
-from integration.cluster_kit import branch_port_flags
-from integration.console_kit import browser, page, people  # noqa: F401  (fixtures
-from integration.forking.servers import ForkedServers
-from integration.readers_kit import BY_READERS
-from integration.replication_kit import impatient, source, there  # noqa: F401  (fixtures
-from integration.server_watch import pytest_runtest_teardown, watch_servers  # noqa: F401  (a hook and a fixture
+from integration.kit.aging import OLD_ROWS, OLD_TABLE, AgingCluster
+from integration.kit.clusters import branch_port_flags
+from integration.kit.console import browser, page, people  # noqa: F401  (fixtures
+from integration.kit.forking.servers import ForkedServers
+from integration.kit.readers import BY_READERS
+from integration.kit.replication import impatient, source, there  # noqa: F401  (fixtures
+from integration.kit.server_watch import pytest_runtest_teardown, watch_servers  # noqa: F401  (a hook and a fixture
+from integration.kit.upstream import behind, front  # noqa: F401  (fixtures
 from integration.suites import is_extended, missing_requirement, needs_real_starts
-from integration.upstream_kit import behind, front  # noqa: F401  (fixtures
 from rewinddb.app.server_process import COMMAND, ServerProcess
 
 FORKED_SERVERS = pytest.StashKey[ForkedServers]()
@@ -51,7 +51,7 @@ class FileScheduling(LoadFileScheduling):
     """Keeps a file's tests on one worker, since they may share servers. Stateful tests and guides share none."""
 
     def _split_scope(self, nodeid):
-        is_separate = nodeid.startswith(("integration/stateful/", "integration/test_guides.py"))
+        is_separate = nodeid.startswith(("integration/backup/stateful/", "integration/manual/test_guides.py"))
         return nodeid if is_separate else super()._split_scope(nodeid)
 
 
@@ -80,7 +80,7 @@ def pytest_addoption(parser, pluginmanager):
     parser.addoption("--soak-servers", type=int, default=1, help="how many servers test_soak has")
     parser.addoption("--soak-megabytes", type=int, default=20, help="the size of test_soak's table beyond the cache")
     parser.addoption("--by-readers", action="store_true", help="route queries through readers: see altered_server")
-    parser.addoption("--real-starts", action="store_true", help="fork no server: see integration/forking")
+    parser.addoption("--real-starts", action="store_true", help="fork no server: see integration/kit/forking")
     parser.addoption("--seed", type=int, default=None, help="replays the choices of an earlier run")
 
 
@@ -116,7 +116,7 @@ def start(tmp_path):
 
 @pytest.fixture
 def aged_cluster(tmp_path):
-    """A cluster of one member with a vault and a month's past: see `integration/aging.py`."""
+    """A cluster of one member with a vault and a month's past: see `integration/kit/aging.py`."""
     with closing(AgingCluster(tmp_path / "aged", has_web=True)) as cluster:
         with cluster.add().connect() as conn:
             r.table_create("old").run(conn)

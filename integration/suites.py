@@ -9,8 +9,9 @@ import subprocess
 from fnmatch import fnmatchcase
 from importlib.util import find_spec
 
-from integration import ROOT, named_hosts
-from integration.rethinkdb_process import BINARY
+from integration import ROOT
+from integration.kit.faults import named_hosts
+from integration.kit.rethinkdb_process import BINARY
 
 EXTENDED = (
     "test_beside_rethinkdb.py*",

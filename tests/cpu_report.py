@@ -3,7 +3,7 @@
 `--cpu-report N` prints N of each, or all for 0. A child counts for the test in which it is reaped, so a server that a
 file shares counts for the file's last test.
 
-PYTEST_DONT_REWRITE: `integration/server_watch.py` imports this before pytest does.
+PYTEST_DONT_REWRITE: `integration/kit/server_watch.py` imports this before pytest does.
 """
 
 import resource

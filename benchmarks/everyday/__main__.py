@@ -27,7 +27,7 @@ from benchmarks import app_user
 from benchmarks.everyday.queries import FAMILIES
 from benchmarks.everyday.rows import load
 from benchmarks.everyday.wrappers import AnyOrder, Varying
-from integration.raw_driver import CONTINUE, RawDriver, encode
+from integration.kit.raw_driver import CONTINUE, RawDriver, encode
 from rewinddb.app.server_process import ServerProcess
 
 DATABASE = "everyday"

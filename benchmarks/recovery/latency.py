@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from benchmarks import app_user
 from benchmarks.recovery.loaded_server import ROWS, LoadedServer
-from integration.raw_driver import encode
+from integration.kit.raw_driver import encode
 
 SPAWN: Final = multiprocessing.get_context("spawn")
 PAUSE_S: Final = 0.002  # between queries, so that the client leaves the cores to the work

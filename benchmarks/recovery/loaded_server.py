@@ -16,7 +16,7 @@ from rethinkdb import r
 
 from benchmarks import app_user
 from benchmarks.timing import MB, Timing, cpu_seconds, rewinddb
-from integration.raw_driver import encode
+from integration.kit.raw_driver import encode
 from rewinddb.app.server_process import ServerProcess
 
 DB: Final = r.db("bench")

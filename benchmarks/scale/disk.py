@@ -26,7 +26,7 @@ from rethinkdb import r
 from benchmarks import app_user
 from benchmarks.closed_loop import encode, run
 from benchmarks.scale.serving import Endpoint, in_turns, print_comparison, print_header, products, running
-from integration.slow_disk import SlowDisk
+from integration.kit.faults.slow_disk import SlowDisk
 
 TABLE: Final = r.table("docs")
 MIN_CACHE_MULTIPLE: Final = 10

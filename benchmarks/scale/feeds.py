@@ -17,8 +17,8 @@ from rethinkdb import r
 from benchmarks import app_user
 from benchmarks.closed_loop import encode
 from benchmarks.scale.serving import RETHINKDB, REWINDDB, Endpoint, in_turns, products
-from integration.raw_driver import CONTINUE, DriverPool, RawDriver
-from integration.rethinkdb_process import RethinkDB
+from integration.kit.raw_driver import CONTINUE, DriverPool, RawDriver
+from integration.kit.rethinkdb_process import RethinkDB
 from rewinddb.app.server_process import ServerProcess
 
 TABLE: Final = r.table("messages")

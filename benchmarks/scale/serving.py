@@ -13,7 +13,7 @@ import click
 
 from benchmarks.closed_loop import cpu_seconds
 from benchmarks.tables import print_columns, print_row
-from integration.rethinkdb_process import BINARY, RethinkDB
+from integration.kit.rethinkdb_process import BINARY, RethinkDB
 from rewinddb.app.server_process import ServerProcess
 
 REWINDDB = "RewindDB"

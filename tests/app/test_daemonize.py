@@ -1,4 +1,4 @@
-"""The PID file. `integration/test_daemon.py` starts real daemons."""
+"""The PID file. `integration/app/test_daemon.py` starts real daemons."""
 
 import os
 

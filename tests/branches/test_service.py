@@ -11,7 +11,7 @@ from twisted.internet import reactor
 from twisted.internet.defer import ensureDeferred, fail, succeed
 from twisted.internet.threads import deferToThread
 
-from integration.cluster_kit import free_port_range
+from integration.kit.clusters import free_port_range
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.branches.builder import BranchBuilder
 from rewinddb.branches.process import BranchEntryPoint

@@ -4,10 +4,10 @@ import pytest
 from click.testing import CliRunner
 from rethinkdb import errors
 
-from integration.conformance import answers, corpus, polyglot_files, recorded
-from integration.conformance.__main__ import main
-from integration.conformance.matchers import anything, bag, err, err_regex, int_cmp, matches, partial
-from integration.conformance.report import FAIL, PASS, SKIP, FileReport, Result, print_reports
+from integration.reql.conformance import answers, corpus, polyglot_files, recorded
+from integration.reql.conformance.__main__ import main
+from integration.reql.conformance.matchers import anything, bag, err, err_regex, int_cmp, matches, partial
+from integration.reql.conformance.report import FAIL, PASS, SKIP, FileReport, Result, print_reports
 
 ERROR = errors.ReqlNonExistenceError("No attribute `b` in object:\n{}", None, None)
 FILE = """

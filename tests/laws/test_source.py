@@ -213,7 +213,7 @@ def test_imports_are_declared_dependencies(files, extras):
     own = {"rewinddb", "tests", "integration", "benchmarks"}
     homes = packages_distributions()
     found = set()
-    programs = ROOT / "integration" / "drivers"  # run in environments of their own
+    programs = ROOT / "integration/proxy/drivers"  # run in environments of their own
     for path in files:
         if path.is_relative_to(programs):
             continue

@@ -1,4 +1,4 @@
-"""Reads the code blocks of the manual, and the comments that control how `integration/test_guides.py` runs them.
+"""Reads the code blocks of the manual, and the comments that control how `integration/manual/test_guides.py` runs them.
 
 CONTRIBUTING.md describes the comments.
 """
@@ -12,7 +12,7 @@ ROOT = Path(__file__).parents[2]
 EXECUTABLE = ("sh", "console", "python")
 """The languages that are run. In `console`, only the lines with a prompt are commands."""
 SHOWN_ONLY = ("text", "diff", "json", "yaml", "javascript", "typescript", "nginx", "caddyfile")
-"""Not run by `test_guides.py`. `integration/test_drivers_js.py` runs the programs of docs/javascript.md."""
+"""Not run by `test_guides.py`. `integration/proxy/test_drivers_js.py` runs the programs of docs/javascript.md."""
 
 BLOCK = re.compile(
     r"^<!-- test\n(?P<hidden>.*?)^-->$"

@@ -1,4 +1,4 @@
-"""Checks the examples of the manual without running them; `integration/test_guides.py` runs them."""
+"""Checks the examples of the manual without running them; `integration/manual/test_guides.py` runs them."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""The data directories that `integration/rethinkdb_directories.py` recorded, and ways to compare and damage them."""
+"""The directories that `integration/migration/rethinkdb_directories.py` recorded, their comparison and damage."""
 
 import json
 import os

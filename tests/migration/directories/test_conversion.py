@@ -1,4 +1,4 @@
-"""A conversion publishes everything or nothing. `integration/test_conversion.py` serves its result."""
+"""A conversion publishes everything or nothing. `integration/app/test_conversion.py` serves its result."""
 
 import json
 import shutil

@@ -5,7 +5,7 @@ import json
 import pytest
 from rethinkdb import r
 
-from integration.raw_driver import encode
+from integration.kit.raw_driver import encode
 from rewinddb.server.readers.query_routing import needs_server, root_needs_server
 
 TABLE = r.table("t")

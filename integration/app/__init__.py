@@ -1,0 +1,1 @@
+"""Starting, stopping, deploying and upgrading servers; standbys and failovers."""

@@ -1,0 +1,308 @@
+"""The events of one run, and the checks after each."""
+
+import random
+import shutil
+import threading
+import time
+from contextlib import ExitStack, closing, contextmanager
+from itertools import count
+
+from rethinkdb import r
+
+from integration.app.failover.site import MEMBERS, Site, outcome
+from integration.kit.aging import SYSTEM, VAULT, VAULT_NAME
+from integration.kit.cli import run_cli
+from integration.kit.clusters import wait_until
+from rewinddb.app.standby.files import StandbyFiles
+from rewinddb.model.keys import key_from_bytes
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+
+STANDBY_STEPS = ("replay", "bid", "after bid", "claim", "after claim", "label")
+CLAIM_STEPS = STANDBY_STEPS[1:-1]
+FENCE_DEADLINE_S = 30  # a second or two, unless the machine is busy
+HANDOVERS = ("switch_over", "fail_over", "compete", "rehearse", "rehearse_beside_production", "demote_and_reverse")
+DISTURBANCES = ("change_leader", "lose_vault", "add_stray_files")
+
+
+class Drill:
+    """`current` is the cluster that the applications use. `flaw` is passed to the patch `promotion_steps`."""
+
+    def __init__(self, folder, seed, flaw=""):
+        self.rng = random.Random(seed)
+        self.events = []
+        self._folder, self._flaw = folder, flaw
+        self._numbers = count()
+        self._sites = []
+        self._stack = ExitStack()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, kind, error, traceback):
+        if error is not None:
+            logs = (f"=== {site.folder.name}\n{site.output()}" for site in self._sites[-3:])
+            error.add_note("\n".join([f"Events: {', '.join(self.events)}", *logs]))
+        self._stack.close()
+
+    def set_up(self, is_aged=True):
+        self.current = site = self._new_site()
+        self.vault = site.aging.vault_directory
+        self.url = self.vault.as_uri()
+        site.add()
+        site.run(r.table_create("t"))
+        self._write(site)
+        site.aging.set_up()
+        if is_aged:
+            site.aging.age()
+        if self.rng.random() < 0.5:
+            self.events.append("a second vault")
+            site.run(SYSTEM.table("vaults").insert({"id": "second", "url": (self._folder / "second").as_uri()}))
+        site.grow(MEMBERS)
+
+    def run(self, handovers):
+        for _ in range(handovers):
+            self.happen(self.rng.choice(DISTURBANCES))
+            self.happen(self.rng.choice(HANDOVERS))
+
+    def happen(self, event):
+        self.events.append(event)
+        getattr(self, event)()
+        self._write(self.current)
+        self._check_rows(self.current.stored_rows(), self.current)
+        self.current.aging.wait_until_archived()
+        if event in HANDOVERS:
+            self._check_restore()
+
+    # -- disturbances, none of which may fence the cluster
+
+    def change_leader(self):
+        leader = self.current.leader()
+        leader.kill()
+        self._write(self.current)
+        leader.start()
+
+    def lose_vault(self):
+        away = self.vault.rename(self.vault.with_name("away"))
+        self._write(self.current)
+        wait_until(lambda: self.current.run(VAULT["state"]) == "unavailable", "the outage")
+        code, result = outcome(self.current.command("demote"))
+        assert code == 1 and f"vault remove {VAULT_NAME}" in result["error"], result
+        self._write(self.current)
+        if self.vault.exists():  # a write that was in flight has reached the mount point
+            shutil.rmtree(self.vault)
+        away.rename(self.vault)
+
+    def add_stray_files(self):
+        family = self.current.run(SYSTEM.table("succession")[0]["family"])
+        (directory := self.vault / "claims" / family).mkdir(parents=True, exist_ok=True)
+        for name in (".DS_Store", f"{99:010d}-{'e' * 8}.part-1", "README"):
+            (directory / name).write_text("stray")
+
+    # -- handovers
+
+    def switch_over(self):
+        old, standby = self.current, self._standby()
+        with self._writing(old):
+            self._demote(old)
+        result = self._promote(standby)
+        assert result is None or result["lossless"], result
+        assert standby.written == old.stored_rows()
+        self._check_rows(standby.written, old)
+        self._replace(old, standby)
+
+    def demote_and_reverse(self):
+        with self._writing(self.current):
+            self._demote(self.current)
+        if self.rng.random() < 0.5:
+            self.events.append("a restart")
+            self.current.kill_all()
+            self.current.start_all()
+            self._check_refuses_first_write(self.current)
+        self._make_current(self.current)
+
+    def fail_over(self):
+        old, standby = self.current, self._standby()
+        archived = self._crash(old)
+        self._promote(standby)
+        assert archived <= standby.written <= old.written | old.doubtful
+        self._replace(old, standby)
+
+    def compete(self):
+        """One standby stalls before its bid, or at a later step, while the other runs its whole promotion."""
+        old, late, early = self.current, self._standby(), self._standby()
+        self._crash(old)
+        step = "bid" if self._flaw else self.rng.choice(("replay", "bid", "after bid", "claim"))
+        self.events.append(f"a stall at {step}")
+        late.stall_at(step)
+        stalled = late.start_promotion()
+        assert late.wait_until_stalled(stalled), outcome(stalled)
+        assert (first := outcome(early.start_promotion()))[0] == 0, first
+        late.release()
+        code, result = outcome(stalled)
+        assert code == 1 and "given up" in result["hint"], f"both standbys were promoted: {result}"
+        early.take_over()
+        late.wait_until_following(early.cluster_id)
+        self._retire(late)
+        self._replace(old, early)
+
+    def rehearse(self):
+        production, test = self.current, self._standby()
+        production.kill_all()
+        self._promote(test)
+        self._write(test)
+        production.start_all()
+        self._check_refuses_first_write(production)
+        self._discard(test)
+
+    def rehearse_beside_production(self):
+        production, test = self.current, self._standby()
+        assert not production.run(VAULT.update({"pause": True}))["errors"]
+        wait_until(lambda: production.run(VAULT["state"]) == "paused", "the pause")
+        self._promote(test)
+        self._write(test)
+        self._write(production)
+        assert "read-only" in production.run(VAULT.update({"pause": False}))["first_error"]
+        self._discard(test)
+        assert not production.run(VAULT.update({"pause": False}))["errors"]
+
+    # -- steps
+
+    def _new_site(self):
+        site = self._stack.enter_context(closing(Site(self._folder / f"site{len(self._sites)}", self._flaw)))
+        self._sites.append(site)
+        return site
+
+    def _standby(self):
+        standby = self._new_site().follow(self.url)
+        standby.wait_until_following(self.current.cluster_id)
+        return standby
+
+    def _retire(self, site):
+        site.kill_all()
+        for member in site.members:
+            shutil.rmtree(member.folder, ignore_errors=True)  # a worker may still be ending
+
+    def _write(self, site):
+        def is_written():
+            result = site.insert(next(self._numbers), self.rng.choice([one for one in site.members if one.is_up]))
+            assert result != "refused", "a cluster was fenced without a promotion"
+            return result == "written"
+
+        wait_until(is_written, "a write")
+
+    @contextmanager
+    def _writing(self, site):
+        """Writes through all members during the block. A crash of the leader may lose a soft write, so all are hard."""
+        has_ended = threading.Event()
+
+        def write():
+            while not has_ended.wait(0.02):
+                site.insert(number := next(self._numbers), site.members[number % len(site.members)])
+
+        (thread := threading.Thread(target=write)).start()
+        try:
+            yield
+        finally:
+            has_ended.set()
+            thread.join()
+
+    def _crash(self, site):
+        """Kills a busy cluster, and returns the rows that its vault is known to have."""
+        archived = set(site.written)
+        with self._writing(site):
+            time.sleep(self.rng.uniform(0, 1.5))
+            site.kill_all()
+        return archived
+
+    def _demote(self, site):
+        if self.rng.random() < 0.5:
+            self.events.append("a kill during the demotion")
+            leader, interrupted = site.leader(), site.command("demote")
+            wait_until(lambda: interrupted.poll() is not None or self._has_started(site), "the demotion")
+            time.sleep(self.rng.uniform(0, 0.3))
+            leader.kill()
+            leader.start()
+            outcome(interrupted)
+        assert (result := outcome(site.command("demote")))[0] == 0, result
+        self._check_refuses_first_write(site)
+
+    def _has_started(self, site):
+        return site.run(SYSTEM.table("role_changes").filter({"state": "running"}).count())
+
+    def _promote(self, standby):
+        """Returns the command's result, or None if a restart completed the promotion."""
+        step, result = self.rng.choice((None, None, None, *STANDBY_STEPS)), None
+        if step is not None:
+            self.events.append(f"a kill at {step}")
+            standby.stall_at(step)
+        command = standby.start_promotion()
+        if step is not None and standby.wait_until_stalled(command):
+            standby.restart_standby()
+            outcome(command)
+            result = {"lossless": StandbyFiles(standby.members[0].folder).promotion.read().is_lossless}
+        else:
+            code, result = outcome(command)
+            assert code == 0, result
+        standby.take_over()
+        return result
+
+    def _make_current(self, site, *flags):
+        if (step := self.rng.choice((None, None, *CLAIM_STEPS))) is not None:
+            self.events.append(f"a kill of the leader at {step}")
+            leader = site.leader()
+            site.stall_at(step)
+            assert site.wait_until_stalled(interrupted := site.command("promote", *flags)), outcome(interrupted)
+            leader.kill()
+            leader.start()
+            assert outcome(interrupted)[0] == 1
+            site.release()
+        assert (result := outcome(site.command("promote", *flags)))[0] == 0, result
+
+    def _discard(self, test):
+        production, test_id = self.current, test.cluster_id
+        code, result = outcome(production.command("promote"))
+        assert code == 1 and f"--discard {test_id[:8]}" in result["error"], result
+        self._make_current(production, "--discard", test_id[:8])
+        self._wait_until_fenced(test)
+        self._retire(test)
+
+    def _replace(self, old, new):
+        if not any(member.is_up for member in old.members):
+            old.start_all()
+            self._check_refuses_first_write(old)
+        self._wait_until_fenced(old)
+        self._retire(old)
+        self.current = new.grow(MEMBERS)
+
+    # -- checks
+
+    def _check_refuses_first_write(self, site):
+        for member in site.members:
+
+            def is_refused(member=member):
+                result = site.insert(next(self._numbers), member)
+                assert result != "written", "a demoted or replaced cluster has accepted a write"
+                return result == "refused"
+
+            wait_until(is_refused, "a refusal")
+
+    def _wait_until_fenced(self, site):
+        wait_until(
+            lambda: site.run(SYSTEM.table("succession")[0]["state"]) == "replaced", "the fence", FENCE_DEADLINE_S
+        )
+        self._check_refuses_first_write(site)
+
+    def _check_rows(self, rows, site):
+        assert site.written <= rows <= site.written | site.doubtful, (
+            site.written - rows,
+            rows - site.written - site.doubtful,
+        )
+
+    def _check_restore(self):
+        directory = self._folder / "restored"
+        run_cli("restore", "--to", "latest", "--vault", self.url, "--data-dir", directory)
+        with CheckpointReader(directory / "rows") as reader:
+            table_id = reader.catalog.databases["test"].tables["t"].table_id
+            rows = {key_from_bytes(key) for block in reader.blocks(table_id) for key in block.keys}
+        assert rows == self.current.stored_rows()
+        shutil.rmtree(directory)

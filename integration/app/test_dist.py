@@ -1,0 +1,49 @@
+"""The sdist and the wheel in dist/, and a source ZIP, each installed outside the checkout: `make dist`."""
+
+import re
+import tarfile
+import zipfile
+
+import pytest
+
+from integration import ROOT
+from integration.kit.installation import check_backup_and_restore, install, run
+from rewinddb.server import VERSION
+
+pytestmark = pytest.mark.release
+
+WHEEL = ROOT / f"dist/rewinddb-{VERSION}-py3-none-any.whl"
+SDIST = ROOT / f"dist/rewinddb-{VERSION}.tar.gz"
+
+
+def test_wheel_has_one_package_and_service_files():
+    names = zipfile.ZipFile(WHEEL).namelist()
+    beside = {name.partition(".data/data/share/rewinddb/")[2] for name in names if ".data/" in name}
+    page = (ROOT / "docs/deployment.md").read_text()
+    named = set(re.findall(r"/opt/rewinddb/share/rewinddb/([\w.]+)", page))
+    assert {"rewinddb.service", "single.yaml"} <= named
+    assert named | {"prometheus.yml", "alerts.yml", "logging.yaml"} <= beside
+    assert {name.split("/")[0] for name in names if ".dist-info/" not in name and ".data/" not in name} == {"rewinddb"}
+    assert {"rewinddb/conf/single.yaml", "rewinddb/proxy/web/http.py", "rewinddb/cli/main.py"} <= set(names)
+    assert {"rewinddb/moved_modules.txt", "rewinddb/py.typed"} <= set(names)
+
+
+def test_sdist_has_the_files_that_readme_links():
+    with tarfile.open(SDIST) as source:
+        names = {name.partition("/")[2] for name in source.getnames()}
+    linked = re.findall(r"\]\((?!https:)([^)#]+)", (ROOT / "README.md").read_text())
+    assert len(linked) > 10
+    assert {name.rstrip("/") for name in linked} | {"deploy/rewinddb.service", "deploy/Dockerfile"} <= names
+
+
+@pytest.mark.parametrize("kind", ["wheel", "sdist", "zip"])
+def test_installed_package_names_its_commit_backs_up_and_restores(kind, tmp_path):
+    package = {"wheel": WHEEL, "sdist": SDIST, "zip": tmp_path / "source.zip"}[kind]
+    commit = run("git", "rev-parse", "HEAD", cwd=ROOT)[:8]
+    if kind == "zip":
+        run("git", "archive", "--prefix=rewinddb/", "--output", package, "HEAD", cwd=ROOT)
+    elif run("git", "status", "--porcelain", "--untracked-files=no", cwd=ROOT):
+        commit += "-dirty"
+    commands = install(tmp_path, package)
+    assert run(commands / "rewinddb", "version", cwd=tmp_path).endswith(f", commit {commit}\n")
+    check_backup_and_restore(commands, tmp_path)

@@ -1,0 +1,29 @@
+"""Seeded failovers of real clusters: see `integration/app/failover`. FAILOVER_SEEDS=1:51 selects more seeds."""
+
+import os
+
+import pytest
+
+from integration.app.failover.drill import Drill
+
+SEEDS = range(*map(int, os.environ.get("FAILOVER_SEEDS", "1:2").split(":")))
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seed", SEEDS)
+def test_one_cluster_stays_writable_and_restorable(tmp_path, seed):
+    with Drill(tmp_path, seed) as drill:
+        drill.set_up()
+        drill.run(handovers=2)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("flaw", "event", "violation"),
+    [("fence", "fail_over", "has accepted a write"), ("bid", "compete", "both standbys were promoted")],
+)
+def test_drill_notices_a_flaw(tmp_path, flaw, event, violation):
+    with Drill(tmp_path, 0, flaw) as drill:
+        drill.set_up(is_aged=False)
+        with pytest.raises(AssertionError, match=violation):
+            drill.happen(event)

@@ -1,0 +1,57 @@
+"""An upgrade from version 0.4.0 fences nobody, whatever that version has left in the vault."""
+
+from contextlib import closing
+
+import pytest
+from rethinkdb import r
+
+from integration.app.test_failover import STATE, TABLE, issues, on, promote, put
+from integration.kit.clusters import LONG_ELECTION_MS, Cluster, wait_until
+from integration.kit.releases import OTHER_BUILD, Release
+from integration.kit.standbys import Standby
+from integration.kit.vaults import SYSTEM, add_vault, done, restored_rows, shipped
+from rewinddb.app.server_process import COMMAND
+from rewinddb.model.features import SWITCHOVER
+
+pytestmark = pytest.mark.release
+
+
+def test_old_failover_test_is_a_warning_that_one_command_settles(tmp_path):
+    previous, url = [OTHER_BUILD] if OTHER_BUILD else Release("9e141138").install(), (tmp_path / "vault").as_uri()
+    options = {"is_proxied": False, "commands": [previous], "election_timeout_ms": LONG_ELECTION_MS}
+    with closing(Cluster(tmp_path, "--readers", "0", **options)) as cluster:
+        members = cluster.grow(3).members
+        with members[0].connect() as conn:
+            r.table_create("t").run(conn)
+            add_vault(conn, url)
+            done(conn)
+            SYSTEM.table("vaults").update({"pause": True}).run(conn)
+            with Standby(tmp_path / "test", url, command=previous) as test:
+                test.wait_for(0)
+                _, tested = promote(test)
+                put(tested, "test", "discarded")
+                done(tested)
+            SYSTEM.table("vaults").update({"pause": False}).run(conn)
+
+        for member in members:
+            if member is members[-1] and cluster.leader() is not member:
+                assert "older version" in on(members[0].process, "demote", expect=1)["error"]
+            assert member.process.stop() == 0
+            member.start(command=COMMAND)
+            cluster.wait_for_voters(3)
+            put(member.connect(), "production", member.name)
+        conn, server = members[0].connect(), members[0].process
+        issue = wait_until(lambda: issues(conn).get("cluster_has_rival"), "the warning")
+        assert not issue["critical"] and STATE["state"].run(conn) == "current"
+        outdated = SYSTEM.table("members").filter(lambda member: ~member["features"].contains(SWITCHOVER))
+        wait_until(lambda: outdated.is_empty().run(conn), "the last member's report of its features")
+        on(server, "promote", "--discard", issue["info"]["cluster_id"])
+        wait_until(lambda: "cluster_has_rival" not in issues(conn), "the end of the warning")
+        shipped(conn)
+        assert [row["id"] for row in restored_rows(tmp_path / "vault", tmp_path / "restored")] == ["s1", "s2", "s3"]
+
+        with Standby(tmp_path / "standby", url) as standby:
+            standby.wait_for(0)
+            on(server, "demote")
+            result, successor = promote(standby)
+            assert result["lossless"] and TABLE.count().run(successor) == 3

@@ -1,0 +1,122 @@
+"""A cluster of an earlier version is upgraded one server at a time, and servers of both versions can join each other.
+
+`make upgrades` runs this for each release.
+"""
+
+import secrets
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+from rethinkdb import r
+
+from integration.kit.cluster_clients import prepare, run_clients
+from integration.kit.clusters import Cluster, Member, wait_until
+from integration.kit.releases import OTHER_BUILD, RELEASES, Release
+from rewinddb.app.server_process import COMMAND
+
+SYSTEM = r.db("rethinkdb")
+TARGETS = SYSTEM.table("alert_targets")
+WITH_PEERS = RELEASES[RELEASES.index("827bca5c") :]
+OPERATIONS_PER_STEP = 200
+
+pytestmark = pytest.mark.release
+
+
+@pytest.fixture(params=[OTHER_BUILD] if OTHER_BUILD else RELEASES)
+def previous(request):
+    return [OTHER_BUILD] if OTHER_BUILD else Release(request.param).install()
+
+
+def transfer_leadership(cluster, member):
+    def is_leader():
+        with member.connect() as conn:
+            SYSTEM.table("members").get(member.id).update({"is_leader": True}).run(conn)
+        return cluster.leader() is member
+
+    wait_until(is_leader, f"the transfer of leadership to {member.name}")
+
+
+def accepts_atomic_queries(member):
+    with member.connect() as conn:
+        try:
+            return r.expr(True).run(conn, atomic=True)
+        except r.ReqlCompileError:  # version 0.1.0 does not know the option
+            return False
+
+
+def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous):
+    with closing(Cluster(tmp_path, is_proxied=False, commands=[previous])) as cluster:
+        cluster.grow(3)
+        with cluster.leader().connect() as conn:
+            prepare(conn)
+            target = None
+            if "alert_targets" in SYSTEM.table_list().run(conn):
+                TARGETS.insert({"name": "t", "url": "https://alerts.invalid", "enabled": False}).run(conn)
+                target = TARGETS.get("t").run(conn)
+                assert target
+        had_atomic_queries = accepts_atomic_queries(cluster.leader())
+        history, stop_clients = run_clients(4, cluster.members, rng.random())
+
+        def wait_for_load():
+            goal = history.done + OPERATIONS_PER_STEP
+            wait_until(lambda: history.done >= goal or history.problems, "more completed operations")
+
+        try:
+            last = cluster.leader()
+            for member in (*cluster.followers(), last):
+                wait_for_load()
+                assert member.process.stop() == 0, member.process.output
+                wait_for_load()
+                member.start(command=COMMAND)
+                cluster.wait_for_voters(3)
+                for leader in (member, last):  # in a mixed cluster, each version leads the other
+                    transfer_leadership(cluster, leader)
+                    wait_for_load()
+                    if had_atomic_queries:
+                        assert accepts_atomic_queries(member)
+                    elif member is not last:
+                        with member.connect() as conn, pytest.raises(r.ReqlOpFailedError, match=last.name):
+                            r.table("rows").count().run(conn, atomic=True)
+        finally:
+            stop_clients()
+            print(history, cluster.output())  # noqa: T201
+
+        assert history.added
+        with cluster.leader().connect() as conn:
+            history.check(conn)
+            assert not target or TARGETS.get("t").run(conn).items() >= target.items()
+        row_ids = r.table("rows", read_mode="outdated")["id"].coerce_to("array")
+        for member in cluster.members:
+            with member.connect() as conn:
+                wait_until(lambda conn=conn: history.added <= set(row_ids.run(conn)), f"all rows on {member.name}")
+            assert "Traceback" not in member.process.output
+            with member.connect() as conn:
+                wait_until(lambda conn=conn: r.expr(True).run(conn, atomic=True), "atomic queries after the upgrade")
+
+
+@pytest.mark.parametrize("is_founder_old", [True, False], ids=["new joins old", "old joins new"])
+def test_join_with_a_token_across_versions(tmp_path, previous, is_founder_old):
+    commands = (previous, COMMAND) if is_founder_old else (COMMAND, previous)
+    with closing(Cluster(tmp_path, is_proxied=False, commands=commands)) as cluster:
+        cluster.grow(2)
+        with cluster.members[1].connect() as conn:
+            assert r.table_create("t").run(conn)["tables_created"] == 1
+
+
+@pytest.mark.parametrize("previous", [OTHER_BUILD] if OTHER_BUILD else WITH_PEERS, indirect=True)
+def test_peers_of_both_versions_found_one_cluster(tmp_path, previous):
+    secret = tmp_path / "secret"
+    secret.write_text(secrets.token_hex(24))
+    with closing(Cluster(tmp_path, is_proxied=False)) as cluster:
+        cluster.members = [Member(cluster, name) for name in ("old", "new")]
+        peers = ",".join(f"127.0.0.1:{member.cluster_port}" for member in cluster.members)
+        flags = "--peers", peers, "--secret-file", str(secret)
+        with ThreadPoolExecutor() as pool:
+            list(
+                pool.map(
+                    lambda member, command: member.start(*flags, command=command), cluster.members, (previous, COMMAND)
+                )
+            )
+        cluster.wait_for_voters(2)
+        assert {row["name"] for row in cluster.rows()} == {"old", "new"}

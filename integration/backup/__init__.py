@@ -1,0 +1,1 @@
+"""Backups, restores, undo, erasure and branches."""

@@ -1,0 +1,160 @@
+"""The server under test. Starting one costs as much as several histories, so a batch of them shares it."""
+
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+import time
+from contextlib import ExitStack, closing
+from itertools import count
+from pathlib import Path
+
+from rethinkdb import r
+from rethinkdb.errors import ReqlRuntimeError
+
+from integration import DEADLINE_S
+from integration.backup.stateful.oracle import ADMIN, USERS, require
+from integration.kit.aging import AgingCluster
+from integration.kit.clusters import Cluster, branch_port_flags, wait_until
+from integration.kit.faults.patches import patched
+from integration.kit.server_watch import tracebacks
+
+SYSTEM = r.db("rethinkdb")
+POLL_S = 0.02
+MEMORY_DISK = Path("/dev/shm")
+
+
+class JobFailed(Exception):
+    """The server refused a job, or the job failed."""
+
+
+class Server:
+    """The only member of a cluster. command: the program to test, such as `["rewinddb"]`."""
+
+    def __init__(self, command, patches, is_aged):
+        self.command = command
+        self.companions = ExitStack()  # other processes, which end with the history
+        self._patches = patches
+        self._is_aged = is_aged
+        self._cluster = self.member = self.aging = None
+        self._connections = {}
+        self._histories = count()
+        self.directory = None
+
+    def begin_history(self):
+        """Returns a prefix for names that no earlier history has used."""
+        return f"h{next(self._histories)}"
+
+    def ensure_started(self):
+        if self._cluster is None:
+            parent = MEMORY_DISK if os.access(MEMORY_DISK, os.W_OK) else None
+            self.directory = Path(tempfile.mkdtemp(prefix="rewinddb-stateful-", dir=parent))
+            self._found()
+            self.run(r.db_drop("test"))
+            self.run(SYSTEM.table("users").insert([{"id": user, "password": False} for user in USERS]))
+
+    def restart(self, is_crash):
+        self._stop(is_crash)
+        self.check_log()
+        self.member.start()
+
+    def add_member(self):
+        """Returns a new member once it has a history of its own."""
+        member = self._cluster.add()
+        wait_until(member.checkpoint_indexes, "the first checkpoint")
+        return member
+
+    def use(self, member):
+        """Sends all further queries to this member."""
+        self._disconnect()
+        self.member = member
+
+    def discard(self):
+        """Stops the server and deletes its data. The next history starts a new one."""
+        if self._cluster is not None:
+            with closing(self._cluster):
+                if self.member is not None:
+                    self._stop(is_crash=False)
+            self._cluster = self.member = None
+            self._histories = count()
+        if self.directory is not None:
+            shutil.rmtree(self.directory, ignore_errors=True)
+            self.directory = None
+
+    @property
+    def errors(self):
+        """The warnings and errors in its log."""
+        lines = [] if self.member is None else self.member.process.lines
+        return [line for line in lines if " warn" in line or " error " in line]
+
+    @property
+    def log_start(self):
+        """A value that changes when the log loses entries."""
+        return self.member.id, self.member.first_indexes()[0]
+
+    def check_log(self):
+        for member in (*self._cluster.members, *self._cluster.removed):
+            found = tracebacks(member.process.lines)
+            require(not found, "traceback", "\n".join(found))
+
+    def connect(self, user=ADMIN):
+        return self.member.process.connect(user=user, timeout=DEADLINE_S)
+
+    def run(self, query, user=ADMIN, **options):
+        if user not in self._connections:
+            self._connections[user] = self.connect(user)
+        return query.run(self._connections[user], **options)
+
+    def wait_for(self, condition):
+        deadline = time.monotonic() + DEADLINE_S
+        while not self.run(condition):
+            require(time.monotonic() < deadline, "timeout", str(condition))
+            time.sleep(POLL_S)
+
+    def wait_for_vaults(self):
+        self.aging.wait_until_archived()
+        self.wait_for(SYSTEM.table("vaults").filter(r.row["gap"].ne(0)).is_empty())
+
+    def job(self, table, request, user=ADMIN):
+        """Runs a job of a system table and returns its last row. Raises JobFailed."""
+        try:
+            result = self.run(SYSTEM.table(table).insert({**request, "wait": True}, return_changes=True), user)
+        except ReqlRuntimeError as error:
+            raise JobFailed(error.message) from error
+        if result["errors"]:
+            raise JobFailed(result["first_error"])
+        return result["changes"][0]["new_val"]
+
+    def cli(self, *arguments):
+        """Runs a subcommand and returns its JSON output. Raises JobFailed."""
+        command = [*self.command, *arguments, "--json", "-c", f"127.0.0.1:{self.member.driver_port}"]
+        finished = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+        if finished.returncode:
+            raise JobFailed(finished.stdout + finished.stderr)
+        return json.loads(finished.stdout)
+
+    def _found(self):
+        options = {"is_proxied": False, "has_web": True}
+        if self._is_aged:
+            self._cluster = AgingCluster(self.directory, self.command, self._patches, **options)
+            self._cluster.add()
+            self.aging = self._cluster.aging
+            self.aging.set_up()
+            self.aging.age()
+        else:
+            commands = [patched(self.command, *self._patches)]
+            flags = ("--readers", "0", *branch_port_flags(self.directory))
+            self._cluster = Cluster(self.directory, *flags, commands=commands, **options)
+            self._cluster.add()
+        [self.member] = self._cluster.members
+
+    def _disconnect(self):
+        while self._connections:
+            self._connections.popitem()[1].close(noreply_wait=False)
+
+    def _stop(self, is_crash):
+        self._disconnect()
+        with self.member.process as process:
+            if not is_crash:
+                process.stop()

@@ -1,0 +1,60 @@
+"""Random histories of commands agree with the model. HYPOTHESIS_PROFILE=explore runs more, with new seeds.
+
+To minimize a failure: `python -m integration.backup.stateful --seed SEED --histories 1 --shrink`.
+"""
+
+import os
+import random
+
+import pytest
+
+from integration.backup.stateful.runner import BESIDE_CONSTRAINTS, DEFAULT_GROUPS, GROUPS, Report, run_batch
+from integration.backup.stateful.tour import run_tour
+from rewinddb.app.server_process import COMMAND
+
+IS_EXPLORING = os.environ.get("HYPOTHESIS_PROFILE") == "explore"
+BATCHES = 100 if IS_EXPLORING else 7
+FIRST_SEED = random.randrange(1 << 32) if IS_EXPLORING else 1
+CASTS = {
+    "general": ([name for name in DEFAULT_GROUPS if name not in ("constraints", "aging", "standby")], ()),
+    "aging": (["aging", "subscriber", "erasure"], ("clients",)),
+    "constraints": (["constraints"], BESIDE_CONSTRAINTS),
+    "aged constraints": (["constraints"], ("trim_log", "branches", "vaults", "erasure")),
+    "standby": (["standby"], ("clients", "vaults", "restore", "erasure")),
+    "aged standby": (["standby"], ("clients", "aging", "erasure")),
+    "lineage": (["lineage"], ()),
+    "compaction": (["compaction"], ("clients", "vaults", "restart")),
+    "interruptions": (["interruptions"], ("clients", "vaults")),
+}
+"""The groups whose rules must all run, and those that run with them."""
+
+
+@pytest.mark.parametrize("batch", range(BATCHES))
+def test_server_agrees_with_model(batch):
+    print(f"seed {FIRST_SEED + batch}")  # noqa: T201
+    report = Report()
+    run_batch(COMMAND, report, FIRST_SEED + batch)
+    assert report.passed
+
+
+@pytest.mark.parametrize("cast", CASTS)
+def test_every_rule_runs_and_agrees_with_model(cast):
+    assert run_tour(COMMAND, Report(), FIRST_SEED, *CASTS[cast]) == []
+
+
+def test_every_group_is_in_a_cast():
+    assert {name for groups, _ in CASTS.values() for name in groups} == GROUPS.keys()
+
+
+def test_constraints_agree_with_model():
+    report = Report()
+    run_batch(COMMAND, report, FIRST_SEED, ("constraints", "restart"))
+    assert report.passed
+
+
+@pytest.mark.parametrize("batch", range(BATCHES if IS_EXPLORING else 1))
+def test_erasure_follows_rows_through_copies(monkeypatch, batch):
+    monkeypatch.setattr("integration.backup.stateful.runner.BATCH", 9 if IS_EXPLORING else 5)
+    report = Report()
+    run_batch(COMMAND, report, FIRST_SEED + batch, ("lineage",))
+    assert report.steps["erase_with_lineage"] or IS_EXPLORING

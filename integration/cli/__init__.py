@@ -1,0 +1,1 @@
+"""The commands that run queries, and those that read and write files."""

@@ -1,0 +1,116 @@
+"""Whatever a command prints for the user to run works when it is pasted, and a mistyped name is an error."""
+
+import json
+import shlex
+
+import pytest
+from rethinkdb import r
+from rethinkdb.errors import ReqlOpFailedError
+
+from integration.kit.cli import run_cli
+from integration.kit.vaults import SYSTEM, moment
+from integration.reql.test_constraints import cli, newest_query  # noqa: F401 - a fixture
+
+T = r.table("hinted")
+ROW = {"id": 1, "s": "Aé'\"\\😀\n", "n": 2.5, "tags": ["x", "y"], "at": r.epoch_time(1 << 33), "p": r.point(1, 2)}
+INDEXES = {
+    "s": ((), {"unique": True}),
+    'it\'s "odd".': ((r.row["s"].downcase(),), {"unique": True}),
+    "at": ((r.row["at"] + 60,), {}),
+    "tags": (
+        (lambda row: row["tags"].map(lambda tag: [tag, row["n"], row["x"].default(None).eq(None)]),),
+        {"multi": True, "unique": True},
+    ),
+    "p": ((), {"geo": True}),
+    "partial": ((lambda row: r.branch((row["n"] > 1e-9) & ~row.has_fields("x"), row["s"], r.error("no")),), {}),
+    "literal": ((lambda row: r.expr({"k": [ROW["s"]]})["k"][0].add(row["s"]).do(lambda text: text.upcase()),), {}),
+    "times": ((lambda row: [row["at"].to_iso8601(), r.iso8601("2020-01-01T00:00:00Z").day_of_week()],), {}),
+    "options": ((lambda row: row["tags"].slice(0, 1, right_bound="closed"),), {"multi": True}),
+}
+
+
+def index_state(conn):
+    """The indexes, the constraints, and the keys that each index has for the row."""
+    statuses = T.index_wait().without("function", "query").run(conn)
+    keys = {one["index"]: list(T.distinct(index=one["index"]).run(conn)) for one in statuses if not one["geo"]}
+    assert all(keys.values())
+    return statuses, T.config().pluck("unique_indexes", "expiry").run(conn), keys
+
+
+def dropped_indexes(conn, since):
+    writes = SYSTEM.table("writes").get([since, "latest", {"tables": ["test.hinted"]}])["writes"].run(conn)
+    return [one for write in writes for one in write["changes"] if (one["change"], one["what"]) == ("dropped", "index")]
+
+
+def check_index_hints(conn, run_hints):
+    """`run_hints` runs the hints of the given changes."""
+    r.table_create("hinted").run(conn)
+    T.insert(ROW).run(conn)
+    for name, (function, options) in INDEXES.items():
+        T.index_create(name, *function, **options).run(conn)
+    T.config().update({"expiry": {"index": "at"}}).run(conn)
+    before, since = index_state(conn), moment(conn)
+    T.index_list().for_each(lambda name: T.index_drop(name)).run(conn)
+    run_hints(dropped_indexes(conn, since))
+    assert index_state(conn) == before
+
+
+def test_hints_for_dropped_indexes_work_in_python(conn):
+    check_index_hints(conn, lambda changes: [eval(one["bring_back_python"]).run(conn) for one in changes])
+
+
+def test_index_that_cannot_be_created_again_has_no_hint(conn):
+    r.table_create("hinted").run(conn)
+    since = moment(conn)
+    T.insert([{"n": 1}, {"n": 1}]).run(conn)
+    with pytest.raises(ReqlOpFailedError):
+        T.index_create("n", unique=True).run(conn)
+    r.expr([T.index_create("old"), T.index_create("new"), T.index_rename("new", "old", overwrite=True)]).run(conn)
+    assert [one["bring_back"] for one in dropped_indexes(conn, since)] == [None, None]
+
+
+def paste(output, marker):
+    """Runs the command that follows `marker` in a line of the output."""
+    [line] = [line for line in output.splitlines() if marker in line]
+    program, *words = shlex.split(line.partition(marker)[2])
+    assert program == "rewinddb"
+    return run_cli(*words)
+
+
+def test_printed_commands_reach_the_same_server(conn, cli):  # noqa: F811
+    r.expr([r.table_create("hinted"), T.insert({"id": 1, "n": 1}), T.update({"n": 2})]).run(conn)
+    paste(cli("undo", newest_query(conn)).stdout, "To reverse this:")
+    since = moment(conn)
+    r.table_drop("hinted").run(conn)
+    paste(cli("writes", "test.hinted", "--since", since).stdout, "restore with:")
+    assert T.get(1)["n"].run(conn) == 2
+
+
+def test_undo_names_the_counters_and_the_rest_of_the_query_that_it_leaves(conn, cli):  # noqa: F811
+    r.expr([r.table_create("hinted"), T.insert([{"id": 1, "n": 10}, {"id": 2, "n": 10}])]).run(conn)
+    T.update({"n": r.row["n"] - 3}).run(conn)
+    whole = newest_query(conn)
+    [line] = json.loads(cli("writes", "test.hinted", "--key", "2", "--json", "--limit", "1").stdout)["writes"]
+    assert f"only a part of query {whole}." in cli("undo", line["query"], "--dry-run").stderr
+    T.get(1).update({"n": r.row["n"] + 3}).run(conn)
+    result = cli("undo", whole)
+    assert "only a part" not in result.stderr
+    assert "1 row not reverted in `n`" in result.stdout and "`--delta n`" in result.stdout
+    assert "not reverted" not in cli("undo", whole, "--delta", "n").stdout
+    assert T.order_by("id")["n"].run(conn) == [13, 10]
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "writes test.typo",
+        "writes typo",
+        "writes test.hinted test.typo",
+        "writes --by typo",
+        "undrop test.typo --list",
+        "undo --by typo --since -1h",
+    ],
+)
+def test_name_that_does_not_exist_is_an_error(conn, cli, words):  # noqa: F811
+    r.table_create("hinted").run(conn)
+    assert "typo" in cli(*words.split(), expect=1).stderr

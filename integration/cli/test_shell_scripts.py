@@ -1,0 +1,209 @@
+"""A script of `rewinddb shell` or `rewinddb query` runs whole and as written, or is refused."""
+
+import json
+from collections import Counter
+
+import pytest
+from rethinkdb import r
+
+from integration.kit.cli import run_cli
+from integration.kit.random_scripts import PYTHON, ROWS, RandomScript
+
+DUPLICATE = 't.insert({"id": 0})'
+
+
+@pytest.fixture
+def table(conn):
+    r.table_create("t", durability="soft").run(conn)
+    r.table("t").insert(ROWS).run(conn)
+    return r.table("t")
+
+
+def run_text(server, text, command=("shell",), expect=0):
+    return run_cli(*command, "-c", f"127.0.0.1:{server.port}", stdin=f't = r.table("t")\n{text}', expect=expect)
+
+
+class Refused(BaseException):
+    pass
+
+
+def run_reference(text, table, conn):
+    def checked(result):
+        if result["errors"]:
+            raise r.ReqlError(result["first_error"])
+
+    def refused():
+        raise Refused
+
+    try:
+        exec(text, {"r": r, "t": table, "conn": conn, "checked": checked, "refused": refused})
+    except r.ReqlError:
+        return "failed"
+    except Refused:
+        return "refused"
+    return "done"
+
+
+@pytest.mark.filterwarnings("ignore:invalid escape sequence")
+@pytest.mark.parametrize(("command", "seeds"), [(("shell",), range(80)), (("query", "-"), range(80, 160))])
+def test_random_scripts_match_plain_python(server, conn, table, command, seeds):
+    def take_rows():
+        return r.expr([table.order_by("id").coerce_to("array"), table.delete(), table.insert(ROWS)]).run(conn)[0]
+
+    outcomes = Counter()
+    for seed in seeds:
+        script = RandomScript(PYTHON, seed)
+        outcome, expected = run_reference(script.reference, table, conn), take_rows()
+        result = run_text(server, script.typed, command, expect=(0, 1, 2))
+        code = {"done": 0, "failed": 1, "refused": 1 if command == ("shell",) else 2}[outcome]
+        assert (result.exit_code, take_rows()) == (code, expected), f"seed {seed}: {result.stderr}\n{script.typed}"
+        outcomes[outcome] += 1
+    assert min(outcomes[name] for name in ("done", "failed", "refused")) >= 3, outcomes
+
+
+DRY_RUN = "def apply(q):\n    return q if True else q.run()\n"
+STOPPED = {
+    "t.delete()\nif": "Line 3 is not valid Python",
+    "t.delete()\nreturn": "not valid Python",
+    "t.delete()\n  1": "unexpected indent",
+    "t.delete()\n\\formt csv": "no command",
+    "t.delete()\nprint(\n\\q\n)": "not valid Python",
+    't.filter(lambda row: row["n"] > 99 and row["n"] >= 0).delete()': "no truth value",
+    't.filter(lambda row: 99 < row["n"] < 200).delete()': "no truth value",
+    't.filter(lambda row: any(row["n"] == n for n in [1])).delete()': "no truth value",
+    't.update(lambda row: {"n": max(row["n"], 1)})': "no truth value",
+    "empty = t.is_empty()\nif empty:\n    pass": "no truth value",
+    "if r.expr(False):\n    pass": "no truth value",
+    'where = None\nfor n in (0, 3):\n    where = where or r.row["n"] == n': "no truth value",
+    't.filter(lambda row: not isinstance(row["n"], int)).delete()': "`isinstance` would test the ReQL term",
+    'tables = {"a": t}\nif tables["a"].get(1) is None:\n    pass': "`is` would test the ReQL term",
+    'def has(row):\n    x = row["x"]\n    return x is not None\nt.filter(has).delete()': "Line 4: `is` would",
+    """t.update(lambda row: {"n": f"#{row['n']}"})""": "source text",
+    't.update({"n": "#%s" % r.row["n"]})': "source text",
+    't.update(lambda row: {"n": "".join(map(str, [row["n"] + 1]))})': "to text",
+    't.insert({"id": str(r.uuid())})': "source text",
+    't.insert({"id": "n{}".format(t.count())})': "source text",
+    "def change(row):\n    t.delete()\n    return {}\nt.update(change)": "Line 3: This query would not run",
+    "(t.get(key).delete() for key in [0])": "generator would not run",
+    "t.get(0).delete": "not called",
+    "def same(q):\n    return q\ndef wipe():\n    return t.delete()\nsame(wipe())": "Line 6: This call returns a write",
+    "def same(q):\n    return q\n[same(t.delete()) for _ in [1]]": "This call returns a write",
+    '{"a": t.delete()}.get("a")': "This call returns a write",
+    "def wipe():\n    print('would wipe')\n    return t.delete()\nif True:\n    wipe()": "This call returns a write",
+    "def wipe():\n    if True:\n        return t.delete()\n    t.skip(0).delete().run()\nwipe()": "This call returns",
+    f"{DRY_RUN}result = apply(t.delete())\nresult": "decides whether it runs",
+    "w = t.delete()\nresult = w if True else w.run()\nresult": "decides whether it runs",
+    "w = t.delete()\nif True:\n    result = w\nelse:\n    result = w.run()\nresult": "decides whether it runs",
+    "done = [w if True else w.run() for w in [t.delete()]]\ndone": "decides whether it runs",
+    f"result = {DUPLICATE}.run()": "Line 2: 1 write failed",
+    f"result = {DUPLICATE}.run()\nresult = t.delete().run()\nprint(result)": "Line 2: 1 write failed",
+    f"def put():\n    result = {DUPLICATE}.run()\nput()\nresult = 1\nprint(result)": "Line 3: 1 write failed",
+    f"def put():\n    return {DUPLICATE}.run()\nput()": "Duplicate",
+    f"result = {DUPLICATE}.run()\n\\q": "Duplicate",
+    f"result = {DUPLICATE}.run()\ntry:\n    t.delete()\nexcept:\n    pass": "Duplicate",
+    f"{DUPLICATE}.run(noreply=True)": "Duplicate",
+    f"{DUPLICATE}.run(profile=True)": "Duplicate",
+    f"{DUPLICATE}.do(lambda _: t.delete())": "Duplicate",
+    f"r.range(2).for_each(lambda _: {DUPLICATE})['inserted']": "Duplicate",
+}
+
+
+def test_mistakes_stop_the_script_before_its_next_write(server, conn, table):
+    for text, message in STOPPED.items():
+        assert message in run_text(server, f"{text}\nt.delete()", expect=1).stderr, text
+        assert table.order_by("id").run(conn) == ROWS, text
+
+
+ACCEPTED = {
+    f'{DUPLICATE}["errors"]': "1\n",
+    f'{DUPLICATE}["inserted"].run()': "0\n",
+    f'{DUPLICATE}.do(lambda done: r.branch(done["inserted"] == 1, "new", "old"))': "old\n",
+    f'result = {DUPLICATE}.run()\nt.get(1).delete()["skipped"]\n"{{errors}}".format(**result)': "1\n1\n",
+    f"def put():\n    x = {DUPLICATE}.run()\n    print(x['inserted'])\n    return x\nif True:\n    put()": "0\n",
+    "r.expr([]).for_each(lambda key: t.get(key).delete()).count()": "0\n",
+    "for n in (1, 2):\n\n    t.count() + n": "5\n6\n",
+    "\\format ndjson\nr.expr([1, 2, 3])[r.expr(1) : r.expr(2)]\nquit\nt.delete()": "2\n",
+    'if __name__ == "__main__":\n    print(t.get(0))': "r.table('t').get(0)\n",
+    'steps = [t.count()]\nf"{steps[0]}: {steps[0] is None}"': "r.table('t').count(): False\n",
+    'def rows(where=None):\n    return t.filter(where) if where else t\nrows(r.row["n"] > 3).count()': "2\n",
+    'def top(table, key):\n    return (table or t).order_by(key or "id")[0]["id"]\ntop(t, r.desc("n"))': "9\n",
+    'exec("key = 3")\nt.get(key)["n"]': "3\n",
+}
+
+
+def test_deliberate_scripts_are_not_refused(server, conn, table):
+    for text, output in ACCEPTED.items():
+        result = run_text(server, text)
+        assert (result.stdout, result.stderr) == (output, ""), text
+    assert table.order_by("id").run(conn) == ROWS
+
+
+SKIPPED = {
+    f"{DRY_RUN}for key in (0, 3):\n    apply(t.get(key).delete())": "`delete` in line 5 (2 times).",
+    "for key in (0, 3):\n    q = t.get(key).delete()\n    q if True else q.run()": "`delete` in line 3 (2 times).",
+    "[q.run() if False else q for q in [t.delete()]]": "`delete` in line 2.",
+    "def go(q):\n    q.run()\nt.delete() if True else go(t.delete())": "`delete` in line 4.",
+    f"{DRY_RUN}def wipe():\n    return apply(t.delete())\nwipe()": "`delete` in line 5.",
+    "plan = []\ndef add(q):\n    plan.append(q)\n    return q\nif True:\n    add(t.delete())": "`delete` in line 7.",
+    "def wipe():\n    if True:\n        return t.delete()\n    t.delete().run()\nwipe()": "`delete` in line 4.",
+    "def wipe():\n    if False:\n        t.delete().run()\n    return t.delete()\nwipe()": "`delete` in line 5.",
+    "queue = [t.delete(), r.table_drop('t')]\nqueue.pop()": "`delete` in line 2, `table_drop` in line 2.",
+    "print(f'would run {t.delete()}')\nraise SystemExit": "`delete` in line 2.",
+}
+
+
+@pytest.mark.parametrize("command", [("shell",), ("query", "-")])
+def test_skipped_writes_are_listed(server, conn, table, command):
+    for text, writes in SKIPPED.items():
+        assert run_text(server, text, command).stderr.endswith(f"have not run: {writes}\n"), text
+    assert table.order_by("id").run(conn) == ROWS
+
+
+def test_function_that_only_builds_a_write_is_a_query(server, conn, table):
+    text = """
+def remove(key):
+    query = t.get(key)
+    query = query.delete()
+    return query
+def last():
+    print("removing")
+    return remove(9)
+for key in (0, 3):
+    remove(key)
+last()
+"""
+    assert run_text(server, text, ("query", "-")).stderr == ""
+    assert table["id"].coerce_to("array").run(conn) == [6]
+
+
+def test_builder_may_have_guards_and_run_other_queries(server, conn, table):
+    text = """
+def move(key):
+    if t.get(key).run() is None:
+        return
+    t.insert({"id": key + 100}).run()
+    try:
+        return t.get(key).delete()
+    finally:
+        pass
+for key in (0, 1, 3):
+    move(key)
+"""
+    assert run_text(server, text, ("query", "-")).stderr == ""
+    assert table.order_by("id")["id"].run(conn) == [6, 9, 100, 103]
+
+
+def test_imported_function_is_judged_by_its_text(server, conn, table, tmp_path):
+    builder = "def remove(t, key):\n    return t.get(key).delete()\n"
+    (tmp_path / "row_steps.py").write_text(f"{DRY_RUN}{builder}def same(q):\n    return q\n")
+    start = f"import functools, runpy\nglobals().update(runpy.run_path({str(tmp_path / 'row_steps.py')!r}))\n"
+    assert "have not run" in run_text(server, f"{start}apply(remove(t, 9))").stderr
+    assert "Add .run()" in run_text(server, f"{start}same(remove(t, 9))", expect=1).stderr
+    assert run_text(server, f"{start}for key in [0]:\n    remove(t, key)\nfunctools.partial(remove, t)(3)").stderr == ""
+    assert table.order_by("id")["id"].run(conn) == [6, 9]
+
+
+def test_margin_leaves_strings_alone(server):
+    query = ("query", "-c", f"127.0.0.1:{server.port}", "--json")
+    assert json.loads(run_cli(*query, '\n  a = """x\n  y"""\n  a').stdout) == "x\n  y"
+    run_cli(*query, "  a = 1\na", expect=2)

@@ -1,0 +1,1 @@
+"""Clusters: membership, consistency and durability under faults."""

@@ -1,0 +1,65 @@
+"""Replication from another server in the console, and warnings about its gaps."""
+
+from integration.kit.console import now
+from integration.kit.replication import SHOP, follow, in_sync, status
+from integration.kit.vaults import SYSTEM, until
+
+
+def test_replication_is_started_and_stopped(source, there, conn, page):
+    SHOP.table_create("orders").run(there)
+    SHOP.table("orders").insert([{"id": n} for n in range(50)]).run(there)
+    browser = page("cluster")
+    browser.click("text=Replicate a RethinkDB")
+    browser.fill(".dialog input", f"127.0.0.1:{source.port}")
+    browser.fill(".dialog label:nth-of-type(3) input", "shop")
+    browser.click("text=Replicate")
+    browser.until("#main [role=status]", "^1 table in sync$")
+    assert SHOP.table("orders").count().run(conn) == 50
+    browser.click("text=Stop replication")
+    browser.click("text=Stop")
+    browser.until("text=Replicate a RethinkDB")
+
+
+def test_past_views_warn_about_replication_gaps(source, there, conn, page):
+    users = SHOP.table("users")
+    SHOP.table_create("users").run(there)
+    users.insert({"id": 1, "name": "Jo"}).run(there)
+    follow(conn, source)
+    in_sync(conn, "shop.users")
+    gaps = SYSTEM.table("differences").get(["-1h", "latest", ["shop.users"]])["not_in_step"]
+    until(lambda: gaps[0]["until"].run(conn))
+    source.kill()
+    until(lambda: not status(conn)["in_step"])
+    timestamp = now()
+    source.start()
+    with source.connect() as again:
+        users.wait().run(again)
+        users.get(1).update({"name": "Joan"}).run(again)
+    in_sync(conn, "shop.users")
+    until(lambda: gaps[-1]["until"].run(conn) and gaps.count().run(conn) == 2)
+
+    browser = page(f"data/shop/users?at={timestamp}")
+    shown = r"shop\.users was out of sync with its source from .* to .*: changes in that period are missing"
+    browser.until(".content [role=note]", shown)
+    browser.click(".grid .line")
+    browser.until(".drawer [role=note]", shown)
+    browser = page(f"time?from={timestamp}")
+    browser.until("text=What changed")
+    browser.until(".card [role=note]", shown)
+    browser = page("data/shop/users")
+    browser.until(".grid", "Joan")
+    assert not browser.exists(".content [role=note]")
+    assert browser.errors() == []
+
+
+def test_replicated_user_has_the_password_of_the_source(source, there, conn, page):
+    SHOP.table_create("orders").run(there)
+    SYSTEM.table("users").insert({"id": "app", "password": "theirs"}).run(there)
+    SHOP.grant("app", {"read": True}).run(there)
+    follow(conn, source)
+    until(lambda: SYSTEM.table("users").get("app").run(conn))
+    browser = page("users")
+    browser.until("[aria-label=app]", "password of the replication source")
+    SYSTEM.table("users").get("app").update({"password": "ours"}).run(conn)
+    browser = page("users")
+    browser.until("[aria-label=app]", "has a password")

@@ -1,0 +1,52 @@
+"""The console and `status` promise no more than the vaults can keep, and a vault hides no local history."""
+
+import tempfile
+
+from rethinkdb import r
+
+from integration.kit.cli import run_cli
+from integration.kit.console import address, capture
+from integration.kit.vaults import SYSTEM, add_vault, done, until, vault
+
+
+def test_vault_on_the_disk_of_the_data(start, browser, tmp_path):
+    server = start()
+    conn = server.connect()
+
+    def status():
+        return run_cli("status", "-c", f"127.0.0.1:{server.port}").stdout
+
+    def show(path, selector, pattern):
+        browser.open("about:blank")
+        browser.open(f"{address(server)}/#/{path}")
+        return browser.until(selector, pattern)
+
+    r.table_create("items").run(conn)
+    r.table("items").insert([{"price": 1}] * 50).run(conn)
+    r.table("items").update({"price": 0}).run(conn)
+    r.table("items").insert({}).run(conn)
+    assert "There is no vault" in status()
+    add_vault(conn, (tmp_path / "vault").as_uri())
+    done(conn, databases=["test"])
+    show("overview", ".headline", "only a part")
+    browser.until(".coverage", r"Only the database test, since .*\s+Undo\s+Writes since .* can be undone")
+    capture(browser, "partial-backup")
+    done(conn)
+    show("overview", ".coverage", "All databases, since")
+    until(lambda: (vault(conn)["inventory"] or {}).get("ranges"))
+    assert "The vault main is on the same disk" in status()
+    headline = show("overview", ".headline", "same disk")
+    assert "All good" not in headline and "were lost now" not in headline
+    capture(browser, "same-disk")
+    show("time", "#main", "50 rows of test.items")
+    show("backups", ".cards", "same disk")
+    capture(browser, "same-disk-vault")
+
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as other_file_system:
+        add_vault(conn, f"file://{other_file_system}", "other")
+        done(conn)
+        show("overview", ".headline", "If the data's disk were lost now.*same machine")
+        assert "same disk" not in status()
+        SYSTEM.table("vaults").filter({"name": "other"}).update({"pause": True}).run(conn)
+        show("overview", ".headline", "same disk")
+        server.kill()

@@ -1,0 +1,1 @@
+"""Faults of disks, clocks, networks and processes, and servers with altered behavior."""

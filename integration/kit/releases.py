@@ -1,0 +1,44 @@
+"""The released commits, and their installation from git history into build/releases/."""
+
+import fcntl
+import os
+import shutil
+from typing import NamedTuple
+
+import pytest
+
+from integration import ROOT
+from integration.kit.installation import CONSTRAINTS, install, run
+
+RELEASES = ("e96282c", "9f16153", "827bca5c", "1fa7f29b", "9378c4fd", "9e141138")
+"""Oldest first. Every later build opens what they stored, and runs in a cluster with them."""
+
+OTHER_BUILD = os.environ.get("REWINDDB_PREVIOUS")
+"""A `rewinddb` executable that the rolling upgrade uses in place of the releases."""
+
+
+class Release(NamedTuple):
+    commit: str
+
+    def is_at_least(self, commit):
+        return RELEASES.index(self.commit) >= RELEASES.index(commit)
+
+    def install(self):
+        """Returns the release's command. It is installed once, with its own constraints if it has any."""
+        directory = ROOT / "build/releases" / self.commit
+        source, done = directory / "source", directory / "installed"
+        directory.mkdir(parents=True, exist_ok=True)
+        with (directory / "lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            if not done.exists():
+                if not run("git", "rev-list", "--ignore-missing", "-1", self.commit, "--", cwd=ROOT):
+                    pytest.fail(f"This clone lacks the commit {self.commit}. Run `git fetch --unshallow`.")
+                source.mkdir(exist_ok=True)
+                run("git", "archive", "--output", source / "source.tar", self.commit, cwd=ROOT)
+                run("tar", "xf", "source.tar", cwd=source)
+                own = source / CONSTRAINTS.relative_to(ROOT)
+                install(directory, source, constraints=own if own.exists() else CONSTRAINTS)
+                shutil.rmtree(source)
+                done.touch()
+        # The first releases have top-level packages, such as `server`, which this checkout must not shadow.
+        return ["env", "PYTHONPATH=", "PYTHONSAFEPATH=1", str(directory / "env/bin/rewinddb")]

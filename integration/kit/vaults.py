@@ -1,0 +1,98 @@
+"""Helpers for tests of backups on real servers."""
+
+import os
+import subprocess
+import sys
+import time
+from contextlib import contextmanager
+
+from rethinkdb import r
+
+from integration import DEADLINE_S, ROOT
+from integration.kit.server_watch import poll_pause
+from rewinddb.app.server_process import ServerProcess
+
+SYSTEM = r.db("rethinkdb")
+
+
+def until(ask, deadline_s=DEADLINE_S):
+    """Polls until `ask` returns a true value, and returns that. Fails at the deadline."""
+    ends = time.monotonic() + deadline_s
+    while True:
+        answer = ask()
+        if answer:
+            return answer
+        assert time.monotonic() < ends, "what was waited for did not happen in time"
+        poll_pause(0.1)
+
+
+def moment(conn):
+    """Returns the server's time as text. Later writes are at least a millisecond later."""
+    then = r.now().to_iso8601().run(conn)
+    until(lambda: (r.now() > r.iso8601(then) + 0.002).run(conn))
+    return then
+
+
+def add_vault(conn, url, name="main", **fields):
+    """Adds a vault and waits until archiving works."""
+    result = SYSTEM.table("vaults").insert({"name": name, "url": url, **fields}).run(conn)
+    assert result["inserted"] == 1, result
+    until(lambda: vault(conn, name)["state"] == "ok")
+
+
+def vault(conn, name="main"):
+    [row] = SYSTEM.table("vaults").filter({"name": name}).run(conn)
+    return row
+
+
+def job(conn, table="backups", /, **row):
+    """Runs a job and returns (row or None, error or None)."""
+    asked = SYSTEM.table(table).insert({**row, "wait": True}, return_changes="always").run(conn)
+    return asked["changes"][0]["new_val"] if not asked["errors"] else None, asked.get("first_error")
+
+
+def done(conn, table="backups", /, **row):
+    """Runs a job that must succeed, and returns its row."""
+    finished, error = job(conn, table, **row)
+    assert error is None, error
+    return finished
+
+
+def shipped(conn, name="main"):
+    """Waits until the vault has the whole log."""
+    until(lambda: vault(conn, name)["gap"] == 0)
+
+
+@contextmanager
+def restored_server(vault_folder, folder):
+    """Restores a vault's latest state into a new server, and yields a connection to it."""
+    command = ("restore", "--to", "latest", "--vault", f"file://{vault_folder}", "--data-dir", str(folder))
+    ran = subprocess.run([sys.executable, "-m", "rewinddb", *command], cwd=ROOT, capture_output=True, text=True)
+    assert ran.returncode == 0 and "restore successful" in ran.stdout, ran.stdout + ran.stderr
+    with ServerProcess(folder, "--no-http") as server, server.connect() as conn:
+        yield conn
+
+
+def restored_rows(vault_folder, folder):
+    """Returns the rows of `test.t` in a vault's latest state."""
+    with restored_server(vault_folder, folder) as conn:
+        return list(r.table("t").order_by(index="id").run(conn))
+
+
+def events(conn):
+    """Returns the events in `backup_log`, in order."""
+    return list(SYSTEM.table("backup_log").order_by("id")["event"].run(conn))
+
+
+@contextmanager
+def stuck(vault_folder):
+    """Blocks readers of the last block of the newest base backup, so that a restore can be observed or interrupted."""
+    block = max(vault_folder.glob("images/*/*/[0-9]*"))
+    assert block.name != "00000000", "one block is no way to be in the middle"
+    aside = block.with_name("aside")
+    block.rename(aside)
+    os.mkfifo(block)
+    try:
+        yield
+    finally:
+        aside.rename(block)

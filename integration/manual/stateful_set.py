@@ -1,0 +1,168 @@
+"""Runs deploy/kubernetes.yaml as processes of this machine, and interprets the `kubectl` commands of the runbooks.
+
+A pod's name becomes a port of 127.0.0.1, and its volume a directory. A rolling update stops at a pod that does not
+become ready, as it does in Kubernetes.
+"""
+
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+import urllib.request
+from pathlib import Path
+
+from rethinkdb import r
+
+from integration import DEADLINE_S
+from integration.kit.clusters import free_port, wait_until
+from integration.kit.manifests import KUBERNETES, of_kubernetes
+from rewinddb.app.server_process import COMMAND
+
+PASSWORD = "correct horse battery staple"
+MAX_PODS = 5
+DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+class Pod:
+    def __init__(self, folder, name, cluster_port):
+        self.name = name
+        self.volume = folder / f"data-{name}"
+        self.log = folder / f"{name}.log"
+        self.driver_port, self.cluster_port, self.http_port = free_port(), cluster_port, free_port()
+        self.process = None
+        self.template = None
+        self.is_volume_deleted = False
+
+    @property
+    def output(self):
+        return self.log.read_text() if self.log.exists() else ""
+
+    def probe(self, kind):
+        try:
+            with DIRECT.open(f"http://127.0.0.1:{self.http_port}/health/{kind}", timeout=DEADLINE_S):
+                return True
+        except OSError:
+            return False
+
+    def connect(self):
+        return r.connect("127.0.0.1", self.driver_port, password=PASSWORD)
+
+    def delete(self, is_signalled=False):
+        """A deleted volume stays mounted until its pod has stopped."""
+        if self.process is not None:
+            if not is_signalled:
+                self.process.terminate()
+            self.process.wait(DEADLINE_S)
+        if self.is_volume_deleted:
+            shutil.rmtree(self.volume, ignore_errors=True)
+        self.process, self.is_volume_deleted = None, False
+
+
+class StatefulSet:
+    def __init__(self, folder):
+        self.folder = folder
+        self.file = Path(shutil.copy(KUBERNETES, folder))
+        self.vault = folder / "vault"
+        self.secrets = folder / "secrets"
+        for directory in (self.vault, self.secrets):
+            directory.mkdir(mode=0o700)
+        (self.secrets / "cluster").write_text("a secret that all servers know\n")
+        (self.secrets / "password").write_text(f"{PASSWORD}\n")
+        ports = sorted(free_port() for _ in range(MAX_PODS))  # so that the addresses sort as the names do
+        self.all_pods = {f"rewinddb-{at}": Pod(folder, f"rewinddb-{at}", port) for at, port in enumerate(ports)}
+        self.manifest = of_kubernetes(self.file)
+
+    @property
+    def pods(self):
+        return list(self.all_pods.values())[: len(self.manifest.names)]
+
+    def run(self, *lines):
+        """Executes lines of a runbook."""
+        for line in lines:
+            match shlex.split(line):
+                case ["sed", *_]:
+                    subprocess.run(["sh", "-ec", line], cwd=self.folder, check=True)
+                case ["kubectl", "apply", "-f", self.file.name]:
+                    self.manifest = of_kubernetes(self.file)
+                    self._reconcile()
+                case ["kubectl", "delete", "pvc", *names]:
+                    for pod in self._selected(name.removeprefix("data-") for name in names if name != "--wait=false"):
+                        pod.is_volume_deleted = True
+                        if pod.process is None:
+                            pod.delete()
+                case ["kubectl", "delete", "pod", *names]:
+                    for pod in self._selected(names):
+                        if pod.process is not None:
+                            pod.process.terminate()
+                    for pod in self._selected(names):
+                        pod.delete(is_signalled=True)
+                    self._reconcile()
+                case ["kubectl", "rollout", "status", "statefulset", "rewinddb"]:
+                    self._roll_out()
+                case ["kubectl", "exec", name, "--", "rewinddb", *words]:
+                    self._exec(self.all_pods[name], words)
+                case _:
+                    raise AssertionError(f"not a command that this test can execute: {line}")
+
+    def run_job(self):
+        """The Job that sets up backups."""
+        pod = self.pods[0]
+        script = self._here(self.manifest.backups, pod).replace("rewinddb-driver", f"127.0.0.1:{pod.driver_port}")
+        variables = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "VAULT": f"file://{self.vault}"}
+        subprocess.run(["sh", "-ec", script], env=os.environ | variables, check=True)
+
+    def close(self):
+        for pod in self.all_pods.values():
+            if pod.process is not None:
+                pod.process.kill()
+                pod.process.wait()
+            sys.stdout.write(f"== {pod.name}\n{pod.output}")  # pytest shows it after a failure
+
+    def _selected(self, names):
+        names = list(names)
+        return list(self.all_pods.values()) if names == ["-l", "app=rewinddb"] else [self.all_pods[n] for n in names]
+
+    def _here(self, text, pod):
+        for other in self.all_pods.values():
+            text = text.replace(f"{other.name}.rewinddb", f"127.0.0.1:{other.cluster_port}")
+        return self.manifest.here(text, pod.volume, self.secrets, self.vault)
+
+    def _reconcile(self):
+        for pod in self.all_pods.values():
+            if pod not in self.pods:
+                pod.delete()
+            elif pod.process is None:
+                self._start(pod)
+
+    def _start(self, pod):
+        words = ["127.0.0.1" if word == "all" else self._here(word, pod) for word in self.manifest.server]
+        ports = f"--driver-port={pod.driver_port} --cluster-port={pod.cluster_port} --http-port={pod.http_port}".split()
+        variables = {name: self._here(value, pod) for name, value in self.manifest.environment.items()}
+        command = [*COMMAND, *words, *ports, f"--name={pod.name}", "--readers=0"]
+        with pod.log.open("ab") as log:
+            pod.process = subprocess.Popen(command, stdout=log, stderr=log, env=os.environ | variables)
+        pod.template = self.manifest.server
+
+    def _roll_out(self):
+        for pod in reversed(self.pods):
+            if pod.template != self.manifest.server:
+                self._wait_until_ready()
+                pod.delete()
+                self._start(pod)
+        self._wait_until_ready()
+
+    def _wait_until_ready(self):
+        def is_ready():
+            assert [pod.name for pod in self.pods if pod.process.poll() is not None] == [], "a server exited"
+            return all(pod.probe("ready") for pod in self.pods)
+
+        wait_until(is_ready, "the readiness of all pods")
+
+    def _exec(self, pod, words):
+        """`status` is repeated until it succeeds, as the runbooks say."""
+        command = [*COMMAND, *(self._here(word, pod) for word in words), "-c", f"127.0.0.1:{pod.driver_port}"]
+        if words[0] == "status":
+            wait_until(lambda: subprocess.run(command, check=False).returncode == 0, "a healthy status")
+        else:
+            subprocess.run(command, check=True)

@@ -1,0 +1,1 @@
+"""Replication from RethinkDB, the proxy mode and cutovers."""

@@ -1,0 +1,1 @@
+"""Drivers, logins, TLS, the web server and the limits of connections."""

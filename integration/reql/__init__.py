@@ -1,0 +1,1 @@
+"""Queries, constraints and changefeeds, and their comparison with RethinkDB."""

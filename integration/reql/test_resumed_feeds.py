@@ -1,0 +1,99 @@
+"""Resumed changefeeds on real servers: after a crash on a trimmed log, a failover and a restore."""
+
+import itertools
+import os
+from contextlib import closing
+
+from rethinkdb import errors, r
+
+from integration.kit.clusters import Cluster, wait_until
+from tests.manual.code_blocks import read_blocks
+
+CARDS, SYSTEM = r.table("cards"), r.db("rethinkdb")
+OPEN_CARDS = CARDS.filter({"open": True})
+
+
+def test_rows_older_than_the_log_leave_a_filter_after_a_crash(start, tmp_path):
+    config = tmp_path / "short-log.yaml"
+    config.write_text("log: {segment_bytes: 1048576, retain_bytes: 3000000}\nstorage: {flush_interval_ms: 100}\n")
+    server = start("--config", str(config))
+    conn, rows = server.connect(), [{"id": key, "open": key < 2} for key in range(3)]
+    r.expr(["cards", "filler"]).for_each(lambda name: r.table_create(name)).run(conn)
+    CARDS.insert(rows).run(conn)
+    feed = OPEN_CARDS.changes(heartbeat=0.1).run(conn)
+    first = feed.next()["position"]
+
+    def is_refused(position):
+        try:
+            OPEN_CARDS.changes(resume_after=position).run(conn).close()
+        except errors.ReqlOpFailedError as error:
+            return error.message.startswith("Cannot resume the changefeed")
+        return False
+
+    def trim():
+        r.table("filler").insert({"text": os.urandom(150_000).hex()}).run(conn)
+        return is_refused(first)
+
+    wait_until(trim, "a trimmed log")
+    [now] = OPEN_CARDS.changes(heartbeat=1).limit(1).run(conn)
+    assert any(not is_refused(item["position"]) for item in itertools.islice(feed, 5))
+    CARDS.get(0).delete().run(conn)
+    CARDS.update({"open": False, "done": True}).run(conn)
+    server.stop()
+    next(tmp_path.rglob("replaced.msgpack")).unlink()  # as after a crash that follows a flush
+
+    with start("--config", str(config)).connect() as conn:
+        feed = OPEN_CARDS.changes(resume_after=now["position"], heartbeat=1).run(conn)
+        missed = itertools.takewhile(lambda item: "old_val" in item, feed)
+        assert [(item["old_val"], item["new_val"]) for item in missed] == [(rows[0], None), (rows[1], None)]
+
+
+def check_reconnect_loop(directory, subscribe):
+    """`subscribe(ports)` yields the keys of OPEN_CARDS after each change and heartbeat."""
+    with closing(Cluster(directory, is_proxied=False, election_timeout_ms=3000)) as cluster:
+        leader = cluster.grow(3).leader()
+        ports = [member.driver_port for member in (leader, *cluster.followers())]
+        with leader.connect() as conn:
+            r.table_create("cards").run(conn)
+            CARDS.insert([{"id": key, "open": True} for key in "ab"]).run(conn)
+
+        with closing(subscribe(ports)) as copies:
+
+            def expect(keys):
+                assert any(set(copy) == set(keys) for copy in itertools.islice(copies, 8)), keys
+
+            expect("ab")
+            leader.kill()
+            with cluster.leader().connect() as conn:
+                CARDS.get("a").update({"open": False}).run(conn)
+                expect("b")
+                target = SYSTEM.table("recovery_targets").get("latest")["log_index"].run(conn)
+                CARDS.insert({"id": "c", "open": True}).run(conn)
+                expect("bc")
+                request = {"to": f"index:{target}", "tables": ["test.cards"], "replace": True, "wait": True}
+                assert SYSTEM.table("restores").insert(request).run(conn).get("first_error") is None
+                CARDS.insert({"id": "d", "open": True}).run(conn)
+                expect("bd")
+
+
+def manual_loop():
+    [code] = [block.code for block in read_blocks("docs/changefeeds.md") if "def follow" in block.code]
+    exec(code, page := {})
+    return page["follow"]
+
+
+def test_reconnect_loop_of_the_manual_stays_correct(tmp_path):
+    def subscribe(ports):
+        in_turn = itertools.cycle(ports)
+        return manual_loop()(lambda: r.connect("127.0.0.1", next(in_turn)), OPEN_CARDS)
+
+    check_reconnect_loop(tmp_path, subscribe)
+
+
+def test_reconnect_loop_keeps_a_row_that_leaves_one_part_of_a_union(server, conn):
+    r.expr([r.table_create("cards"), CARDS.insert({"id": "a", "open": True})]).run(conn)
+    with closing(manual_loop()(server.connect, OPEN_CARDS.union(CARDS))) as copies:
+        next(copies)
+        CARDS.get("a").update({"open": False}).run(conn)
+        CARDS.insert({"id": "last", "open": True}).run(conn)
+        assert next(itertools.islice(copies, 3, None))["a"] == {"id": "a", "open": False}

@@ -1,0 +1,1 @@
+"""One server's disks, clocks, reader processes and monitoring."""

@@ -1,0 +1,71 @@
+"""Targets are notified of a lost server once, and once when it is back, whichever server leads."""
+
+import subprocess
+import sys
+
+import pytest
+from rethinkdb import r
+
+from integration import DEADLINE_S, ROOT
+from integration.kit.clusters import Cluster, wait_until
+from integration.kit.vaults import add_vault
+from tests.server.alerts.receivers import Web
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    settings = tmp_path / "settings.yaml"
+    settings.write_text("alerts: {begin_after_ms: 1000, end_after_ms: 1000}\n")
+    cluster = Cluster(tmp_path, "--config", str(settings), "--readers", "0")
+    yield cluster
+    cluster.close()
+
+
+@pytest.fixture
+def web():
+    web = Web()
+    yield web
+    web.close()
+
+
+def alerts(member, *words, code=0):
+    command = [sys.executable, "-m", "rewinddb", "alerts", *words, "-c", f"127.0.0.1:{member.driver_port}"]
+    ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False, timeout=DEADLINE_S)
+    assert ended.returncode == code, ended.stdout + ended.stderr
+    return ended.stdout + ended.stderr
+
+
+def statuses(web, kind):
+    return [alarm["status"] for document in web.documents for alarm in document["alarms"] if alarm["type"] == kind]
+
+
+def test_alerts_survive_failovers_and_restarts(cluster, web, tmp_path):
+    lost = cluster.grow(3).leader()
+    follower = cluster.followers()[0]
+    alerts(follower, "add", "hook", web.url)
+    alerts(follower, "test", "hook")
+    assert statuses(web, "alert_test") == ["firing"]
+    web.answers = [503]
+    assert "503" in alerts(follower, "test", "hook", code=1)
+
+    # A vault without a backup raises a warning that lasts.
+    with cluster.leader().connect() as conn:
+        add_vault(conn, f"file://{tmp_path}/vault")
+        delivered = r.db("rethinkdb").table("alert_targets").get("hook")["delivered"]
+        wait_until(lambda: statuses(web, "backup_too_old") and delivered.run(conn), "the warning")
+        r.table_create("t").run(conn)  # commits after the record of the delivery
+    lost.kill()
+    wait_until(lambda: statuses(web, "table_availability"), "the alert about the lost server")
+    lost.start()
+    wait_until(lambda: statuses(web, "table_availability")[-1] == "resolved", "its end")
+
+    # The survivor reports the lost majority, and is restarted before the majority is back.
+    survivor, *others = cluster.members
+    for member in others:
+        member.kill()
+    wait_until(lambda: statuses(web, "cluster_unavailable")[-1:] == ["firing"], "the alert about the lost majority")
+    assert survivor.process.stop() == 0
+    for member in cluster.members:
+        member.start()
+    wait_until(lambda: statuses(web, "cluster_unavailable")[-1] == "resolved", "its end after the restart")
+    assert statuses(web, "backup_too_old") == ["firing"]

@@ -1,0 +1,113 @@
+"""Alerts at a real Alertmanager, and deploy/prometheus.yml in a real Prometheus. Both listen on 127.0.0.1 only."""
+
+import json
+import shutil
+import subprocess
+import time
+from contextlib import ExitStack
+
+import pytest
+import yaml
+from rethinkdb import r
+from twisted.internet.defer import maybeDeferred
+
+from integration import DEADLINE_S, ROOT
+from integration.kit.clusters import free_port, wait_until
+from integration.manual.stateful_set import DIRECT, StatefulSet
+from rewinddb.model.issue import Issue
+from rewinddb.server.alerts.delivery import send
+from rewinddb.server.alerts.messages import AlertSource
+from rewinddb.server.alerts.service import AlertService, LocalAlertStore
+from rewinddb.server.alerts.state import AlertDelays
+from rewinddb.server.alerts.targets_table import parse_target
+
+
+@pytest.fixture
+def run():
+    """Starts one of the programs and returns its URL, or skips the test."""
+    with ExitStack() as stack:
+
+        def start(names, *flags):
+            program = next(filter(None, map(shutil.which, names)), None)
+            if program is None:
+                pytest.skip(f"{names[0]} is not installed")
+            address = f"127.0.0.1:{free_port()}"
+            process = stack.enter_context(subprocess.Popen([program, f"--web.listen-address={address}", *flags]))
+            stack.callback(process.kill)
+            wait_until(
+                lambda: process.poll() is not None or get(f"http://{address}/-/ready"), f"the start of {program}"
+            )
+            assert process.poll() is None
+            return f"http://{address}"
+
+        yield start
+
+
+def get(url):
+    with DIRECT.open(url, timeout=DEADLINE_S) as answer:
+        return answer.read()
+
+
+def test_alertmanager_has_one_alert_across_severity_changes(run, tmp_path):
+    (tmp_path / "am.yml").write_text("route: {receiver: nobody}\nreceivers: [{name: nobody}]\n")
+    flags = f"--config.file={tmp_path}/am.yml", f"--storage.path={tmp_path}/am", "--cluster.listen-address="
+    url = run(("prometheus-alertmanager", "alertmanager"), *flags)
+    targets = {"am": parse_target("am", {"kind": "alertmanager", "url": url})}
+    issues, stored = [], [""]
+
+    def service(cluster_id):
+        return AlertService(
+            LocalAlertStore(stored[-1], stored.append, cluster_id),
+            issues=lambda: issues,
+            targets=lambda: targets,
+            source=lambda: AlertSource("a", cluster_id),
+            send=lambda *arguments: maybeDeferred(send, *arguments),
+            seconds=time.monotonic,
+            now_ms=lambda: time.time_ns() // 1_000_000,
+            delays=AlertDelays(0, 0),
+        )
+
+    def wait_for(alerts, severities):
+        def is_so():
+            alerts.tick()
+            return [alert["labels"]["severity"] for alert in json.loads(get(f"{url}/api/v2/alerts"))] == severities
+
+        wait_until(is_so, f"alerts of {severities}")
+
+    alerts = service("first")
+    for is_critical in (False, True, False, True):
+        issues[:] = [Issue("certificate_expires", "", is_critical, "The certificate expires.", {})]
+        wait_for(alerts, ["critical" if is_critical else "warning"])
+    issues.clear()
+    wait_for(service("recovered"), [])
+
+
+def test_prometheus_recovers_from_scrapes_before_the_cluster_exists(run, tmp_path):
+    servers = StatefulSet(tmp_path)
+    first = servers.pods[0]
+    config = yaml.safe_load((ROOT / "deploy/prometheus.yml").read_text())
+    config["global"]["scrape_interval"] = "2s"
+    config["scrape_configs"][0]["static_configs"] = [{"targets": [f"127.0.0.1:{first.http_port}"]}]
+    (tmp_path / "prometheus.yml").write_text(yaml.safe_dump(config))
+    (tmp_path / "rewinddb-monitor-password").write_text("of monitor")
+    shutil.copy(ROOT / "deploy/alerts.yml", tmp_path)
+    url = run(("prometheus",), f"--config.file={tmp_path}/prometheus.yml", f"--storage.tsdb.path={tmp_path}/tsdb")
+
+    def targets(field):
+        return [target[field] for target in json.loads(get(f"{url}/api/v1/targets"))["data"]["activeTargets"]]
+
+    def values(name):
+        return [one["value"][1] for one in json.loads(get(f"{url}/api/v1/query?query={name}"))["data"]["result"]]
+
+    try:
+        servers.vault.rmdir()  # which keeps the cluster from beginning
+        servers.run("kubectl apply -f kubernetes.yaml")
+        wait_until(lambda: any("503" in error for error in targets("lastError")), "a scrape of the waiting server")
+        servers.vault.mkdir(mode=0o700)
+        servers.run("kubectl rollout status statefulset rewinddb")
+        with first.connect() as conn:
+            r.db("rethinkdb").table("users").insert({"id": "monitor", "password": "of monitor"}).run(conn)
+            r.db("rethinkdb").grant("monitor", {"read": True}).run(conn)
+        wait_until(lambda: (values("up"), values("rewinddb_has_leader")) == (["1"], ["1"]), "a healthy target")
+    finally:
+        servers.close()
