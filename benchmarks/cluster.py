@@ -21,7 +21,8 @@ import click
 from rethinkdb import errors, r
 
 from benchmarks import app_user
-from integration.kit.clusters import Cluster, wait_until
+from integration.kit.clusters import Cluster
+from integration.kit.waiting import wait_until
 
 THREADS = 16
 SECONDS = 4.0

@@ -20,8 +20,9 @@ from rethinkdb import r
 from benchmarks import app_user
 from benchmarks.closed_loop import encode, run
 from benchmarks.scale.serving import RETHINKDB, REWINDDB, Endpoint, in_turns, products
-from integration.kit.clusters import Cluster, wait_until
+from integration.kit.clusters import Cluster
 from integration.kit.rethinkdb_process import RethinkDB
+from integration.kit.waiting import wait_until
 
 MEMBERS: Final = 3
 TABLE: Final = r.table("docs")

@@ -11,7 +11,8 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.kit.clusters import Cluster
-from integration.kit.vaults import add_vault, done, restored_rows, until
+from integration.kit.vaults import add_vault, done, restored_rows
+from integration.kit.waiting import wait_until
 
 ELECTION_MS = 5000  # a busy machine must not depose the leader, which may lose soft writes
 WARNING = re.compile(r"warning .* may lack.*")  # a wait of some seconds logs the same words, but not as a warning
@@ -37,7 +38,7 @@ def writers(servers):
     ]
     for thread in threads:
         thread.start()
-    until(lambda: len(acknowledged) > 100)
+    wait_until(lambda: len(acknowledged) > 100)
     yield acknowledged
     for thread in threads:
         thread.join()

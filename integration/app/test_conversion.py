@@ -16,9 +16,9 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlAuthError, ReqlDriverError, ReqlPermissionError
 
 from integration.kit.cli import run_cli
-from integration.kit.clusters import wait_until
 from integration.kit.faults import small_disk
 from integration.kit.rethinkdb_process import BINARY
+from integration.kit.waiting import wait_until
 from integration.migration import rethinkdb_directories
 from rewinddb.app.conversion.startup import JOB_MODULE
 from rewinddb.app.server_process import COMMAND, FREE_PORTS

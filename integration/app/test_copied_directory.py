@@ -11,8 +11,9 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.kit.cli import run_cli
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, wait_until
-from integration.kit.vaults import SYSTEM, add_vault, done, job, shipped, until, vault
+from integration.kit.clusters import LONG_ELECTION_MS, Cluster
+from integration.kit.vaults import SYSTEM, add_vault, done, job, shipped, vault
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 from rewinddb.backup.vaults.archiving.lease import LEASE_TIMEOUT_S
 
@@ -49,15 +50,15 @@ def test_copy_does_not_write_to_the_vault_of_the_original(original, start, tmp_p
     copy = start(data_dir=tmp_path / "copy")
     copied = copy.connect()
     ROWS.insert([{"id": f"copy {number}"} for number in range(20)]).run(copied)
-    until(lambda: "data directory" in (vault(copied)["error"] or ""))
+    wait_until(lambda: "data directory" in (vault(copied)["error"] or ""))
     assert vault(copied)["state"] != "ok"
     ROWS.insert({"id": "after"}).run(conn)
-    until(lambda: vault(copied)["state"] == "refused")
+    wait_until(lambda: vault(copied)["state"] == "refused")
     _, error = job(copied)
     assert "--as-new-cluster" in error
     [issue] = SYSTEM.table("current_issues").filter({"type": "backup_vault_unavailable"}).run(copied)
     assert issue["critical"] and "--as-new-cluster" in issue["description"]
-    until(lambda: "--as-new-cluster" in copy.output)
+    wait_until(lambda: "--as-new-cluster" in copy.output)
     shipped(conn)
     assert vault(conn)["state"] == "ok" and not list(SYSTEM.table("current_issues").run(conn))
     assert restored(start, tmp_path / "vault", tmp_path / "new") == ["after", "before"]
@@ -69,7 +70,9 @@ def test_restarted_original_resumes_at_once(original, start, tmp_path):
     server.kill()
     with start().connect() as conn:
         ROWS.insert({"id": "after"}).run(conn)
-        until(lambda: vault(conn)["state"] == "ok", LEASE_TIMEOUT_S)  # which is what another server would wait at least
+        wait_until(
+            lambda: vault(conn)["state"] == "ok", deadline_s=LEASE_TIMEOUT_S
+        )  # which is what another server would wait at least
         assert done(conn)["rows"] == 2
 
 
@@ -78,7 +81,7 @@ def test_copy_becomes_a_separate_cluster_with_its_own_backups(original, start, t
     copy = start("--as-new-cluster", data_dir=tmp_path / "copy")
     copied = copy.connect()
     ROWS.insert({"id": "copy"}).run(copied)
-    until(lambda: vault(copied)["state"] == "ok")
+    wait_until(lambda: vault(copied)["state"] == "ok")
     assert done(copied)["rows"] == 2
     place = vault(copied)["url"]
     assert place.startswith(f"file://{tmp_path}/vault/clusters/")
@@ -172,7 +175,7 @@ def test_copy_of_a_member_does_not_replace_it(tmp_path):
         member.start()
         cluster.wait_for_voters(3)
         with ServerProcess(tmp_path / "copy", "--no-http") as copy:
-            until(lambda: "is already connected" in copy.output)
+            wait_until(lambda: "is already connected" in copy.output)
             with cluster.leader().connect() as conn:
                 r.table_create("t").run(conn)
                 for number in range(100):

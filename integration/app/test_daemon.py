@@ -10,7 +10,8 @@ import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S
-from integration.kit.clusters import free_port, wait_until
+from integration.kit.clusters import free_port
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND, FREE_PORTS
 
 

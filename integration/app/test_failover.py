@@ -13,10 +13,10 @@ from rethinkdb.errors import ReqlOpFailedError, ReqlOpIndeterminateError, ReqlPe
 
 from integration import DEADLINE_S
 from integration.kit.cli import run_cli
-from integration.kit.clusters import wait_until
 from integration.kit.standbys import Standby
 from integration.kit.stores import BUCKET, s3  # noqa: F401  (a fixture)
 from integration.kit.vaults import SYSTEM, add_vault, done, restored_rows, shipped, vault
+from integration.kit.waiting import wait_until
 from rewinddb.app.standby.files import StandbyFiles
 
 TABLE = r.table("t")

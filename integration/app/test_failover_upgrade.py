@@ -6,10 +6,11 @@ import pytest
 from rethinkdb import r
 
 from integration.app.test_failover import STATE, TABLE, issues, on, promote, put
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, wait_until
+from integration.kit.clusters import LONG_ELECTION_MS, Cluster
 from integration.kit.releases import OTHER_BUILD, Release
 from integration.kit.standbys import Standby
 from integration.kit.vaults import SYSTEM, add_vault, done, restored_rows, shipped
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 from rewinddb.model.features import SWITCHOVER
 

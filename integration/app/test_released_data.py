@@ -11,9 +11,10 @@ import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S
-from integration.kit.clusters import free_port_range, wait_until
+from integration.kit.clusters import free_port_range
 from integration.kit.installation import run
 from integration.kit.releases import RELEASES, Release
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
 pytestmark = pytest.mark.release

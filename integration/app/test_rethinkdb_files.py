@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from integration import DEADLINE_S, ROOT
-from integration.kit.clusters import wait_until
 from integration.kit.faults.named_hosts import Hosts, Namespace
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND, READY, ServerProcess
 
 PLACES = ("/etc/rethinkdb", "/var/lib/rethinkdb", "/var/run/rethinkdb", "/var/log/rethinkdb", "/srv")

@@ -11,8 +11,9 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.cluster_clients import prepare, run_clients
-from integration.kit.clusters import Cluster, Member, wait_until
+from integration.kit.clusters import Cluster, Member
 from integration.kit.releases import OTHER_BUILD, RELEASES, Release
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
 SYSTEM = r.db("rethinkdb")

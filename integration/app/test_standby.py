@@ -13,9 +13,10 @@ from rethinkdb.errors import ReqlDriverError
 
 from integration import DEADLINE_S
 from integration.kit.cli import run_cli
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, wait_until
+from integration.kit.clusters import LONG_ELECTION_MS, Cluster
 from integration.kit.standbys import Standby
 from integration.kit.vaults import SYSTEM, add_vault, done, shipped, vault
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND, ServerProcess, StartupFailed
 
 TABLE = r.table("t")

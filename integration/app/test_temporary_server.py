@@ -8,7 +8,7 @@ import psutil
 import pytest
 from rethinkdb import r
 
-from integration.kit.vaults import until
+from integration.kit.waiting import wait_until
 from rewinddb.testing import temporary_server
 
 TESTS = """
@@ -68,4 +68,4 @@ def test_server_ends_with_a_killed_test_process(tmp_path):
         children = psutil.Process(tests.pid).children(recursive=True)
         assert children and list(tmp_path.iterdir())
         tests.kill()
-    until(lambda: all(map(is_gone, children)) and not list(tmp_path.iterdir()))
+    wait_until(lambda: all(map(is_gone, children)) and not list(tmp_path.iterdir()))

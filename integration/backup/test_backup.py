@@ -14,7 +14,8 @@ from rethinkdb import r
 
 import rewinddb
 from integration import DEADLINE_S, ROOT
-from integration.kit.vaults import SYSTEM, add_vault, done, events, job, shipped, until, vault
+from integration.kit.vaults import SYSTEM, add_vault, done, events, job, shipped, vault
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
 MYTABLE = r.db("mydb").table("mytable")
@@ -52,7 +53,7 @@ def test_introductory_example(filled):
     assert (logged["name"], logged["databases"], logged["rows"]) == (backup["name"], ["mydb"], 2)
     assert logged["bytes"] > 0 and logged["log_index"] == backup["log_index"] and logged["seconds"] > 0
     assert logged["where"][0]["vault"] == "main"
-    until(lambda: "backup successful" in server.output)
+    wait_until(lambda: "backup successful" in server.output)
     [listed] = r.db("mydb").backups().run(conn)
     assert listed["id"] == backup["id"]
 
@@ -193,8 +194,8 @@ def test_every_task(filled, tmp_path):
     [planned] = done(conn, "backup_tasks", task="expire", vault="main", dry_run=True)["result"].values()
     assert len(planned["images"]) == 2
     done(conn, "backup_tasks", task="expire", vault="main")
-    until(lambda: len(vault(conn)["inventory"]["images"]) == 1)
-    until(lambda: all(row["images"][0].get("expired") for row in r.backups().run(conn)))
+    wait_until(lambda: len(vault(conn)["inventory"]["images"]) == 1)
+    wait_until(lambda: all(row["images"][0].get("expired") for row in r.backups().run(conn)))
 
 
 def test_named_images_are_found_in_any_vault(filled, tmp_path):
@@ -211,7 +212,7 @@ def test_named_images_are_found_in_any_vault(filled, tmp_path):
     _, error = job(conn, "backup_tasks", task="hold", images=["nothing"])
     assert "There is no base backup nothing in any of the vaults main, second" in error
     done(conn, "backup_tasks", task="delete", images=[only["image"]])
-    until(lambda: [image["image"] for image in vault(conn)["inventory"]["images"]] == [both["image"]])
+    wait_until(lambda: [image["image"] for image in vault(conn)["inventory"]["images"]] == [both["image"]])
 
 
 def test_failing_vault_fails_the_backup_with_its_own_error(filled, tmp_path):
@@ -226,7 +227,7 @@ def test_failing_vault_fails_the_backup_with_its_own_error(filled, tmp_path):
     assert events(conn)[-1] == "backup failed"
     assert "bad" in SYSTEM.table("backup_log").max("id")["error"].run(conn)
     assert done(conn, vault="main")["state"] == "successful"
-    until(lambda: vault(conn, "bad")["state"] in ("unavailable", "refused"))
+    wait_until(lambda: vault(conn, "bad")["state"] in ("unavailable", "refused"))
     kinds = {issue["type"]: issue for issue in SYSTEM.table("current_issues").run(conn)}
     assert kinds["backup_vault_unavailable"]["critical"]
     SYSTEM.table("vaults").filter({"name": "bad"}).update({"required": False}).run(conn)
@@ -255,17 +256,17 @@ def test_hanging_vault_times_out_and_blocks_no_other(start, tmp_path):
     r.table_create("t").run(conn)
     r.table("t").insert([{"text": os.urandom(300).hex()} for _ in range(300)]).run(conn)
     SYSTEM.table("backups").insert({"id": "b", "max_bytes_per_s": 60_000}).run(conn)
-    first, second = until(lambda: len(workers := children_of(server, "/backup/checkpoint-")) == 2 and workers)
+    first, second = wait_until(lambda: len(workers := children_of(server, "/backup/checkpoint-")) == 2 and workers)
     os.kill(first, signal.SIGSTOP)
-    until(lambda: not psutil.pid_exists(second))
+    wait_until(lambda: not psutil.pid_exists(second))
     assert SYSTEM.table("backups").get("b")["state"].run(conn) == "running"
     os.kill(server.pid, signal.SIGUSR1)
-    row = until(lambda: SYSTEM.table("backups").filter({"state": "failed"}).nth(0).default(None).run(conn))
+    row = wait_until(lambda: SYSTEM.table("backups").filter({"state": "failed"}).nth(0).default(None).run(conn))
     assert "seems to hang" in row["error"]
     whole, hanging = ("good", "hanging") if row["error"].startswith("in vault hanging") else ("hanging", "good")
     assert f"in vault {hanging}" in row["error"] and f"It is complete in vault {whole}" in row["error"]
     assert r.table("t").insert({"more": 1}).run(conn)["inserted"] == 1
-    until(lambda: not children_of(server, "/backup/checkpoint-"))
+    wait_until(lambda: not children_of(server, "/backup/checkpoint-"))
     done(conn)
     shipped(conn, "good")
     shipped(conn, "hanging")
@@ -278,11 +279,11 @@ def test_vault_that_disappears_and_returns(filled, tmp_path):
     (tmp_path / "vault").rename(tmp_path / "away")
     (tmp_path / "vault").write_text("not a folder")
     MYTABLE.insert([{"n": number} for number in range(100)]).run(conn)
-    until(lambda: vault(conn)["state"] == "unavailable" and vault(conn)["gap"] > 1)
+    wait_until(lambda: vault(conn)["state"] == "unavailable" and vault(conn)["gap"] > 1)
     MYTABLE.insert({"n": "meanwhile"}).run(conn)
     (tmp_path / "vault").unlink()
     (tmp_path / "away").rename(tmp_path / "vault")
-    until(lambda: vault(conn)["state"] == "ok" and vault(conn)["gap"] == 0)
+    wait_until(lambda: vault(conn)["state"] == "ok" and vault(conn)["gap"] == 0)
     done(conn)
     done(conn, "backup_tasks", task="verify", depth="rows")
 
@@ -294,13 +295,13 @@ def test_empty_mount_point_is_not_written_to(filled, tmp_path):
     (tmp_path / "vault").rename(tmp_path / "away")
     (tmp_path / "vault").mkdir()
     with ServerProcess(tmp_path / "data") as again, again.connect() as conn:
-        until(lambda: vault(conn)["state"] == "unavailable")
+        wait_until(lambda: vault(conn)["state"] == "unavailable")
         assert "mounted" in vault(conn)["error"]
         assert "mounted" in job(conn)[1]
         assert not list((tmp_path / "vault").iterdir())
         (tmp_path / "vault").rmdir()
         (tmp_path / "away").rename(tmp_path / "vault")
-        until(lambda: vault(conn)["state"] == "ok")
+        wait_until(lambda: vault(conn)["state"] == "ok")
         done(conn)
 
 
@@ -324,7 +325,7 @@ def test_reported_backups_survive_random_kills(start, tmp_path, rng):
         server.kill()
         server = start()
         conn = server.connect()
-        until(lambda conn=conn: SYSTEM.table("backups").filter(r.row["finished"].eq(None)).is_empty().run(conn))
+        wait_until(lambda conn=conn: SYSTEM.table("backups").filter(r.row["finished"].eq(None)).is_empty().run(conn))
         assert done(conn, "backup_tasks", task="verify", depth="rows")["result"]["main"]["problems"] == []
         for row in SYSTEM.table("backups").get_all(f"{round_number}-0", f"{round_number}-1").run(conn):
             if row["state"] == "successful":  # retention keeps both backups of the newest round
@@ -337,11 +338,11 @@ def test_reported_backups_survive_random_kills(start, tmp_path, rng):
     shipped(conn)
     report = done(conn, "backup_tasks", task="verify", depth="rows")["result"]["main"]
     assert report["problems"] == []
-    listed = {image["image"] for image in until(lambda: vault(conn)["inventory"])["images"]}
-    assert last["images"][0]["image"] in listed or until(
+    listed = {image["image"] for image in wait_until(lambda: vault(conn)["inventory"])["images"]}
+    assert last["images"][0]["image"] in listed or wait_until(
         lambda: last["images"][0]["image"] in {image["image"] for image in vault(conn)["inventory"]["images"]}
     )
-    until(lambda: not list((tmp_path / "data" / "backup").glob("*")))
+    wait_until(lambda: not list((tmp_path / "data" / "backup").glob("*")))
     logged = [event for event in events(conn) if event.startswith("backup ")]
     assert len(logged) == SYSTEM.table("backups").count().run(conn)
 
@@ -351,7 +352,7 @@ def test_table_dropped_during_its_backup(filled):
     MYTABLE.insert([{"text": "x" * 500} for _ in range(5000)]).run(conn)
     SYSTEM.table("backups").insert({"id": "b", "databases": ["mydb"]}).run(conn)
     r.db_drop("mydb").run(conn)
-    row = until(lambda: next(iter(SYSTEM.table("backups").filter(~r.row["finished"].eq(None)).run(conn)), None))
+    row = wait_until(lambda: next(iter(SYSTEM.table("backups").filter(~r.row["finished"].eq(None)).run(conn)), None))
     if row["state"] == "successful":
         assert row["rows"] == 5002
     else:
@@ -377,14 +378,14 @@ def test_released_log_breaks_the_vault_until_the_next_backup(start, tmp_path):
     (tmp_path / "vault").write_text("")
     for _ in range(16):
         r.table("t").insert([{"text": os.urandom(600).hex()} for _ in range(400)]).run(conn)
-    until(lambda: "released" in server.output)
+    wait_until(lambda: "released" in server.output)
     (tmp_path / "vault").unlink()
     (tmp_path / "away").rename(tmp_path / "vault")
-    until(lambda: vault(conn)["state"] == "broken: needs a new image")
+    wait_until(lambda: vault(conn)["state"] == "broken: needs a new image")
     kinds = [issue["type"] for issue in SYSTEM.table("current_issues").run(conn)]
     assert "backup_vault_broken" in kinds
     done(conn)
-    until(lambda: vault(conn)["state"] == "ok")
+    wait_until(lambda: vault(conn)["state"] == "ok")
     shipped(conn)
     done(conn, "backup_tasks", task="drill")
     _, error = job(conn, "backup_tasks", task="verify", depth="manifest")
@@ -410,7 +411,7 @@ def test_secrets_do_not_leak(start, tmp_path, monkeypatch):
                 seen.add(" ".join(process.cmdline()).encode())
         return SYSTEM.table("backups").filter({"state": "successful"}).count().run(conn)
 
-    until(finished)
+    wait_until(finished)
     shipped(conn)
     assert any(b"rewinddb.app.worker" in line for line in seen)
     stored = []
@@ -430,9 +431,9 @@ def test_job_can_be_cancelled(filled):
     _, conn = filled
     MYTABLE.insert([{"text": os.urandom(400).hex()} for _ in range(3000)]).run(conn)
     SYSTEM.table("backups").insert({"id": "slow", "max_bytes_per_s": 100_000}).run(conn)
-    until(lambda: SYSTEM.table("backups").get("slow")["state"].run(conn) == "running")
+    wait_until(lambda: SYSTEM.table("backups").get("slow")["state"].run(conn) == "running")
     SYSTEM.table("backups").get("slow").delete().run(conn)
-    until(lambda: "backup failed" in events(conn))
+    wait_until(lambda: "backup failed" in events(conn))
     assert "cancelled by admin" in SYSTEM.table("backup_log").max("id")["error"].run(conn)
     assert SYSTEM.table("backups").get("slow").run(conn) is None
     assert done(conn)["rows"] == 3002

@@ -6,7 +6,8 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.kit.clusters import LONG_ELECTION_MS, Cluster
-from integration.kit.vaults import SYSTEM, add_vault, done, restored_rows, shipped, stuck, until, vault
+from integration.kit.vaults import SYSTEM, add_vault, done, restored_rows, shipped, stuck, vault
+from integration.kit.waiting import wait_until
 
 
 @pytest.fixture
@@ -29,7 +30,7 @@ def patiently(ask):
         except (errors.ReqlError, OSError):
             return None
 
-    return until(attempt)
+    return wait_until(attempt)
 
 
 def test_new_leader_continues_archiving(cluster, tmp_path):
@@ -41,7 +42,9 @@ def test_new_leader_continues_archiving(cluster, tmp_path):
     for round_number in range(2):
         conn = cluster.followers()[0].connect()
         SYSTEM.table("backups").insert({"id": f"slow{round_number}", "full": True, "max_bytes_per_s": 50_000}).run(conn)
-        until(lambda conn=conn, n=round_number: SYSTEM.table("backups").get(f"slow{n}")["state"].run(conn) == "running")
+        wait_until(
+            lambda conn=conn, n=round_number: SYSTEM.table("backups").get(f"slow{n}")["state"].run(conn) == "running"
+        )
         r.table("t").insert(rows(200)).run(conn)
         leader = cluster.leader()
         leader.kill()
@@ -79,7 +82,7 @@ def test_follower_takes_the_backup(cluster, tmp_path):
     for member in cluster.members:  # every member gives the same answer
         with member.connect() as other:
             assert SYSTEM.table("backups").get(row["id"]).run(other) == row
-    until(lambda: not list(tmp_path.glob("s*/backup/checkpoint-*")))
+    wait_until(lambda: not list(tmp_path.glob("s*/backup/checkpoint-*")))
     shipped(conn)
     assert restored_rows(tmp_path / "vault", tmp_path / "new") == written
     [image] = done(conn, "backup_tasks", task="look")["result"]["main"]["images"]
@@ -118,13 +121,13 @@ def test_another_server_takes_over_from_a_killed_follower(cluster, tmp_path):
     r.table_create("t").run(conn)
     r.table("t").insert(rows(1000)).run(conn)
     SYSTEM.table("backups").insert({"id": "slow", "max_bytes_per_s": 60_000}).run(conn)
-    taking = until(lambda: SYSTEM.table("backups").filter({"id": "slow"})[0].run(conn))
-    name = until(lambda: SYSTEM.table("backups").get("slow")["server"].run(conn))
+    taking = wait_until(lambda: SYSTEM.table("backups").filter({"id": "slow"})[0].run(conn))
+    name = wait_until(lambda: SYSTEM.table("backups").get("slow")["server"].run(conn))
     victim = next(member for member in cluster.members if member.name == name)
     assert victim is not leader and taking["state"] in ("queued", "running")
-    until(lambda: SYSTEM.table("backups").get("slow")["rows"].run(conn) > 0)
+    wait_until(lambda: SYSTEM.table("backups").get("slow")["rows"].run(conn) > 0)
     victim.kill()
-    row = until(
+    row = wait_until(
         lambda: SYSTEM.table("backups").filter({"id": "slow", "state": "successful"}).nth(0).default(None).run(conn),
     )
     assert row["server"] not in (name, leader.name) and row["rows"] == 1000
@@ -134,7 +137,7 @@ def test_another_server_takes_over_from_a_killed_follower(cluster, tmp_path):
     cluster.wait_for_voters(3)
     r.table("t").insert(rows(10)).run(conn)
     assert done(conn)["rows"] == 1010
-    until(lambda: not list(tmp_path.glob("s*/backup/checkpoint-*")))
+    wait_until(lambda: not list(tmp_path.glob("s*/backup/checkpoint-*")))
     report = done(conn, "backup_tasks", task="verify", depth="rows")["result"]["main"]
     assert (report["problems"], report["images"]) == ([], 2)
 
@@ -167,7 +170,7 @@ def test_restore_reaches_all_members_and_a_new_leader_drops_leftovers(cluster, t
         SYSTEM.table("restores").insert(
             {"id": "two", "to": "latest", "table": "test.t", "as": {"test.t": "test.other"}}
         ).run(conn)
-        until(lambda: (SYSTEM.table("restores").get("two")["rows"] > 0).default(False).run(conn))
+        wait_until(lambda: (SYSTEM.table("restores").get("two")["rows"] > 0).default(False).run(conn))
         assert half_done(conn)
         leader.kill()
     conn = cluster.leader().connect()
@@ -188,7 +191,7 @@ def test_restore_reaches_all_members_and_a_new_leader_drops_leftovers(cluster, t
 def slow_backup(conn, cluster):
     """Starts a slow backup, and returns the follower that is taking it."""
     SYSTEM.table("backups").insert({"id": "slow", "full": True, "max_bytes_per_s": 60_000}).run(conn)
-    until(lambda: SYSTEM.table("backups").get("slow")["rows"].run(conn) > 0)
+    wait_until(lambda: SYSTEM.table("backups").get("slow")["rows"].run(conn) > 0)
     name = SYSTEM.table("backups").get("slow")["server"].run(conn)
     return next(member for member in cluster.members if member.name == name)
 
@@ -196,7 +199,7 @@ def slow_backup(conn, cluster):
 def ended(conn):
     """Waits for the slow backup and returns its row."""
     query = SYSTEM.table("backups").filter(lambda row: (row["id"] == "slow") & row["finished"]).nth(0).default(None)
-    return until(lambda: patiently(lambda: query.run(conn)))
+    return wait_until(lambda: patiently(lambda: query.run(conn)))
 
 
 def image_count(vault_folder):
@@ -212,7 +215,7 @@ def test_partitioned_follower_gives_up_and_another_takes_over(cluster, tmp_path)
     cluster.isolate(victim)
     row = ended(conn)
     assert (row["state"], row["rows"]) == ("successful", 1000) and row["server"] != victim.name
-    until(lambda: not list((victim.folder / "backup").glob("checkpoint-*")))  # while it is still partitioned
+    wait_until(lambda: not list((victim.folder / "backup").glob("checkpoint-*")))  # while it is still partitioned
     cluster.heal()
     cluster.wait_for_voters(3)
     assert image_count(tmp_path / "vault") == 1
@@ -231,7 +234,7 @@ def test_leadership_transfer_fails_the_running_backup(cluster, tmp_path):
     conn = successor.connect()
     row = ended(conn)
     assert row["state"] == "failed" and "interrupted" in row["error"]  # either leader may record it
-    until(lambda: not list(tmp_path.glob("s*/backup/checkpoint-*")))
+    wait_until(lambda: not list(tmp_path.glob("s*/backup/checkpoint-*")))
     assert image_count(tmp_path / "vault") == 0
     patiently(lambda: vault(conn)["state"] == "ok")
     assert done(conn)["rows"] == 1000 and image_count(tmp_path / "vault") == 1

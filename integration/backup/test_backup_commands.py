@@ -9,7 +9,8 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.cli import run_cli
-from integration.kit.vaults import SYSTEM, add_vault, done, shipped, until
+from integration.kit.vaults import SYSTEM, add_vault, done, shipped
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
 ROWS = 300
@@ -148,20 +149,20 @@ def test_emptied_vault_is_reported(start, tmp_path):
         command("status", "-c", port)
         for _ in range(3):  # the server may write meanwhile
             shutil.rmtree(tmp_path / "vault", ignore_errors=True)
-        until(lambda: "its vault.json" in str(list(SYSTEM.table("current_issues")["description"].run(conn))))
+        wait_until(lambda: "its vault.json" in str(list(SYSTEM.table("current_issues")["description"].run(conn))))
         assert re.search(r"Critical: .*vault main", command("status", "-c", port, expect=1)[0])
         command("vault", "remove", "main", "-c", port)
         add_vault(conn, f"file://{tmp_path}/vault")
-        until(lambda: list(SYSTEM.table("current_issues")["type"].run(conn)) == ["backup_lost"])
+        wait_until(lambda: list(SYSTEM.table("current_issues")["type"].run(conn)) == ["backup_lost"])
         assert r.backups().run(conn)[0]["images"][0]["lost"]
         assert "verified" not in command("backups", "-c", port)[0]
         assert "lost all its whole-server backups" in command("status", "-c", port, expect=1)[0]
         done(conn)
-        until(lambda: not list(SYSTEM.table("current_issues").run(conn)))
+        wait_until(lambda: not list(SYSTEM.table("current_issues").run(conn)))
         command("status", "-c", port)
         shutil.rmtree(tmp_path / "vault" / "images")
         command("vault", "pause", "main", "-c", port)  # a paused vault is still listed
-        until(lambda: list(SYSTEM.table("current_issues")["type"].run(conn)) == ["backup_lost"])
+        wait_until(lambda: list(SYSTEM.table("current_issues")["type"].run(conn)) == ["backup_lost"])
 
 
 def test_unusable_vault_is_a_failure(shop, tmp_path):

@@ -7,7 +7,8 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.stores import BUCKET, s3, sftp, use_a_vault  # noqa: F401
-from integration.kit.vaults import SYSTEM, add_vault, done, shipped, until, vault
+from integration.kit.vaults import SYSTEM, add_vault, done, shipped, vault
+from integration.kit.waiting import wait_until
 from rewinddb.app.new_cluster.bootstrap_job import restore_newest
 from rewinddb.backup.vaults.format.access import access_for_url
 from rewinddb.backup.vaults.format.sealing import key_id, new_key
@@ -63,7 +64,7 @@ def test_vault_on_s3_with_credentials_from_the_environment(start, tmp_path, s3, 
     SYSTEM.table("vaults").insert(
         {"name": "unset", "url": f"s3://{BUCKET}/x", "environment": {"secret": "REWIND_NOT_SET"}}
     ).run(conn)
-    until(lambda: "REWIND_NOT_SET" in (vault(conn, "unset")["error"] or ""))
+    wait_until(lambda: "REWIND_NOT_SET" in (vault(conn, "unset")["error"] or ""))
 
 
 def test_vault_on_sftp(start, tmp_path, sftp):  # noqa: F811
@@ -77,17 +78,17 @@ def test_vault_on_sftp(start, tmp_path, sftp):  # noqa: F811
     SYSTEM.table("vaults").insert({"name": "main", "url": sftp.url(tmp_path / "far"), "options_file": str(file)}).run(
         conn
     )
-    until(lambda: "not trusted" in (vault(conn)["error"] or ""))
+    wait_until(lambda: "not trusted" in (vault(conn)["error"] or ""))
     known_hosts.write_text(sftp.known_hosts())
-    until(lambda: vault(conn)["state"] == "ok")
+    wait_until(lambda: vault(conn)["state"] == "ok")
     use_a_vault(conn)
     assert (tmp_path / "far" / "vault.json").exists()
     sftp.password = "hunter3"
     sftp.cut()
     r.table("t").insert({"id": "newest"}).run(conn)
-    until(lambda: vault(conn)["state"] == "unavailable")
+    wait_until(lambda: vault(conn)["state"] == "unavailable")
     file.write_text(json.dumps({**options, "password": "hunter3"}))
-    until(lambda: vault(conn)["state"] == "ok")
+    wait_until(lambda: vault(conn)["state"] == "ok")
     shipped(conn)
     assert "hunter" not in server.output
 
@@ -134,6 +135,8 @@ def test_vault_readable_by_others_gives_a_warning(start, tmp_path):
     server = start()
     conn = server.connect()
     add_vault(conn, f"file://{tmp_path}/vault")
-    [issue] = until(lambda: list(SYSTEM.table("current_issues").filter({"type": "backup_vault_exposed"}).run(conn)))
+    [issue] = wait_until(
+        lambda: list(SYSTEM.table("current_issues").filter({"type": "backup_vault_exposed"}).run(conn))
+    )
     assert not issue["critical"] and "chmod -R go-rwx" in issue["description"]
-    until(lambda: "chmod -R go-rwx" in server.output)
+    wait_until(lambda: "chmod -R go-rwx" in server.output)

@@ -19,8 +19,9 @@ from integration.kit.branches import BRANCHES, enter, make
 from integration.kit.clusters import LONG_ELECTION_MS, Cluster, free_port_range
 from integration.kit.faults.small_disk import SmallDisk
 from integration.kit.replication import follow, in_sync
-from integration.kit.vaults import SYSTEM, moment, until
+from integration.kit.vaults import SYSTEM, moment
 from integration.kit.vaults import vault as vault_of
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 from tests.storage.table_files import traces_of
 
@@ -131,9 +132,9 @@ def test_branches_stop_and_restart_with_server(serve, how):
     r.table("t").insert([{"id": n} for n in range(100)]).run(inside)
     pid = BRANCHES.get("staging")["pid"].run(conn)
     server.stop(how)
-    until(lambda: not is_running(pid))
+    wait_until(lambda: not is_running(pid))
     conn = serve().connect()
-    until(lambda: BRANCHES.get("staging")["state"].run(conn) == "asleep")
+    wait_until(lambda: BRANCHES.get("staging")["state"].run(conn) == "asleep")
     assert r.table("t").count().run(enter(row)) == 100
 
 
@@ -144,12 +145,12 @@ def test_idle_or_killed_process_restarts_on_connect(serve):
     r.table_create("t").run(inside)
     pid = BRANCHES.get("staging")["pid"].run(conn)
     os.kill(pid, signal.SIGKILL)
-    until(lambda: not is_running(pid))
+    wait_until(lambda: not is_running(pid))
     with enter(row) as inside:
         assert r.table_list().run(inside) == ["t"]
         pid = BRANCHES.get("staging")["pid"].run(conn)
-    until(lambda: BRANCHES.get("staging")["state"].run(conn) == "asleep")
-    until(lambda: not is_running(pid))
+    wait_until(lambda: BRANCHES.get("staging")["state"].run(conn) == "asleep")
+    wait_until(lambda: not is_running(pid))
     assert r.table_list().run(enter(row)) == ["t"]
 
 
@@ -158,8 +159,8 @@ def test_branch_expires(serve):
     conn = server.connect()
     make(conn, "short", expires=r.now().add(1))
     make(conn, "long")
-    until(lambda: names(conn) == ["long"])
-    until(lambda: [folder.name for folder in (server.data_dir / "branches").iterdir()] == ["long"])
+    wait_until(lambda: names(conn) == ["long"])
+    wait_until(lambda: [folder.name for folder in (server.data_dir / "branches").iterdir()] == ["long"])
 
 
 def test_users_get_new_password_and_keep_permissions(serve):
@@ -190,7 +191,7 @@ def test_branch_has_no_vaults_schedules_or_cluster(serve, tmp_path):
     vault = tmp_path / "vault"
     SYSTEM.table("vaults").insert({"name": "main", "url": f"file://{vault}"}).run(conn)
     SYSTEM.table("backup_schedules").insert({"name": "often", "cron": "* * * * *"}).run(conn)
-    until(lambda: vault_of(conn)["state"] == "ok")
+    wait_until(lambda: vault_of(conn)["state"] == "ok")
     inside = enter(make(conn, "staging"))
     for name in ("vaults", "backup_schedules", "backups", "sources", "invitations"):
         assert list(SYSTEM.table(name).run(inside)) == [], name
@@ -441,7 +442,7 @@ def test_replicated_table_is_writable_in_branch(serve, source, there):
     inside = enter(make(conn, "staging"))
     assert r.db("shop").table("orders").update({"paid": True}).run(inside)["replaced"] == 1
     r.db("shop").table("orders").insert({"id": 2}).run(there)
-    until(lambda: r.db("shop").table("orders").count().run(conn) == 2)
+    wait_until(lambda: r.db("shop").table("orders").count().run(conn) == 2)
     assert list(r.db("shop").table("orders").run(inside)) == [{"id": 1, "paid": True}]
 
 
@@ -516,11 +517,11 @@ def test_full_disk_stops_branches_before_server(serve, small_disk):
         except errors.ReqlOpFailedError as error:
             return "The disk space available to branches is full" in error.message
 
-    until(refused)
+    wait_until(refused)
     assert r.table("t").insert({}).run(conn)["inserted"] == 1
     assert "disk space" in refusal(BRANCHES.insert({"name": "b"}), conn)
     small_disk.free()
-    until(lambda: not refused())
+    wait_until(lambda: not refused())
 
 
 def test_at_serves_past_state_until_stopped(serve):

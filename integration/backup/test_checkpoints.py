@@ -2,16 +2,14 @@
 
 import json
 import sys
-import time
 
 import pytest
 from rethinkdb import r
 
-from integration import DEADLINE_S
 from integration.kit.cli import run_cli
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, wait_until
-from integration.kit.server_watch import poll_pause
+from integration.kit.clusters import LONG_ELECTION_MS, Cluster
 from integration.kit.vaults import moment
+from integration.kit.waiting import wait_until
 
 HASTY = [sys.executable, "-m", "integration.kit.faults.altered_server", "hasty"]
 SYSTEM = r.db("rethinkdb")
@@ -62,14 +60,6 @@ def kept(server):
     return sorted(path.name for path in folder.iterdir() if path.name.count("-") == 2) if folder.exists() else []
 
 
-def wait_for(condition, what):
-    until = time.monotonic() + DEADLINE_S
-    while not (found := condition()):
-        assert time.monotonic() < until, f"timed out waiting for: {what}"
-        poll_pause(0.05)
-    return found
-
-
 @pytest.fixture
 def settings(tmp_path):
     """The log is released as soon as it can be."""
@@ -89,14 +79,14 @@ def test_targets_are_readable_after_kill_and_log_release(start, settings, tmp_pa
         earlier = set(kept(server))
         r.table("items").insert(rows, conflict="replace").run(conn)
         targets.append((at, len(rows), moment(conn)))
-        wait_for(lambda: set(kept(server)) - earlier, "a checkpoint")  # noqa: B023
+        wait_until(lambda: set(kept(server)) - earlier, "a checkpoint")  # noqa: B023
         if at == 4:
             server.kill()
             (server.data_dir / "checkpoints" / "new").mkdir()
             server = start(*settings, command=HASTY)
             conn = server.connect()
-            wait_for(lambda: not (tmp_path / "data" / "checkpoints" / "new").exists(), "the removal of the leftover")
-    wait_for(lambda: not list((server.data_dir / "log").glob("00000001-*.wal")), "the release of the older log")
+            wait_until(lambda: not (tmp_path / "data" / "checkpoints" / "new").exists(), "the removal of the leftover")
+    wait_until(lambda: not list((server.data_dir / "log").glob("00000001-*.wal")), "the release of the older log")
     for at, count, then in targets:
         assert r.table("items").get_all(at, index="round").count().run(conn, at=then) == count
     found = json.loads(rewinddb(server, "history", "test.items", 0, "--json"))["versions"]
@@ -112,7 +102,7 @@ def test_follower_has_history_after_becoming_leader(tmp_path):
         with leader.connect() as conn:
             r.table_create("items").run(conn)
             r.table("items").insert([{"id": at, "price": at} for at in range(100)]).run(conn)
-            wait_for(lambda: kept(other.process), "a checkpoint on the follower")
+            wait_until(lambda: kept(other.process), "a checkpoint on the follower")
             then = moment(conn)
             r.table("items").update({"price": 0}).run(conn)
             SYSTEM.table("members").get(other.id).update({"is_leader": True}).run(conn)

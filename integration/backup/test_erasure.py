@@ -13,7 +13,8 @@ from integration.kit.byte_search import files_with
 from integration.kit.cli import run_cli
 from integration.kit.clusters import Cluster, free_port_range
 from integration.kit.faults.small_disk import SmallDisk
-from integration.kit.vaults import SYSTEM, add_vault, done, job, moment, shipped, until, vault
+from integration.kit.vaults import SYSTEM, add_vault, done, job, moment, shipped, vault
+from integration.kit.waiting import wait_until
 from rewinddb.backup.vaults.format.sealing import read_key_file
 from rewinddb.model.keys import primary_key_bytes
 
@@ -136,7 +137,7 @@ def test_no_reader_of_the_past_returns_erased_row(start, config, tmp_path):
     done(conn, "restores", to=first, vault="main", tables=["test.people"])
     assert list(PEOPLE.run(conn)) == [{**OTHER, "n": 1}]
     add_vault(conn, (tmp_path / "added").as_uri(), "added")
-    until(lambda: list((tmp_path / "added").glob("erasures/*")))
+    wait_until(lambda: list((tmp_path / "added").glob("erasures/*")))
     shipped(conn)
     server.kill()
 
@@ -175,7 +176,7 @@ def test_erasure_fails_until_unreachable_vault_has_the_list(start, config, tmp_p
     assert issues.run(conn) == 1
     shutil.rmtree(tmp_path / "vault", ignore_errors=True)
     (tmp_path / "unmounted").rename(tmp_path / "vault")
-    until(lambda: issues.run(conn) == 0)
+    wait_until(lambda: issues.run(conn) == 0)
     assert_clean(run_cli("history", "test.people", KEY, "--vault", (tmp_path / "vault").as_uri()).stdout)
 
 
@@ -322,7 +323,7 @@ def test_purge_names_the_backups_from_before_a_recovery(start, config, tmp_path)
     shipped(conn)
     lost.kill()
     conn = start(*config, "--bootstrap-vault", url, data_dir=tmp_path / "recovered").connect()
-    until(lambda: vault(conn)["state"] == "ok")
+    wait_until(lambda: vault(conn)["state"] == "ok")
 
     row = done(conn, "erasures", table="test.people", key=KEY, purge=True)
 
@@ -418,7 +419,7 @@ def test_purge_leaves_no_bytes(start, config, tmp_path):
     server = start(*config, "--readers", "1")
     conn = server.connect()
     before = moment(conn)
-    until(lambda: files_with(NEEDLES, tmp_path / "data" / "snapshots"))  # the reader's
+    wait_until(lambda: files_with(NEEDLES, tmp_path / "data" / "snapshots"))  # the reader's
     found = " ".join(files_with(NEEDLES, *places, keyring=keyring))
     for kind in ("data/log/", "data/rows/", "replaced.msgpack", "data/branches/", "vault/images/", "vault/log/"):
         assert kind in found
@@ -463,13 +464,13 @@ def test_cluster_erases_across_failover_and_purges_every_member(tmp_path):
         leader.kill()
         conn = cluster.leader().connect()
         assert list(PEOPLE.run(conn, at=then)) == [OTHER]
-        until(
+        wait_until(
             lambda: "unreachable" in (erase(conn, purge=True, dry_run=True) or "")
         )  # its last report is valid a while
         assert "Nothing was erased" in erase(conn, purge=True)
         leader.start()
         cluster.wait_for_voters(3)
-        until(lambda: vault(conn)["state"] == "ok" and erase(conn, purge=True, dry_run=True) is None)
+        wait_until(lambda: vault(conn)["state"] == "ok" and erase(conn, purge=True, dry_run=True) is None)
         places = [tmp_path / "vault", *(member.folder for member in cluster.members)]
         assert all(files_with(NEEDLES, place) for place in places)
 

@@ -5,7 +5,8 @@ import os
 import pytest
 from rethinkdb import r
 
-from integration.kit.vaults import SYSTEM, add_vault, done, moment, shipped, until
+from integration.kit.vaults import SYSTEM, add_vault, done, moment, shipped
+from integration.kit.waiting import wait_until
 
 ITEMS = r.table("items")
 
@@ -31,7 +32,7 @@ def hang(vault_folder):
 def begin(conn, jobs, phase, /, **row):
     """Returns the selection of a new job, once it has reached a phase."""
     job = SYSTEM.table(jobs).get(SYSTEM.table(jobs).insert(row).run(conn)["generated_keys"][0])
-    until(lambda: job["phase"].run(conn) == phase)
+    wait_until(lambda: job["phase"].run(conn) == phase)
     return job
 
 
@@ -63,7 +64,7 @@ def test_erasure_that_waits_for_a_restore_holds_up_no_undo(conn, tmp_path):
     undo_a_mistake(conn)
     assert restore["state"].run(conn) == "running"
     restore.delete().run(conn)
-    until(lambda: erasure["state"].run(conn) == "successful")
+    wait_until(lambda: erasure["state"].run(conn) == "successful")
     assert ITEMS.count().run(conn) == 0
 
 
@@ -74,6 +75,6 @@ def test_restore_that_waits_for_a_vault_lets_an_undrop_pass(conn, tmp_path):
     r.table_drop("items").run(conn)
     assert done(conn, "restores", undrop="test.items")["rows"] == 1
     assert restore["finished"].run(conn) is None
-    until(lambda: restore["phase"].run(conn) == "reading from vault main")
+    wait_until(lambda: restore["phase"].run(conn) == "reading from vault main")
     assert restore.delete().run(conn)["deleted"] == 1
     assert r.table_list().run(conn) == ["items"]

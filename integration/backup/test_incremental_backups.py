@@ -7,7 +7,8 @@ from rethinkdb import r
 
 import rewinddb  # noqa: F401  (adds `r.backup`)
 from integration.kit.cli import run_cli
-from integration.kit.vaults import SYSTEM, add_vault, done, until
+from integration.kit.vaults import SYSTEM, add_vault, done
+from integration.kit.waiting import wait_until
 
 TABLE = r.table("t")
 
@@ -48,7 +49,7 @@ def test_chain_survives_a_crash_and_is_restored_consolidated_and_expired(start, 
     assert f"would consolidate base backup {second['image']}" in preview
     SYSTEM.table("vaults").update({"retention": {"keep_images": 1}}).run(conn)
     command("consolidate")
-    until(lambda: [(image["kind"], image["parent"]) for image in listed()] == [("full", second["image"])])
+    wait_until(lambda: [(image["kind"], image["parent"]) for image in listed()] == [("full", second["image"])])
     assert r.backup().run(conn)["images"][0]["kind"] == "incremental"
     parent, child = (image["image"] for image in listed())
     command("expire", "--image", parent)

@@ -18,7 +18,8 @@ from integration.kit.byte_search import files_with
 from integration.kit.clusters import free_port
 from integration.kit.cutovers import CUT_OVERS, Front, compare, prepared
 from integration.kit.replication import SHOP, Rewind
-from integration.kit.vaults import SYSTEM, add_vault, done, job, until, vault
+from integration.kit.vaults import SYSTEM, add_vault, done, job, vault
+from integration.kit.waiting import wait_until
 from rewinddb.backup.images.expire import retire_images
 from rewinddb.backup.vaults.archiving.writers import OfflineTool
 from rewinddb.backup.vaults.format.access import VaultAccess, open_vault
@@ -59,7 +60,7 @@ class World:
         (self.directory / "next").write_text(json.dumps([table, name, entry]))
         (self.directory / "next").rename(self.directory / "order")
         SYSTEM.table(table).insert({**request, "wait": True}).run(client, noreply=True)
-        until(lambda: psutil.Process(self.server.pid).status() == psutil.STATUS_STOPPED)
+        wait_until(lambda: psutil.Process(self.server.pid).status() == psutil.STATUS_STOPPED)
         while_paused()
         if fault == CANCEL:
             SYSTEM.table(table).get(name).delete().run(client, noreply=True)
@@ -73,7 +74,7 @@ class World:
 
     def report(self, table, name):
         """Waits until a job has ended. Returns whether it is reported as successful, and the report's text."""
-        until(
+        wait_until(
             lambda: (
                 SYSTEM.table(table).get(name)["finished"].default(None).ne(None).run(self.conn)
                 or self.is_gone(table, name)
@@ -117,7 +118,7 @@ def replacing_restore(world, name, **scope):
     world.fill("new")
     is_successful, _ = yield "restores", {"to": f"index:{index}", "table": "test.t", **(scope or {"replace": True})}
     assert world.count("old" if is_successful else "new") == ROWS
-    until(lambda: sorted(r.db_list().run(world.conn)) == ["rethinkdb", "test"])
+    wait_until(lambda: sorted(r.db_list().run(world.conn)) == ["rethinkdb", "test"])
 
 
 def restore_of_keys(world, name):
@@ -348,7 +349,7 @@ class CutoverWorld(World):
 
     def settle(self):
         """Writes a row through the server, and returns whether the source is fenced then."""
-        until(lambda: self.try_write(self.server))
+        wait_until(lambda: self.try_write(self.server))
         self.written.append(len(self.written))
         with self.server.connect() as conn:
             assert sorted(SHOP.table("rows")["id"].run(conn)) == self.written
@@ -370,7 +371,7 @@ class CutoverWorld(World):
         is_last = self.interrupt("cut_overs", {"id": name, "action": action, "accept": True}, entry, fault)
         (self.directory / "last").unlink(missing_ok=True)
         job(self.conn, "cut_overs", action="finish" if action != "finish" else "cut_over", dry_run=True)  # a barrier
-        until(lambda: CUT_OVERS.filter(r.row["finished"].eq(None)).is_empty().run(self.conn))
+        wait_until(lambda: CUT_OVERS.filter(r.row["finished"].eq(None)).is_empty().run(self.conn))
         events = [event for event in log.order_by("id").run(self.conn) if event["id"] not in earlier]
         is_successful, row = events[-1]["event"].endswith("successful"), CUT_OVERS.get(name).run(self.conn)
         print(f"{name}: {events[-1]['message']}")  # noqa: T201

@@ -7,8 +7,9 @@ from rethinkdb import r
 
 from integration.kit.aging import AgingCluster
 from integration.kit.cli import run_cli
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, wait_until
+from integration.kit.clusters import LONG_ELECTION_MS, Cluster
 from integration.kit.vaults import add_vault, done, shipped
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 from rewinddb.backup.service.restore.index_builds import MIN_ENTRIES
 

@@ -7,8 +7,9 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.cli import run_cli
-from integration.kit.clusters import Cluster, wait_until
-from integration.kit.vaults import SYSTEM, add_vault, done, moment, shipped, until, vault
+from integration.kit.clusters import Cluster
+from integration.kit.vaults import SYSTEM, add_vault, done, moment, shipped, vault
+from integration.kit.waiting import wait_until
 
 ITEMS = r.table("items")
 
@@ -30,12 +31,12 @@ def cluster(tmp_path):
         conn = founder.connect()
         r.table_create("items").run(conn)
         pad(conn, 3)
-        until(lambda: not list(founder.folder.glob("log/*-0000000000000001.wal")))
+        wait_until(lambda: not list(founder.folder.glob("log/*-0000000000000001.wal")))
         add_vault(conn, (tmp_path / "vault").as_uri())
         done(conn)
         shipped(conn)
         SYSTEM.table("vaults").update({"pause": True}).run(conn)
-        until(lambda: vault(conn)["state"] == "paused")
+        wait_until(lambda: vault(conn)["state"] == "paused")
         pad(conn, 5)
         ITEMS.insert({"id": "paused"}).run(conn)
         yield cluster.grow(2)
@@ -54,7 +55,7 @@ def resume_under(cluster, successor):
         assert row["error"] is None
         return row["state"] == "ok" and row["gap"] == 0
 
-    until(is_current)
+    wait_until(is_current)
     return conn
 
 
@@ -66,7 +67,7 @@ def restored_keys(start, tmp_path):
 def test_new_leader_has_the_lease_the_missing_log_and_all_origins(cluster, start, tmp_path):
     founder, successor = cluster.members
     conn = founder.connect()
-    until(lambda: list(successor.folder.glob("checkpoints/0*")))
+    wait_until(lambda: list(successor.folder.glob("checkpoints/0*")))
     since = moment(conn)
     ITEMS.insert({"id": "mistake"}).run(conn)
     SYSTEM.table("members").get(successor.id).update({"is_leader": True}).run(conn)
@@ -83,6 +84,8 @@ def test_vault_and_erasure_work_after_the_only_member_with_the_log_was_removed(c
     run_cli("member", "remove", founder.name, "-c", f"127.0.0.1:{successor.driver_port}")
     founder.process.wait()
     conn = resume_under(cluster, successor)
-    until(lambda: list(SYSTEM.table("backups").filter({"requested_by": "archiver", "state": "successful"}).run(conn)))
+    wait_until(
+        lambda: list(SYSTEM.table("backups").filter({"requested_by": "archiver", "state": "successful"}).run(conn))
+    )
     assert restored_keys(start, tmp_path) == ["padding", "paused"]
     assert done(conn, "erasures", table="test.items", key="paused", purge=True)["rows"] == 1

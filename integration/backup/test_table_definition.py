@@ -8,7 +8,8 @@ import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S
-from integration.kit.vaults import SYSTEM, add_vault, done, job, moment, shipped, until
+from integration.kit.vaults import SYSTEM, add_vault, done, job, moment, shipped
+from integration.kit.waiting import wait_until
 from integration.reql.test_constraints import PAUSED, RUNNING, T, cli, constraints, create, newest_query  # noqa: F401
 from rewinddb.app.server_process import COMMAND
 
@@ -205,7 +206,7 @@ def test_lifted_constraints_are_in_the_result_and_the_server_log(conn):
     for result, name in zip(results, ("unique constraint on `u`", "row expiry by `at`"), strict=True):
         [warning] = result["warnings"]
         assert name in warning
-        until(lambda warning=warning: logged.contains(warning).run(conn))
+        wait_until(lambda warning=warning: logged.contains(warning).run(conn))
 
 
 @pytest.mark.parametrize(("field", "is_lost"), [("u", False), ("other", True)])
@@ -226,12 +227,12 @@ def test_duplicates_that_an_earlier_release_wrote_are_an_issue_until_they_are_go
             assert T.insert(row).run(conn)["inserted"] == 1
         server.stop()
     with start().connect() as conn:
-        assert until(lambda: issues(conn)) == [{"table": "test.t", "index": "u"}]
+        assert wait_until(lambda: issues(conn)) == [{"table": "test.t", "index": "u"}]
         target = moment(conn)
         T.get(2).delete().run(conn)
-        until(lambda: not issues(conn))
+        wait_until(lambda: not issues(conn))
         done(conn, "restores", table="test.t", to=target, replace=True)
-        assert until(lambda: issues(conn)) == [{"table": "test.t", "index": "u"}]
+        assert wait_until(lambda: issues(conn)) == [{"table": "test.t", "index": "u"}]
 
 
 def test_dry_run_counts_the_rows_in_the_vault_of_another_cluster(start, tmp_path):

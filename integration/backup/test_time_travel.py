@@ -16,8 +16,8 @@ from rethinkdb.errors import ReqlOpFailedError, ReqlPermissionError
 
 from integration import DEADLINE_S, ROOT
 from integration.kit.cli import run_cli
-from integration.kit.server_watch import poll_pause
 from integration.kit.vaults import moment, stuck
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
 NODES = 20
@@ -30,14 +30,6 @@ def command(*arguments, expect=0, cwd=None):
     return result.stdout, result.stderr
 
 
-def wait_for(condition, what, deadline_s=DEADLINE_S):
-    until = time.monotonic() + deadline_s
-    while not (found := condition()):
-        assert time.monotonic() < until, f"timed out waiting until {what}"
-        poll_pause(0.05)
-    return found
-
-
 def vaults(conn):
     return list(r.db("rethinkdb").table("vaults").run(conn))
 
@@ -45,7 +37,7 @@ def vaults(conn):
 def add_vault(conn, folder, **more):
     row = {"id": "main", "name": "main", "url": folder.as_uri(), **more}
     assert r.db("rethinkdb").table("vaults").insert(row).run(conn)["inserted"] == 1
-    wait_for(lambda: vaults(conn)[0]["state"] == "ok", "the vault is claimed")
+    wait_until(lambda: vaults(conn)[0]["state"] == "ok", "the vault is claimed")
 
 
 def shipped_all(conn):
@@ -54,7 +46,7 @@ def shipped_all(conn):
     views.insert({"id": "now"}).run(conn)
     index = views.get("now")["log_index"].run(conn)
     views.get("now").delete().run(conn)
-    wait_for(lambda: (vaults(conn)[0]["shipped_index"] or 0) >= index, "the log is archived")
+    wait_until(lambda: (vaults(conn)[0]["shipped_index"] or 0) >= index, "the log is archived")
 
 
 def job(conn, table, **fields):
@@ -173,7 +165,7 @@ def test_killed_restore_leaves_nothing_and_can_be_repeated(server, conn, shop, t
     killed, building = 0, tmp_path / "restored.restoring"
     for attempt in range(6):  # the first is killed at once, the others progressively later
         process = subprocess.Popen(flags, cwd=ROOT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        wait_for(lambda p=process: building.exists() or p.poll() is not None, "the restore begins")
+        wait_until(lambda p=process: building.exists() or p.poll() is not None, "the restore begins")
         time.sleep(rng.random() * 0.1 * attempt)
         process.kill()
         process.wait()
@@ -209,7 +201,7 @@ def test_undrop_under_write_load(conn, server, shop, tmp_path, rng):
     writer = threading.Thread(target=write)
     writer.start()
     try:
-        wait_for(lambda: written[0] > 10, "the writer is running")
+        wait_until(lambda: written[0] > 10, "the writer is running")
         said, _ = command("undrop", "shop.ring", "-c", f"localhost:{server.port}")
         assert writer.is_alive()
     finally:
@@ -289,22 +281,22 @@ def test_cancelled_or_crashed_restore_leaves_nothing(start, from_vaults, tmp_pat
 
     with stuck(tmp_path / "vault"):
         restores.insert(request).run(conn)
-        wait_for(lambda: has_written("one"), "rows are being written")
+        wait_until(lambda: has_written("one"), "rows are being written")
         restores.get("one").delete().run(conn)
-        wait_for(lambda: not begins_to_write(), "nothing is left")
+        wait_until(lambda: not begins_to_write(), "nothing is left")
         assert r.table_list().run(conn) == ["big"]
         restores.insert({**request, "id": "two"}).run(conn)
-        wait_for(lambda: has_written("two"), "rows are being written")
+        wait_until(lambda: has_written("two"), "rows are being written")
         server.kill()
     server = start(*from_vaults)
     conn = server.connect()
-    wait_for(lambda: not begins_to_write(), "the scratch database is dropped")
+    wait_until(lambda: not begins_to_write(), "the scratch database is dropped")
     assert r.table_list().run(conn) == ["big"]
-    row = wait_for(lambda: (row := restores.get("two").run(conn))["state"] == "failed" and row, "the restore fails")
+    row = wait_until(lambda: (row := restores.get("two").run(conn))["state"] == "failed" and row, "the restore fails")
     assert "was interrupted" in row["error"]
     job(conn, "restores", **{**request, "id": "three"})
     assert r.table("copy").count().run(conn) == 12_000
-    wait_for(lambda: not list((server.data_dir / "backup").glob("restore-*")), "its temporary files are deleted")
+    wait_until(lambda: not list((server.data_dir / "backup").glob("restore-*")), "its temporary files are deleted")
 
 
 def test_at_serves_read_only_past(conn, shop, tmp_path):
@@ -396,7 +388,9 @@ def test_restored_table_has_full_history(start, server, conn, shop, tmp_path):
         command("restore", "--to", words, "--vault", vault, "--data-dir", folder)
         with ServerProcess(folder) as other:
             c = other.connect()
-            wait_for(lambda c=c: r.db_list().run(c) == ["rethinkdb", "shop", "test"], "the scratch database is dropped")
+            wait_until(
+                lambda c=c: r.db_list().run(c) == ["rethinkdb", "shop", "test"], "the scratch database is dropped"
+            )
             assert r.db("shop").table_list().run(c) == names
             if "copy" in names:
                 assert {row["name"]: row for row in r.db("shop").table("copy").run(c)} == whole

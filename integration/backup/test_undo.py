@@ -15,7 +15,8 @@ from rethinkdb import errors, r
 import rewinddb  # noqa: F401  (adds `undo` to the driver)
 from integration import DEADLINE_S, ROOT
 from integration.kit.clusters import LONG_ELECTION_MS, Cluster, free_port
-from integration.kit.vaults import SYSTEM, until
+from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
 ITEMS = r.db("shop").table("items")
@@ -128,10 +129,10 @@ def find(port):
 def test_writes_and_undo_restore_prices(start):
     shop = Shop(start().port)
     with shop.selling():
-        until(lambda: sum(shop.sold.values()) > 10)
+        wait_until(lambda: sum(shop.sold.values()) > 10)
         shop.make_a_mistake()
         sold = sum(shop.sold.values())
-        until(lambda: sum(shop.sold.values()) > sold + 10)
+        wait_until(lambda: sum(shop.sold.values()) > sold + 10)
         row = command(shop.port, "undo", find(shop.port))
     assert (row["changed"], row["in_conflict"]) == (WRONG, {})
     shop.check()
@@ -204,7 +205,7 @@ def test_undo_survives_leader_failure(cluster):
     follower = cluster.followers()[0]
     shop = Shop(follower.driver_port)
     with shop.selling(), ThreadPoolExecutor(1) as pool:
-        until(lambda: sum(shop.sold.values()) > 10)
+        wait_until(lambda: sum(shop.sold.values()) > 10)
         shop.make_a_mistake()
         name = find(shop.port)
         killed = pool.submit(kill_in_the_middle, leader, follower)

@@ -5,8 +5,9 @@ from functools import partial
 
 from rethinkdb import r
 
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, wait_until
+from integration.kit.clusters import LONG_ELECTION_MS, Cluster
 from integration.kit.readers import BY_READERS, readers_of
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
 CLIENT = "127.0.0.9"  # another address than that of the servers

@@ -6,7 +6,8 @@ import subprocess
 from rethinkdb import r
 
 from integration import DEADLINE_S
-from integration.kit.clusters import Cluster, wait_until
+from integration.kit.clusters import Cluster
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
 ROWS = 20_000

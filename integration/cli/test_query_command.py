@@ -13,7 +13,8 @@ from rethinkdb import r
 
 from integration import DEADLINE_S
 from integration.kit.cli import run_cli
-from integration.kit.vaults import SYSTEM, until
+from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
 ROWS = [{"id": 1, "name": "=Ann", "at": r.epoch_time(1.5)}, {"id": 2, "tags": ["a", "b\n"]}]
@@ -146,10 +147,10 @@ def test_stalled_branch_is_waited_for(server, shop):
 
 def test_interrupt_cancels_the_query(server, shop):
     with subprocess.Popen([*COMMAND, *words(server, "query", ENDLESS)], stderr=subprocess.PIPE) as process:
-        until(lambda: endless_jobs(shop))
+        wait_until(lambda: endless_jobs(shop))
         process.send_signal(signal.SIGINT)
         assert process.wait(DEADLINE_S) == 1
-    until(lambda: not endless_jobs(shop))
+    wait_until(lambda: not endless_jobs(shop))
 
 
 def test_script_stops_at_its_first_error(server, shop):
@@ -212,10 +213,10 @@ def test_shell_completes_cancels_and_remembers(server, shop, tmp_path):
     terminal.type(").cou\t", "nt")
     terminal.enter("()\r", "2\r\n")
     terminal.type(f"{ENDLESS}\r", "count()")
-    until(lambda: endless_jobs(shop))
+    wait_until(lambda: endless_jobs(shop))
     terminal.process.send_signal(signal.SIGINT)
     terminal.enter("", "Cancelled.")
-    until(lambda: not endless_jobs(shop))
+    wait_until(lambda: not endless_jobs(shop))
     terminal.enter('r.expr({"password": "hunter"}).count()\r', "1\r\n")
     terminal.enter("(40 +\r2)\r", "42\r\n")
     terminal.quit()
@@ -264,7 +265,7 @@ def test_sigterm_ends_the_shell(server, shop, tmp_path, is_busy):
     terminal = Terminal([*COMMAND, *words(server, "shell")], tmp_path)
     if is_busy:
         terminal.type(f"{ENDLESS}\r", "count()")
-        until(lambda: endless_jobs(shop))
+        wait_until(lambda: endless_jobs(shop))
     terminal.process.terminate()
     assert terminal.process.wait(DEADLINE_S) == 1
-    until(lambda: not endless_jobs(shop))
+    wait_until(lambda: not endless_jobs(shop))

@@ -15,7 +15,7 @@ from rethinkdb import r
 from integration import DEADLINE_S, ROOT
 from integration.cli.test_dump_commands import command
 from integration.kit.clusters import free_port
-from integration.kit.vaults import until
+from integration.kit.waiting import wait_until
 
 ROWS = [{"id": n, "text": "x" * 200} for n in range(20000)]
 
@@ -132,8 +132,8 @@ def loading(server, folder, *arguments):
         stderr=subprocess.PIPE,
     )
     with server.connect() as conn:
-        until(lambda: "t" in r.db("test").table_list().run(conn))
-        until(lambda: r.db("test").table("t").count().run(conn) > 1000)
+        wait_until(lambda: "t" in r.db("test").table_list().run(conn))
+        wait_until(lambda: r.db("test").table("t").count().run(conn) > 1000)
     return process
 
 

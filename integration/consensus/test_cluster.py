@@ -13,9 +13,10 @@ from rethinkdb import errors, r
 from integration import DEADLINE_S
 from integration.kit.cli import run_cli
 from integration.kit.cluster_clients import TABLES, prepare, run_clients
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, Faults, wait_until
+from integration.kit.clusters import LONG_ELECTION_MS, Cluster, Faults
 from integration.kit.faults.small_disk import is_supported
 from integration.kit.readers import BY_READERS
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 from rewinddb.server.cluster.cluster import OLD_LEADER_TIMEOUT_S
 

@@ -8,7 +8,8 @@ from rethinkdb import r
 
 from integration.kit.clusters import LONG_ELECTION_MS, Cluster
 from integration.kit.faults.own_clock import OwnClock
-from integration.kit.vaults import SYSTEM, until
+from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 
 DAY_S = 86_400
 ROW = r.table("t").get(1)
@@ -55,12 +56,12 @@ def test_clock_jumps_on_one_member_and_on_all(cluster, clocks):
         clocks[cluster.members.index(leader)].set(-3600)
         said.append(say(conn, "the leader is an hour behind"))
         assert is_right(conn)
-        [issue] = until(lambda: list(SYSTEM.table("current_issues").filter({"type": "clock_leap"}).run(conn)))
+        [issue] = wait_until(lambda: list(SYSTEM.table("current_issues").filter({"type": "clock_leap"}).run(conn)))
         assert issue["info"]["server"] == leader.name
     leader.kill()
     leader = cluster.leader()
     with leader.connect() as conn:
-        assert until(lambda: is_right(conn))
+        assert wait_until(lambda: is_right(conn))
         said.append(say(conn, "another one leads"))
         for text, moment in said:
             assert ROW["v"].run(conn, at=r.iso8601(moment.isoformat())) == text

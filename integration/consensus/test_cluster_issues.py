@@ -11,7 +11,8 @@ from rethinkdb import errors, r
 
 from integration import DEADLINE_S, ROOT
 from integration.kit.clusters import Cluster
-from integration.kit.vaults import SYSTEM, add_vault, shipped, until, vault
+from integration.kit.vaults import SYSTEM, add_vault, shipped, vault
+from integration.kit.waiting import wait_until
 
 IDLE_S = 4  # without writes before the failover, which the new leader must not take for archive lag
 
@@ -54,7 +55,7 @@ def test_leader_change_raises_no_false_issue(cluster, tmp_path):
         r.table_create("t").run(conn)
         shipped(conn)
     written_s = time.monotonic()
-    until(lambda: time.monotonic() - written_s > IDLE_S)
+    wait_until(lambda: time.monotonic() - written_s > IDLE_S)
     killed_s = time.monotonic()
     leader.kill()
     with cluster.leader().connect() as conn:
@@ -65,7 +66,7 @@ def test_leader_change_raises_no_false_issue(cluster, tmp_path):
             assert [issue for issue in issues(conn) if issue["critical"]] == []
             return row["state"] == "ok" and row["gap"] == 0
 
-        until(has_taken_over)
+        wait_until(has_taken_over)
 
 
 def test_quorum_loss_is_reported_everywhere(cluster):
@@ -76,8 +77,8 @@ def test_quorum_loss_is_reported_everywhere(cluster):
     for member in cluster.members:
         if member is not last:
             member.kill()
-    until(lambda: "rewinddb_has_leader 0.0" in web(last, "/metrics"))
-    until(
+    wait_until(lambda: "rewinddb_has_leader 0.0" in web(last, "/metrics"))
+    wait_until(
         lambda: (
             "cluster_unavailable" in reported_issues(last)[0] and reported_issues(last)[0] == reported_issues(last)[1]
         )
@@ -102,11 +103,13 @@ def test_local_disk_issues_are_reported_by_all_members(tmp_path):
         follower, other = cluster.followers()
         with leader.connect() as conn:
             add_vault(conn, f"file://{leader.disk.folder}/vault")
-            until(lambda: vault(conn)["servers"].keys() == {follower.name, other.name})
-            until(lambda: all("not the same location" in seen for seen in vault(conn)["servers"].values()))
+            wait_until(lambda: vault(conn)["servers"].keys() == {follower.name, other.name})
+            wait_until(lambda: all("not the same location" in seen for seen in vault(conn)["servers"].values()))
             follower.disk.fill(leave_bytes=3_000_000)
             for member in cluster.members:
-                until(lambda member=member: {"backup_vault_not_shared", "disk_full"} <= set(reported_issues(member)[0]))
+                wait_until(
+                    lambda member=member: {"backup_vault_not_shared", "disk_full"} <= set(reported_issues(member)[0])
+                )
             unseen = [row for row in issues(conn) if row["type"] == "backup_vault_not_shared"]
             assert {row["info"]["server"] for row in unseen} == {follower.name, other.name}
             assert all("between all servers" in row["description"] for row in unseen)

@@ -10,8 +10,9 @@ import pytest
 from rethinkdb import errors, r
 
 from integration import ROOT
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, Member, wait_until
+from integration.kit.clusters import LONG_ELECTION_MS, Cluster, Member
 from integration.kit.faults.small_disk import SmallDisk
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess, StartupFailed
 from tests.pem import authority, signed
 

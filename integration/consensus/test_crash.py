@@ -11,8 +11,8 @@ import pytest
 from rethinkdb import errors, r
 
 from integration import DEADLINE_S
-from integration.kit.clusters import wait_until
 from integration.kit.faults.power_cut import cut_power
+from integration.kit.waiting import wait_until
 from rewinddb.wal import record
 
 WRITERS = 4

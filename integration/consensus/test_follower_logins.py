@@ -10,8 +10,9 @@ from rethinkdb import errors, r
 
 from integration import ROOT
 from integration.consensus.chaos.logins import CONFIRMED_FOR_S
-from integration.kit.clusters import Cluster, wait_until
+from integration.kit.clusters import Cluster
 from integration.kit.readers import BY_READERS
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 from rewinddb.proxy.handshake import MAGIC_V0_4, WIRE_JSON
 

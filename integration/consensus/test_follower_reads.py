@@ -3,7 +3,8 @@
 import pytest
 from rethinkdb import errors, r
 
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, wait_until
+from integration.kit.clusters import LONG_ELECTION_MS, Cluster
+from integration.kit.waiting import wait_until
 
 TABLE = r.table("t")
 

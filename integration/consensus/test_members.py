@@ -9,7 +9,8 @@ import threading
 import pytest
 from rethinkdb import r
 
-from integration.kit.clusters import Cluster, wait_until
+from integration.kit.clusters import Cluster
+from integration.kit.waiting import wait_until
 
 MEMBERS = r.db("rethinkdb").table("members")
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from integration.kit.clusters import wait_until
 from integration.kit.faults.named_hosts import Hosts
 from integration.kit.manifests import of_compose, of_kubernetes
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND, ServerProcess, StartupFailed
 
 PASSWORD = "correct horse battery staple"

@@ -9,7 +9,8 @@ from rethinkdb import r
 
 from integration import DEADLINE_S
 from integration.kit.console import address, now, run
-from integration.kit.vaults import add_vault, done, shipped, until
+from integration.kit.vaults import add_vault, done, shipped
+from integration.kit.waiting import wait_until
 
 EVIL = '<img src=x onerror="document.title=1"><b>Jo</b>'
 
@@ -144,7 +145,7 @@ def test_comparison_shows_changed_fields(conn, people, vault, page):
     browser.until("table", r"test\.people\s+1\s+1\s+1")  # the comparison is reloaded
     browser.js("document.dispatchEvent(new Event('visibilitychange'))")  # triggers a reload
     bars = "return find('.time .writes').getAttribute('d').split('M').length"
-    until(lambda: browser.js(bars) > 2)  # the seconds in which something was written
+    wait_until(lambda: browser.js(bars) > 2)  # the seconds in which something was written
 
 
 def test_changefeed_reconnects_after_restart(start, tmp_path, browser):
@@ -228,7 +229,7 @@ def test_large_query_runs_and_secret_query_is_not_stored(conn, people, page):
     browser.press("\ue00a", "ArrowUp")
     assert "first" in browser.js("return find('.editor').shadowRoot.querySelector('.cm-content').textContent")
     browser.press("\ue00a", "ArrowDown")
-    until(lambda: "first" in browser.js("return JSON.stringify(localStorage)"))
+    wait_until(lambda: "first" in browser.js("return JSON.stringify(localStorage)"))
     assert "password" not in browser.js("return JSON.stringify(localStorage)")
 
 

@@ -4,7 +4,7 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.console import violations
-from integration.kit.vaults import until
+from integration.kit.waiting import wait_until
 
 PAGES = {
     "": "Reads and writes",
@@ -53,7 +53,7 @@ def test_document_is_opened_by_keyboard(conn, people, page):
     assert browser.js("return document.activeElement.className") == "grid"
     page("explore")
     browser.until(".editor")
-    until(lambda: browser.js("return document.activeElement.className") == "editor")
+    wait_until(lambda: browser.js("return document.activeElement.className") == "editor")
     browser.press("Escape")
     browser.press("Tab")
     assert browser.js("return document.activeElement.innerText").startswith("Run")

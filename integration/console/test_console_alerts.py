@@ -5,7 +5,8 @@ from urllib.parse import urlsplit
 import pytest
 
 from integration.kit.console import capture
-from integration.kit.vaults import SYSTEM, until
+from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 from tests.server.alerts.receivers import Web
 
 
@@ -33,7 +34,7 @@ def test_alert_target_is_added_tested_and_removed(conn, page, web):
     browser.click("text=Send a test")
     browser.until(".toasts", "404.*because")
     browser.click("text=Pause")
-    until(lambda: SYSTEM.table("alert_targets").get("on-call")["state"].run(conn) == "off")
+    wait_until(lambda: SYSTEM.table("alert_targets").get("on-call")["state"].run(conn) == "off")
     browser.until("#main", "paused")
     browser.click("text=Remove")
     browser.click(".dialog .danger")

@@ -8,7 +8,8 @@ from rethinkdb import r
 from integration.kit.clusters import Cluster
 from integration.kit.console import address, capture, run
 from integration.kit.faults.small_disk import SmallDisk
-from integration.kit.vaults import SYSTEM, add_vault, done, job, shipped, until, vault
+from integration.kit.vaults import SYSTEM, add_vault, done, job, shipped, vault
+from integration.kit.waiting import wait_until
 
 TABLE_TABS = [f"data/test/people/{tab}" for tab in ("documents", "indexes", "changes", "settings")]
 PAGES = ["overview", "data", *TABLE_TABS, "explore", "time", "time/writes", "branches", "backups", "cluster", "users"]
@@ -49,7 +50,7 @@ def visit_all_pages(browser, state):
     for page in PAGES:
         browser.js("location.hash = arguments[0]", f"#/{page}")
         browser.until("#main", r"\w")
-        until(lambda: browser.js_async(IS_QUIET) is True and not re.search(LOADING, browser.text("#main")))
+        wait_until(lambda: browser.js_async(IS_QUIET) is True and not re.search(LOADING, browser.text("#main")))
         texts[page] = browser.text("#main")
         capture(browser, f"{state}-{page.replace('/', '-')}")
         assert not browser.exists(".crashed"), texts[page]
@@ -76,7 +77,7 @@ def test_missing_vault(start, tmp_path, browser):
         back_up_people(conn, tmp_path / "vault")
         (tmp_path / "vault").rename(tmp_path / "unmounted")
         r.table("people").insert({}).run(conn)
-        until(lambda: has_issue(conn, "backup_vault_unavailable") and not vault(conn)["inventory"]["images"])
+        wait_until(lambda: has_issue(conn, "backup_vault_unavailable") and not vault(conn)["inventory"]["images"])
     open_console(browser, server)
     texts = visit_all_pages(browser, "missing-vault")
     assert "The server cannot use the vault main" in texts["overview"]
@@ -92,7 +93,7 @@ def test_damaged_vault(start, tmp_path, browser):
                 file.write_bytes(b"damaged")
         assert job(conn, "backup_tasks", task="verify")[1]
         job(conn, "backup_tasks", task="look")
-        until(lambda: vault(conn)["inventory"]["damaged"])
+        wait_until(lambda: vault(conn)["inventory"]["damaged"])
     open_console(browser, server)
     texts = visit_all_pages(browser, "damaged-vault")
     assert "There is no usable backup" in texts["overview"]
@@ -109,7 +110,7 @@ def test_no_leader(tmp_path, browser):
             open_console(browser, first.process)
             browser.until("#main", "You can restore any point in time")
             second.kill()
-            until(lambda: has_issue(conn, "cluster_unavailable"))
+            wait_until(lambda: has_issue(conn, "cluster_unavailable"))
         browser.until("#main", "The cluster has no leader")
         texts = visit_all_pages(browser, "no-leader")
     finally:
@@ -138,7 +139,7 @@ def test_full_disk(small_disk, start, tmp_path, browser):
             except r.ReqlAvailabilityError:
                 return True
 
-        until(lambda: is_write_refused() and has_issue(conn, "disk_full"))
+        wait_until(lambda: is_write_refused() and has_issue(conn, "disk_full"))
     open_console(browser, server)
     texts = visit_all_pages(browser, "full-disk")
     assert "View the disks" in texts["overview"]

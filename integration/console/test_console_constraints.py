@@ -3,7 +3,8 @@
 from rethinkdb import r
 
 from integration.kit.console import capture, paste
-from integration.kit.vaults import SYSTEM, until
+from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 from integration.reql.test_constraints import FUTURE, PAST, newest_query
 
 SUBMIT = ".dialog footer .main"
@@ -36,7 +37,7 @@ def test_index_is_made_unique_once_its_duplicates_are_gone(conn, people, page):
 
     browser.click("button[name=unique]")
     browser.click(SUBMIT)
-    until(lambda: config(conn, people) == {"unique_indexes": ["name"]})
+    wait_until(lambda: config(conn, people) == {"unique_indexes": ["name"]})
 
 
 def test_expiry_is_previewed_started_paused_and_removed(conn, people, page):
@@ -47,7 +48,7 @@ def test_expiry_is_previewed_started_paused_and_removed(conn, people, page):
     browser.fill(".dialog select", "at")
     browser.until(".dialog", "3 rows will be deleted at once")
     browser.click(SUBMIT)
-    until(lambda: people.count().run(conn) == 27)
+    wait_until(lambda: people.count().run(conn) == 27)
     browser.click(".expiry button[name=pause]")
     browser.until(".expiry", "paused")
     capture(browser, "row-expiry")
@@ -67,7 +68,7 @@ def test_explorer_runs_a_query_atomically(conn, people, page):
     browser.click("input[name=atomic]")
     paste(browser, "r.table('people').insert([{id: 100}, {id: 1}])")
     browser.press("\ue009", "Enter")
-    until(lambda: people.count().run(conn) == 31)
+    wait_until(lambda: people.count().run(conn) == 31)
 
 
 def test_undo_shows_a_taken_key_and_applies_atomically(conn, people, page):
@@ -81,8 +82,10 @@ def test_undo_shows_a_taken_key_and_applies_atomically(conn, people, page):
     undos = SYSTEM.table("undos").filter({"queries": [query], "atomic": True, "state": "successful"})
     browser.until(".undo-summary", "Undo 2 rows")
     capture(browser, "undo-unique")
-    until(lambda: browser.js("const button = find('.undo-summary button'); button?.click(); return Boolean(button)"))
-    until(lambda: undos.filter({"dry_run": False})["inserted"].coerce_to("array").run(conn) == [2])
+    wait_until(
+        lambda: browser.js("const button = find('.undo-summary button'); button?.click(); return Boolean(button)")
+    )
+    wait_until(lambda: undos.filter({"dry_run": False})["inserted"].coerce_to("array").run(conn) == [2])
 
 
 def test_paused_expiry_is_resumed_from_its_issue(conn, people, page):
@@ -95,7 +98,7 @@ def test_paused_expiry_is_resumed_from_its_issue(conn, people, page):
     browser.click("text=Resume")
     browser.until(".dialog", "3 rows will be deleted at once")
     browser.click(SUBMIT)
-    until(lambda: people.count().run(conn) == 27)
+    wait_until(lambda: people.count().run(conn) == 27)
 
 
 def test_index_actions_stay_on_a_narrow_screen(conn, people, page):
@@ -126,4 +129,4 @@ def test_schema_is_set_and_removed_and_blocks_an_undo(conn, people, page):
     browser = page("data/test/people/settings")
     browser.click("[aria-label=Schema] .danger")
     browser.click(".dialog footer button:last-child")
-    until(lambda: "schema" not in people.config().run(conn))
+    wait_until(lambda: "schema" not in people.config().run(conn))

@@ -3,9 +3,9 @@
 import pytest
 from rethinkdb import r
 
-from integration.kit.clusters import wait_until
 from integration.kit.cutovers import Front, make_shop, prepared
 from integration.kit.replication import SHOP
+from integration.kit.waiting import wait_until
 
 
 @pytest.fixture

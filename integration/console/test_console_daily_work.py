@@ -6,7 +6,8 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.console import capture, run
-from integration.kit.vaults import SYSTEM, until
+from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 
 NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
 
@@ -127,10 +128,10 @@ def test_loop_of_single_updates_is_marked_and_undone(conn, page):
 
 def test_chart_starts_with_the_servers_history(conn, people, page):
     history = SYSTEM.table("stats").get(["history"])["written_docs_per_sec"]
-    until(lambda: history.count().run(conn) >= 2 and history.sum().run(conn) > 0)
+    wait_until(lambda: history.count().run(conn) >= 2 and history.sum().run(conn) > 0)
     browser = page()
     browser.until("[role=img][aria-label*='over the last']")
-    until(lambda: "last 1 s" not in browser.js("return find('.card [role=img]').ariaLabel"))
+    wait_until(lambda: "last 1 s" not in browser.js("return find('.card [role=img]').ariaLabel"))
     browser.until(".card canvas")
     capture(browser, "chart")
 
@@ -144,7 +145,7 @@ def test_slow_scan_suggests_an_index(conn, people, page):
     create = browser.until(".advice pre", "indexCreate")
     capture(browser, "index-advice")
     run(browser, create)
-    until(lambda: people.index_list().contains("age_2").run(conn))
+    wait_until(lambda: people.index_list().contains("age_2").run(conn))
     people.index_wait().run(conn)
     assert people.get_all(26, index="age_2")["id"].sum().run(conn) == 6
 
@@ -195,7 +196,7 @@ def test_documents_are_sorted_by_any_column(conn, page):
     browser.click("[title='Sort by rank']")
     browser.until("#row-0", "unranked")
     assert browser.text("#row-1").split() == ["99994", "0"]
-    until(lambda: browser.js("find('.grid').scrollTop = 1100 * 33; return Boolean(find('#row-1101'))"))
+    wait_until(lambda: browser.js("find('.grid').scrollTop = 1100 * 33; return Boolean(find('#row-1101'))"))
     assert browser.text("#row-1101").split() == ["1093", "1100"]
     browser.click("[title='Sort by rank']")
     browser.until("#row-0", r"99993\s+100000")

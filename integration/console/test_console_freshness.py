@@ -6,7 +6,8 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.console import now
-from integration.kit.vaults import add_vault, done, shipped, until
+from integration.kit.vaults import add_vault, done, shipped
+from integration.kit.waiting import wait_until
 
 SYSTEM = r.db("rethinkdb")
 # Records the text of the given elements after each DOM mutation.
@@ -48,7 +49,7 @@ def test_restore_preview_matches_the_selection(conn, people, vault, page):
     browser.js(WATCH, ".dialog select", ".dialog [aria-live]", ".dialog footer .danger")
     planned = SYSTEM.table("restores").filter({"dry_run": True, "tables": ["test.pets"]})
     browser.fill(".dialog select", "test.pets")
-    until(lambda: planned.count().run(conn) == 1)
+    wait_until(lambda: planned.count().run(conn) == 1)
     browser.fill(".dialog select", "test.people")  # while the other one is counted
     browser.until(".dialog [aria-live]", "to insert: 10")
     browser.fill(".dialog select", "test.pets")
@@ -59,7 +60,7 @@ def test_restore_preview_matches_the_selection(conn, people, vault, page):
     assert [one for one in seen if one[2] != "disabled" and "to insert" not in one[1]] == []
     dry_runs = SYSTEM.table("restores").coerce_to("array")
     with suppress(AssertionError):
-        until(lambda: dry_runs.run(conn) == [], 60)
+        wait_until(lambda: dry_runs.run(conn) == [], deadline_s=60)
     assert dry_runs.run(conn) == []
     browser.click("text=Replace")
     browser.until(".dialog a", "test.pets")
@@ -104,6 +105,6 @@ def test_a_saved_value_is_shown_in_its_own_row(conn, people, page):
     browser.click("[aria-label='Ascending']")
     browser.until("#row-0", "P29")
     browser.click(".toast button")  # Undo
-    until(lambda: people.get(0)["age"].run(conn) == 20)
+    wait_until(lambda: people.get(0)["age"].run(conn) == 20)
     browser.until("#row-29", "20")
     assert "P29" in browser.text("#row-0")

@@ -7,7 +7,8 @@ from rethinkdb import r
 
 from integration import DEADLINE_S
 from integration.kit.console import capture
-from integration.kit.vaults import SYSTEM, until
+from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 
 FIRST_SHAPE = ".shapes tbody tr"
 
@@ -47,7 +48,7 @@ def test_advised_index_is_created_and_then_used(conn, people, page):
 
     browser.click("text=Reset …")
     browser.click(".dialog .danger")
-    until(lambda: "filter" not in browser.text("#main"))
+    wait_until(lambda: "filter" not in browser.text("#main"))
     assert browser.errors() == []
 
 

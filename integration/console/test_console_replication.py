@@ -2,7 +2,8 @@
 
 from integration.kit.console import now
 from integration.kit.replication import SHOP, follow, in_sync, status
-from integration.kit.vaults import SYSTEM, until
+from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 
 
 def test_replication_is_started_and_stopped(source, there, conn, page):
@@ -27,16 +28,16 @@ def test_past_views_warn_about_replication_gaps(source, there, conn, page):
     follow(conn, source)
     in_sync(conn, "shop.users")
     gaps = SYSTEM.table("differences").get(["-1h", "latest", ["shop.users"]])["not_in_step"]
-    until(lambda: gaps[0]["until"].run(conn))
+    wait_until(lambda: gaps[0]["until"].run(conn))
     source.kill()
-    until(lambda: not status(conn)["in_step"])
+    wait_until(lambda: not status(conn)["in_step"])
     timestamp = now()
     source.start()
     with source.connect() as again:
         users.wait().run(again)
         users.get(1).update({"name": "Joan"}).run(again)
     in_sync(conn, "shop.users")
-    until(lambda: gaps[-1]["until"].run(conn) and gaps.count().run(conn) == 2)
+    wait_until(lambda: gaps[-1]["until"].run(conn) and gaps.count().run(conn) == 2)
 
     browser = page(f"data/shop/users?at={timestamp}")
     shown = r"shop\.users was out of sync with its source from .* to .*: changes in that period are missing"
@@ -57,7 +58,7 @@ def test_replicated_user_has_the_password_of_the_source(source, there, conn, pag
     SYSTEM.table("users").insert({"id": "app", "password": "theirs"}).run(there)
     SHOP.grant("app", {"read": True}).run(there)
     follow(conn, source)
-    until(lambda: SYSTEM.table("users").get("app").run(conn))
+    wait_until(lambda: SYSTEM.table("users").get("app").run(conn))
     browser = page("users")
     browser.until("[aria-label=app]", "password of the replication source")
     SYSTEM.table("users").get("app").update({"password": "ours"}).run(conn)

@@ -3,7 +3,7 @@
 from rethinkdb import r
 
 from integration.kit.console import capture, people  # noqa: F401
-from integration.kit.vaults import until
+from integration.kit.waiting import wait_until
 
 MISTAKES = {
     '{\n  "a": 1\n  "b": 2\n}': (2, "column 9: Expected a comma or }"),
@@ -61,4 +61,4 @@ def test_refused_schema_counts_and_opens_the_documents(conn, people, page):  # n
     browser.until(".dialog", "All documents match now")
     browser.click(".drawer [aria-label=Close]")
     browser.click(".dialog .main")
-    until(lambda: "schema" in people.config().run(conn))
+    wait_until(lambda: "schema" in people.config().run(conn))

@@ -12,7 +12,7 @@ from integration import DEADLINE_S
 from integration.kit.console import capture, paste, run
 from integration.kit.javascript import programs  # noqa: F401
 from integration.kit.random_scripts import JAVASCRIPT, ROWS, RandomScript
-from integration.kit.vaults import until
+from integration.kit.waiting import wait_until
 from tests.manual.code_blocks import read_blocks
 
 DUPLICATE = "t.insert({id: 0})"
@@ -163,7 +163,7 @@ def test_script_reads_a_changefeed_and_is_stopped_there(conn, table, page):
     browser.press("Escape")
     browser.until("#main", "Stopped after")
     feeds = r.db("rethinkdb").table("jobs").filter(r.row["info"]["query"].match("^r.table"))
-    until(lambda: feeds.is_empty().run(conn))
+    wait_until(lambda: feeds.is_empty().run(conn))
     assert error_of(browser, "t.count()") == ""
     assert table.count().run(conn) == len(ROWS) + 1
 

@@ -7,7 +7,7 @@ from rethinkdb import r
 
 from integration.cli.test_hints import check_index_hints
 from integration.kit.console import run
-from integration.kit.vaults import until
+from integration.kit.waiting import wait_until
 
 ORDERS = [{"id": 77, "customer_id": 5}, {"id": 1, "customer_id": 77}, {"id": 2, "customer_id": 77}]
 
@@ -86,7 +86,7 @@ def test_hints_of_the_query_history_work_when_pasted(conn, page):
     def run_hints(changes):
         browser = page("time/writes")
         hints = [change["bring_back"] for change in changes]
-        until(lambda: set(hints) <= set(browser.text("#main").splitlines()))
+        wait_until(lambda: set(hints) <= set(browser.text("#main").splitlines()))
         browser = page("explore")
         run(browser, ";\n".join(hints))
         assert "one value" in browser.until(".results, [role=alert]")

@@ -10,7 +10,7 @@ from rethinkdb import r
 
 from integration.kit.clusters import branch_port_flags
 from integration.kit.console import address, capture, violations
-from integration.kit.vaults import until
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
 LAMPS = 2300
@@ -92,13 +92,13 @@ def test_document_versions_link_to_their_queries(shop, browser):
     browser.click(".versions li [aria-label='Revert price']")
     browser.until(".dialog", "price")
     browser.click("text=Apply")
-    until(lambda: ITEMS.get(1)["price"].run(conn) == 11)
+    wait_until(lambda: ITEMS.get(1)["price"].run(conn) == 11)
     assert ITEMS.get(1).run(conn) == {**was, "price": 11}
     browser.until(".versions li:nth-child(2)", "by anna")
     browser.click(".versions li:nth-child(2) button.link")  # the rest of this row
     browser.until(".dialog .change", "stock")
     browser.click("text=Apply")
-    until(lambda: ITEMS.get(1)["stock"].run(conn) == 99)
+    wait_until(lambda: ITEMS.get(1)["stock"].run(conn) == 99)
     browser.until(".versions li:nth-child(3)", "by anna")
     browser.click(".versions li:nth-child(3) a")  # the other rows of the same query
     browser.until(".undo-summary button", "Undo 2 rows")
@@ -149,7 +149,7 @@ def test_counter_is_reverted_by_its_difference_under_a_limited_id(shop, browser)
     browser.until(".conflicts", "again, after other changes")
     browser.js("URL.createObjectURL = blob => { blob.text().then(text => window.saved = text); return 'data:,'; }")
     browser.click("text=Download all conflicts")
-    until(lambda: browser.js("return window.saved"))
+    wait_until(lambda: browser.js("return window.saved"))
     assert json.loads(browser.js("return window.saved"))["key"] == 101
     browser.click(".conflicts input[name=delta]")
     browser.until(".undo-summary button", "Undo 1 row")

@@ -6,7 +6,8 @@ from rethinkdb import r
 
 from integration.kit.cli import run_cli
 from integration.kit.console import address, capture
-from integration.kit.vaults import SYSTEM, add_vault, done, until, vault
+from integration.kit.vaults import SYSTEM, add_vault, done, vault
+from integration.kit.waiting import wait_until
 
 
 def test_vault_on_the_disk_of_the_data(start, browser, tmp_path):
@@ -33,7 +34,7 @@ def test_vault_on_the_disk_of_the_data(start, browser, tmp_path):
     capture(browser, "partial-backup")
     done(conn)
     show("overview", ".coverage", "All databases, since")
-    until(lambda: (vault(conn)["inventory"] or {}).get("ranges"))
+    wait_until(lambda: (vault(conn)["inventory"] or {}).get("ranges"))
     assert "The vault main is on the same disk" in status()
     headline = show("overview", ".headline", "same disk")
     assert "All good" not in headline and "were lost now" not in headline

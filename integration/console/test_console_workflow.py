@@ -6,7 +6,7 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.console import capture, run
-from integration.kit.vaults import until
+from integration.kit.waiting import wait_until
 
 FOCUSED = "return document.activeElement"
 
@@ -22,7 +22,7 @@ def test_rows_of_an_earlier_query_are_marked(conn, people, page):
     browser.until(".explore [role=status]", r"Stopped after [\d.]+ s, in query 2 of 2")
     assert browser.exists(".results.dim")
     jobs = r.db("rethinkdb").table("jobs").filter({"type": "query"})
-    until(lambda: jobs.count().run(conn) == 1)  # this one: the other has ended
+    wait_until(lambda: jobs.count().run(conn) == 1)  # this one: the other has ended
     run(browser, "r.table('people').get(1)")
     browser.until(".results:not(.dim) [role=status]", "^one value in")
     run(browser, "r.error('no')")
@@ -168,7 +168,7 @@ def test_actions_follow_the_users_permissions(conn, people, page):
     browser.fill("[name=password]", "right")
     browser.click("form .main")
     browser.until("#main", "Welcome, eve")
-    until(lambda: browser.text(".sidebar nav").split() == ["Overview", "Data", "Explore", "Queries", "Time"])
+    wait_until(lambda: browser.text(".sidebar nav").split() == ["Overview", "Data", "Explore", "Queries", "Time"])
     page("data/test/people")
     browser.until(".grid", "P3")
     assert not any(map(browser.exists, (".tables button", ".tables .menu", "text=Document", "text=Settings")))

@@ -15,9 +15,10 @@ from contextlib import contextmanager
 import yaml
 from rethinkdb import errors, r
 
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, free_port_range, wait_until
+from integration.kit.clusters import LONG_ELECTION_MS, Cluster, free_port_range
 from integration.kit.faults.patches import patched
 from integration.kit.server_watch import expect_exit
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
 SYSTEM = r.db("rethinkdb")

@@ -15,7 +15,6 @@ import signal
 import socket
 import struct
 import threading
-import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -26,7 +25,8 @@ from rethinkdb import errors, r
 
 from integration import DEADLINE_S
 from integration.kit.faults.small_disk import SmallDisk
-from integration.kit.server_watch import expect_exit, expect_traceback, poll_pause
+from integration.kit.server_watch import expect_exit, expect_traceback
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND, ServerProcess, StartupFailed
 from rewinddb.backup.recovery.reading.checkpoints import CHECKPOINTS_DIR, list_checkpoints
 from rewinddb.server.cluster.join_protocol import SECRET_BYTES, Invitation, encode_token, invitation_key
@@ -37,22 +37,6 @@ LONG_ELECTION_MS = 2000
 """An election timeout for tests that assume a stable leader. A failover must still fit into `LEADER_WAIT_S`."""
 PORTS = range(10_000, 20_000)  # below the ephemeral ports and those of branches
 PORT_RANGES = range(20_000, 28_000, 125)  # the first port of each; a test has up to 100 branches
-
-
-def wait_until(condition, what, deadline_s=DEADLINE_S):
-    """Polls until `condition()` is truthy, and returns its value."""
-    until = time.monotonic() + deadline_s
-    last = None
-    while time.monotonic() < until:
-        try:
-            last = condition()
-        except (errors.ReqlError, OSError) as error:
-            last = error
-        else:
-            if last:
-                return last
-        poll_pause(0.05)
-    raise AssertionError(f"{what} did not happen within {deadline_s} s; last seen: {last!r}")
 
 
 def reset_on_close(connected):

@@ -10,7 +10,7 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.browser import Browser
-from integration.kit.vaults import until
+from integration.kit.waiting import wait_until
 
 AXE = Path(__file__).parents[2] / "console/node_modules/axe-core/axe.min.js"
 VIOLATIONS = """
@@ -64,7 +64,9 @@ def now():
 
 def paste(browser, text, editor="#main .editor"):
     """Replaces the text of an editor."""
-    until(lambda: browser.js("return Boolean(find(arguments[0])?.shadowRoot?.querySelector('.cm-content'))", editor))
+    wait_until(
+        lambda: browser.js("return Boolean(find(arguments[0])?.shadowRoot?.querySelector('.cm-content'))", editor)
+    )
     browser.js("find(arguments[0]).shadowRoot.querySelector('.cm-content').focus()", editor)
     browser.press("\ue009", "a")
     browser.js(

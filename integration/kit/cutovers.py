@@ -7,7 +7,8 @@ from time import monotonic
 from rethinkdb import r
 
 from integration.kit.replication import SHOP, follow, in_sync
-from integration.kit.vaults import SYSTEM, add_vault, done, until
+from integration.kit.vaults import SYSTEM, add_vault, done
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
 CUT_OVERS = SYSTEM.table("cut_overs")
@@ -37,7 +38,7 @@ def compare(conn, *tables):
     in_sync(conn, *tables)
     source = SYSTEM.table("sources").get("main")
     source.update({"compare": ["*"]}).run(conn)
-    until(lambda: source["compare"].run(conn) is None)
+    wait_until(lambda: source["compare"].run(conn) is None)
     compared = {table["table"]: table["compared"] for table in source["tables"].run(conn)}
     assert all(found is not None and found["different"] == 0 for found in compared.values()), compared
 
@@ -104,7 +105,7 @@ class Writers:
     def await_progress(self, writes=50):
         """Returns when so many more inserts are acknowledged, or a writer has failed."""
         goal = sum(map(len, self.inserted)) + writes
-        until(lambda: self.errors or sum(map(len, self.inserted)) >= goal)
+        wait_until(lambda: self.errors or sum(map(len, self.inserted)) >= goal)
 
     def stop(self):
         """Stops the writers, and asserts that they had no errors."""

@@ -12,7 +12,8 @@ from integration.kit.clusters import free_port
 from integration.kit.faults.altered_server import IMPATIENT
 from integration.kit.readers import ROOT
 from integration.kit.rethinkdb_process import BINARY, RethinkDB
-from integration.kit.vaults import SYSTEM, until
+from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
 SHOP = r.db("shop")
@@ -73,7 +74,7 @@ def tables(conn):
 
 def in_sync(conn, *names):
     """Waits until exactly these tables are replicated and in sync."""
-    until(lambda: (row := status(conn))["in_step"] and {table["table"] for table in row["tables"]} == set(names))
+    wait_until(lambda: (row := status(conn))["in_step"] and {table["table"] for table in row["tables"]} == set(names))
 
 
 def rows(conn, table):

@@ -2,8 +2,8 @@
 
 import re
 
-from integration.kit.clusters import wait_until
 from integration.kit.faults.patches import patched
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND, ServerProcess
 from rewinddb.app.standby.control import read_status
 from rewinddb.app.standby.files import StandbyFiles

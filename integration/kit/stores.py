@@ -12,7 +12,8 @@ from rethinkdb import r
 
 import rewinddb
 from integration.kit.clusters import free_port
-from integration.kit.vaults import SYSTEM, done, shipped, until, vault
+from integration.kit.vaults import SYSTEM, done, shipped, vault
+from integration.kit.waiting import wait_until
 from tests.backup.sftp_server import SftpServer
 
 BUCKET = "backups"
@@ -86,7 +87,7 @@ def use_a_vault(conn):
     done(conn, "backup_tasks", task="consolidate")
     SYSTEM.table("vaults").update({"retention": {"keep_images": 1}}).run(conn)
     done(conn, "backup_tasks", task="expire")
-    until(lambda: len(vault(conn)["inventory"]["images"]) == 2)  # of the whole server, and of the database
+    wait_until(lambda: len(vault(conn)["inventory"]["images"]) == 2)  # of the whole server, and of the database
     r.table_drop("t").run(conn)
     r.db("test").restore().run(conn)
     assert table.count().run(conn) in (1500, 2000)

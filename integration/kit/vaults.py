@@ -3,33 +3,21 @@
 import os
 import subprocess
 import sys
-import time
 from contextlib import contextmanager
 
 from rethinkdb import r
 
-from integration import DEADLINE_S, ROOT
-from integration.kit.server_watch import poll_pause
+from integration import ROOT
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
 SYSTEM = r.db("rethinkdb")
 
 
-def until(ask, deadline_s=DEADLINE_S):
-    """Polls until `ask` returns a true value, and returns that. Fails at the deadline."""
-    ends = time.monotonic() + deadline_s
-    while True:
-        answer = ask()
-        if answer:
-            return answer
-        assert time.monotonic() < ends, "what was waited for did not happen in time"
-        poll_pause(0.1)
-
-
 def moment(conn):
     """Returns the server's time as text. Later writes are at least a millisecond later."""
     then = r.now().to_iso8601().run(conn)
-    until(lambda: (r.now() > r.iso8601(then) + 0.002).run(conn))
+    wait_until(lambda: (r.now() > r.iso8601(then) + 0.002).run(conn))
     return then
 
 
@@ -37,7 +25,7 @@ def add_vault(conn, url, name="main", **fields):
     """Adds a vault and waits until archiving works."""
     result = SYSTEM.table("vaults").insert({"name": name, "url": url, **fields}).run(conn)
     assert result["inserted"] == 1, result
-    until(lambda: vault(conn, name)["state"] == "ok")
+    wait_until(lambda: vault(conn, name)["state"] == "ok")
 
 
 def vault(conn, name="main"):
@@ -60,7 +48,7 @@ def done(conn, table="backups", /, **row):
 
 def shipped(conn, name="main"):
     """Waits until the vault has the whole log."""
-    until(lambda: vault(conn, name)["gap"] == 0)
+    wait_until(lambda: vault(conn, name)["gap"] == 0)
 
 
 @contextmanager

@@ -18,7 +18,8 @@ import requests
 from rethinkdb import r
 
 from integration import DEADLINE_S, ROOT
-from integration.kit.clusters import branch_port_flags, free_port, wait_until
+from integration.kit.clusters import branch_port_flags, free_port
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 from tests.manual.outputs import matches
 

@@ -15,8 +15,9 @@ from pathlib import Path
 from rethinkdb import r
 
 from integration import DEADLINE_S
-from integration.kit.clusters import free_port, wait_until
+from integration.kit.clusters import free_port
 from integration.kit.manifests import KUBERNETES, of_kubernetes
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
 PASSWORD = "correct horse battery staple"

@@ -5,7 +5,7 @@ import http.client
 import pytest
 from rethinkdb import r
 
-from integration.kit.clusters import wait_until
+from integration.kit.waiting import wait_until
 from integration.manual.stateful_set import StatefulSet
 from tests.manual.code_blocks import read_blocks
 

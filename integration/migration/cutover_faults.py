@@ -30,10 +30,11 @@ from pathlib import Path
 from rethinkdb import r
 from rethinkdb.errors import ReqlError
 
-from integration.kit.clusters import Cluster, free_port, wait_until
+from integration.kit.clusters import Cluster, free_port
 from integration.kit.cutovers import CUT_OVERS
 from integration.kit.rethinkdb_process import BINARY, RethinkDB
 from integration.kit.vaults import SYSTEM, add_vault, done
+from integration.kit.waiting import wait_until
 from integration.migration import cutover_clients as clients
 from rewinddb.app.server_process import ServerProcess
 from rewinddb.migration.cutover.client_hold import HOLDING_CLIENTS, MAX_HOLD_S

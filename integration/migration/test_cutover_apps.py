@@ -7,7 +7,7 @@ from rethinkdb import r
 from integration.kit.cutovers import Front, compare, cut_over, prepared
 from integration.kit.javascript import programs  # noqa: F401 - a fixture
 from integration.kit.replication import source  # noqa: F401 - a fixture
-from integration.kit.vaults import until
+from integration.kit.waiting import wait_until
 
 # The table that shows each application's progress.
 APPLICATIONS = {"queue": ("jobs", "mails"), "sessions": ("test", "session"), "orm": ("library", "Book")}
@@ -37,7 +37,7 @@ def test_job_queue_session_store_and_orm_keep_running(source, programs, tmp_path
             for action in ("cut_over", "cut_back", "cut_over"):
                 cut_over(conn, action=action)
                 before = newest()
-                until(lambda: all(now > old + 20 for now, old in zip(newest(), before, strict=True)))  # noqa: B023
+                wait_until(lambda: all(now > old + 20 for now, old in zip(newest(), before, strict=True)))  # noqa: B023
                 if action == "cut_back":
                     compare(conn, *names)
             for name, process in running.items():

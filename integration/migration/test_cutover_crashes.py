@@ -14,7 +14,8 @@ from integration.kit.faults.altered_server import KILLING
 from integration.kit.readers import ROOT
 from integration.kit.replication import SHOP
 from integration.kit.server_watch import expect_exit
-from integration.kit.vaults import SYSTEM, until
+from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 
 OVER = ("holding", "the source refuses writes", "the last changes arrive", "comparing both sides", "here")
 BACK = ("returning", "the last changes are written back", "returned")
@@ -70,11 +71,11 @@ class World:
 
     def give_to(self, owner):
         """Makes a side the owner."""
-        until(self.owner)
+        wait_until(self.owner)
         if self.owner() != owner:
             if owner == "here":
                 self.ask(lambda conn: compare(conn, *NAMES))
-            until(lambda: not self.cut("cut_over" if owner == "here" else "cut_back"))
+            wait_until(lambda: not self.cut("cut_over" if owner == "here" else "cut_back"))
         if owner == "source":
             self.ask(lambda conn: compare(conn, *NAMES))
 
@@ -96,15 +97,15 @@ def kill_at_each(steps, victim, source, directory):
             world.give_to("here" if step in BACK else "source")
             pid = source.process.pid if hasattr(source, "process") else source.server.pid
             world.order.write_text(f"{step}\n{pid if victim == 'source' else victim}\n")
-            until(partial(world.is_struck, "cut_back" if step in BACK else "cut_over"))
+            wait_until(partial(world.is_struck, "cut_back" if step in BACK else "cut_over"))
             if victim == "server":
                 world.front.wait()
                 world.start()
             if victim == "source":
                 source.kill()  # waits for its end
                 source.start()
-            until(lambda: world.takes_writes(world.front))
-            assert until(world.owner) == "here" or until(lambda: world.takes_writes(source))
+            wait_until(lambda: world.takes_writes(world.front))
+            assert wait_until(world.owner) == "here" or wait_until(lambda: world.takes_writes(source))
             assert world.owner() == "source" or not world.takes_writes(source), "two would own the data"
         world.give_to("source")
         writers.stop()

@@ -9,7 +9,8 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlServerCompileError
 
 from integration.kit.replication import SHOP, Rewind, follow, in_sync, odd_documents, rewinddb, rows, same, status
-from integration.kit.vaults import SYSTEM, until
+from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 from rewinddb.model.rethinkdb.function_blob import decode_index_function
 
@@ -57,7 +58,7 @@ def test_tables_indexes_and_users_are_replicated(source, full, conn, server):
     assert same(full, conn, USERS)
     assert functions(conn) == functions(full)
     USERS.get(20).update({"n": None}).run(full)
-    until(lambda: USERS.get(20)["n"].run(conn) is None)
+    wait_until(lambda: USERS.get(20)["n"].run(conn) is None)
     assert list(SYSTEM.table("permissions").filter({"user": "bob"})["table"].run(conn)) == ["users"]
     assert "all equal" in rewinddb("follow", "--compare", "-c", f"127.0.0.1:{server.port}")
 
@@ -67,7 +68,7 @@ def test_non_admin_user_gets_a_hint(source, full, conn):
     r.grant("bob", {"read": True}).run(full)
     row = {"id": "main", "url": f"rethinkdb://bob@127.0.0.1:{source.port}"}
     SYSTEM.table("sources").insert(row).run(conn)
-    assert "`admin`" in until(lambda: status(conn)["error"])
+    assert "`admin`" in wait_until(lambda: status(conn)["error"])
 
 
 def test_restore_into_keeps_indexes_and_omits_hooks(source, full, conn, server):

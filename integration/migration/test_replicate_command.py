@@ -6,7 +6,7 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.replication import SHOP, in_sync, rewinddb, status, tables
-from integration.kit.vaults import until
+from integration.kit.waiting import wait_until
 
 
 @pytest.fixture
@@ -64,9 +64,9 @@ def test_renamed_table_stays_replicated(command, conn, there):
     in_sync(conn, "shop.users")
     SHOP.table("users").config().update({"name": "people"}).run(there)
     expected_states = {"shop.people": "in step", "shop.users": "not at the source"}
-    until(lambda: {name: table["state"] for name, table in tables(conn).items()} == expected_states)
+    wait_until(lambda: {name: table["state"] for name, table in tables(conn).items()} == expected_states)
     SHOP.table("people").insert({"id": 2}).run(there)
-    until(lambda: SHOP.table("people").count().run(conn) == 2)
+    wait_until(lambda: SHOP.table("people").count().run(conn) == 2)
     command("-e", "shop.people")
     in_sync(conn, "shop.people")
 

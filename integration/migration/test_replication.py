@@ -11,9 +11,10 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlAuthError, ReqlDriverError, ReqlError, ReqlPermissionError
 
 from integration import DEADLINE_S
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, wait_until
+from integration.kit.clusters import LONG_ELECTION_MS, Cluster
 from integration.kit.replication import SHOP, Rewind, follow, in_sync, odd_documents, rewinddb, same, status, tables
-from integration.kit.vaults import SYSTEM, add_vault, done, shipped, until
+from integration.kit.vaults import SYSTEM, add_vault, done, shipped
+from integration.kit.waiting import wait_until
 
 
 def test_rows_and_schema_stay_in_sync_under_writes(source, there, conn):
@@ -42,12 +43,12 @@ def test_rows_and_schema_stay_in_sync_under_writes(source, there, conn):
         writer.start()
     try:
         follow(conn, source)
-        until(lambda: tables(conn).get("shop.orders", {}).get("state") == "in step")
+        wait_until(lambda: tables(conn).get("shop.orders", {}).get("state") == "in step")
     finally:
         stopped.set()
         for writer in writers:
             writer.join()
-    until(lambda: same(there, conn, SHOP.table("orders")))
+    wait_until(lambda: same(there, conn, SHOP.table("orders")))
     in_sync(conn, "shop.odd", "shop.orders")
     assert same(there, conn, SHOP.table("odd"))
     orders = SHOP.table("orders")
@@ -96,17 +97,19 @@ def test_resync_writes_only_differences(source, there, conn):
     in_sync(conn, "shop.users")
     with SHOP.table("users").changes().run(conn) as reported:
         source.kill()
-        until(lambda: not status(conn)["in_step"])
-        assert until(lambda: status(conn)["error"])
+        wait_until(lambda: not status(conn)["in_step"])
+        assert wait_until(lambda: status(conn)["error"])
         assert SHOP.table("users").count().run(conn) == 3000
-        assert until(lambda: [issue for issue in SYSTEM.table("current_issues").run(conn) if "source" in issue["type"]])
+        assert wait_until(
+            lambda: [issue for issue in SYSTEM.table("current_issues").run(conn) if "source" in issue["type"]]
+        )
         source.start()
         with source.connect() as again:
             SHOP.table("users").wait().run(again)
             SHOP.table("users").get(7).update({"n": 1}).run(again)
             SHOP.table("users").get(8).delete().run(again)
             SHOP.table("users").insert({"id": "new"}).run(again)
-            until(lambda: same(again, conn, SHOP.table("users")))
+            wait_until(lambda: same(again, conn, SHOP.table("users")))
         in_sync(conn, "shop.users")
         assert status(conn)["error"] is None
         changes = [reported.next(wait=DEADLINE_S) for _ in range(3)]
@@ -127,11 +130,11 @@ def test_tables_are_renamed_dropped_and_recreated(source, there, impatient):
     SHOP.table("two").index_create("a").run(there)
     SHOP.table_drop("gone").run(there)
     in_sync(conn, "shop.three", "shop.two")
-    until(lambda: SHOP.table("two").index_list().run(conn) == ["a"])
+    wait_until(lambda: SHOP.table("two").index_list().run(conn) == ["a"])
     SHOP.table_drop("two").run(there)
     SHOP.table_create("two").run(there)
     SHOP.table("two").insert({"id": "another"}).run(there)
-    until(lambda: SHOP.table("two")["id"].coerce_to("array").run(conn) == ["another"])
+    wait_until(lambda: SHOP.table("two")["id"].coerce_to("array").run(conn) == ["another"])
     assert SHOP.table("three")["id"].coerce_to("array").run(conn) == ["one"]
     r.db("shop").config().update({"name": "store"}).run(there)
     in_sync(conn, "store.three", "store.two")
@@ -150,7 +153,7 @@ def test_different_cluster_at_same_address_leaves_replica_intact(tmp_path, conn)
     source.folder = tmp_path / "new"
     source.start()
     try:
-        until(lambda: "another cluster" in (status(conn)["error"] or ""))
+        wait_until(lambda: "another cluster" in (status(conn)["error"] or ""))
         assert SHOP.table("users").count().run(conn) == 1
     finally:
         source.kill()
@@ -163,7 +166,7 @@ def test_initial_scan_resumes_after_restart(source, there, start, tmp_path):
     with copy.connect() as conn:
         follow(conn, source, max_bytes_per_second=200_000)
         count = SHOP.table("users").count()
-        until(lambda: "shop.users" in tables(conn) and count.run(conn) > 4000)
+        wait_until(lambda: "shop.users" in tables(conn) and count.run(conn) > 4000)
         assert tables(conn)["shop.users"]["state"] == "catching up"
     copy.kill()
     copy = start(data_dir=tmp_path / "copy")
@@ -189,7 +192,7 @@ def test_busy_source_is_throttled(source, there, conn):
     asking.start()
     try:
         follow(conn, source, max_bytes_per_second=100_000)
-        until(lambda: status(conn)["held_back"])
+        wait_until(lambda: status(conn)["held_back"])
         SYSTEM.table("sources").get("main").update({"full_speed": True, "max_bytes_per_second": 0}).run(conn)
         in_sync(conn, "shop.users")
         assert status(conn)["full_speed"]
@@ -205,7 +208,7 @@ def test_problems_are_reported(source, there, conn, tmp_path):
     r.db_create("shop").run(conn)
     SHOP.table_create("users").run(conn)
     follow(conn, source)
-    until(lambda: tables(conn).get("shop.users", {}).get("state") == "not followed")
+    wait_until(lambda: tables(conn).get("shop.users", {}).get("state") == "not followed")
     assert "another table `users`" in tables(conn)["shop.users"]["error"]
     assert not status(conn)["in_step"]
     SHOP.table("users").config().update({"name": "own"}).run(conn)
@@ -215,13 +218,13 @@ def test_problems_are_reported(source, there, conn, tmp_path):
     password = tmp_path / "password"
     password.write_text("wrong\n")
     follow(conn, source, password_file=str(password))
-    assert "password" in until(lambda: status(conn)["error"])
+    assert "password" in wait_until(lambda: status(conn)["error"])
     SYSTEM.table("sources").delete().run(conn)
 
     SYSTEM.table("users").insert({"id": "guest", "password": False}).run(there)
     row = {"id": "main", "url": f"rethinkdb://guest@127.0.0.1:{source.port}"}
     SYSTEM.table("sources").insert(row).run(conn)
-    assert "permission" in until(lambda: status(conn)["error"])
+    assert "permission" in wait_until(lambda: status(conn)["error"])
 
 
 def test_users_are_replicated_without_passwords(source, there, impatient):
@@ -254,9 +257,9 @@ def test_users_are_replicated_without_passwords(source, there, impatient):
             with pytest.raises(ReqlPermissionError):
                 table.count().run(of_bob)
         SHOP.table("secret").grant("bob", {"read": None}).run(there)
-        until(lambda: not _is_refused(SHOP.table("secret"), of_bob))
+        wait_until(lambda: not _is_refused(SHOP.table("secret"), of_bob))
     SYSTEM.table("users").get("bob").delete().run(there)
-    until(lambda: SYSTEM.table("users").get("bob").run(conn) is None)
+    wait_until(lambda: SYSTEM.table("users").get("bob").run(conn) is None)
     source.kill()
     with pytest.raises(ReqlDriverError, match="could not be checked by the server that has it"):
         server.connect(user="nobody")
@@ -264,7 +267,7 @@ def test_users_are_replicated_without_passwords(source, there, impatient):
 
 def test_server_cannot_replicate_itself(conn, server):
     follow(conn, server)
-    assert "this server" in until(lambda: status(conn)["error"])
+    assert "this server" in wait_until(lambda: status(conn)["error"])
 
 
 def test_next_leader_resumes_and_all_members_reject_writes(source, there, tmp_path):
@@ -308,7 +311,7 @@ def test_replica_has_history_and_restored_server_does_not_replicate(source, ther
         in_sync(conn, "shop.users")
         done(conn)
         users.get(1).update({"name": "new"}).run(there)
-        until(lambda: users.get(1)["name"].run(conn) == "new")
+        wait_until(lambda: users.get(1)["name"].run(conn) == "new")
         shipped(conn)
         versions = rewinddb("history", "shop.users", "1", "-c", f"127.0.0.1:{copy.port}")
         assert "old" in versions and "new" in versions
@@ -350,7 +353,7 @@ def test_comparison_under_concurrent_writes(source, there, conn, server):
     with ThreadPoolExecutor() as pool:
         writers = [pool.submit(write, seed) for seed in range(2)]
         try:
-            until(lambda: min(written) > 100 or any(writer.done() for writer in writers))
+            wait_until(lambda: min(written) > 100 or any(writer.done() for writer in writers))
             reported = json.loads(rewinddb("follow", "--compare", "--json", *connect_flags))["tables"]
         finally:
             stopped.set()

@@ -10,7 +10,8 @@ from rethinkdb import r
 from integration.kit.console import now
 from integration.kit.faults.own_clock import OwnClock
 from integration.kit.replication import SHOP, Rewind, follow, in_sync, rewinddb, same, status, tables
-from integration.kit.vaults import SYSTEM, add_vault, done, shipped, until
+from integration.kit.vaults import SYSTEM, add_vault, done, shipped
+from integration.kit.waiting import wait_until
 
 HOUR_S = 3600
 USERS = SHOP.table("users")
@@ -49,7 +50,7 @@ def test_replica_uses_its_own_clock(start, tmp_path, behind_s):
             moment = now()
             time.sleep(1.1)
             USERS.get(1).update({"name": "new"}).run(there)
-            until(lambda: same(there, conn, USERS))
+            wait_until(lambda: same(there, conn, USERS))
             table = tables(conn)["shop.users"]
             assert time_of(began) < table["since"] < time_of(moment)
             assert table["delay_ms"] < HOUR_S * 1000 / 10
@@ -60,17 +61,17 @@ def test_replica_uses_its_own_clock(start, tmp_path, behind_s):
             restore = ("restore", "--to", moment, "-i", "shop.users", "-c", f"127.0.0.1:{copy.port}")
             rewinddb(*restore, "--into", f"rethinkdb://127.0.0.1:{source.port}", "--replace")
             assert USERS.get(1)["name"].run(there) == "old"
-            until(lambda: same(there, conn, USERS))
+            wait_until(lambda: same(there, conn, USERS))
 
         source.kill()
         with copy.connect() as conn:
-            until(lambda: not status(conn)["in_step"])
+            wait_until(lambda: not status(conn)["in_step"])
             broken = now()
             time.sleep(1.1)
             source.start()
             in_sync(conn, "shop.users")
             gaps = SYSTEM.table("differences").get(["-1h", "latest", ["shop.users"]])["not_in_step"]
-            until(lambda: gaps.count().run(conn) == 2 and gaps[-1]["until"].run(conn))
+            wait_until(lambda: gaps.count().run(conn) == 2 and gaps[-1]["until"].run(conn))
             shipped(conn)
             gap = gaps[-1].run(conn)
             soon = (datetime.now(UTC) + timedelta(minutes=1)).isoformat()

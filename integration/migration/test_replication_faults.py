@@ -5,7 +5,8 @@ from rethinkdb import r
 
 from integration.kit.faults.small_disk import SmallDisk
 from integration.kit.replication import SHOP, follow, in_sync, same, status, tables
-from integration.kit.vaults import SYSTEM, until
+from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 from rewinddb.migration.replication.worker.outbox import MAX_DOCUMENT_BYTES
 from tests import pem
@@ -23,7 +24,7 @@ def test_source_with_tls(start, conn, tmp_path):
         SHOP.table("users").insert({"id": 1}).run(there)
         for ca_file, why in (("", "TLS"), (str(other_file), "certificate"), (str(tmp_path / "none"), "none")):
             follow(conn, source, tls_ca_file=ca_file)
-            assert why in until(lambda: status(conn)["error"])
+            assert why in wait_until(lambda: status(conn)["error"])
             SYSTEM.table("sources").delete().run(conn)
         follow(conn, source, tls_ca_file=str(certificate_file))
         in_sync(conn, "shop.users")
@@ -34,10 +35,10 @@ def test_source_that_is_a_replica_is_rejected(start, conn, tmp_path):
     first = start(data_dir=tmp_path / "first")
     second = start(data_dir=tmp_path / "second")
     follow(conn, second)
-    until(lambda: status(conn)["in_step"])
+    wait_until(lambda: status(conn)["in_step"])
     with second.connect() as there:
         follow(there, first)
-        error = until(lambda: status(conn)["error"])
+        error = wait_until(lambda: status(conn)["error"])
     assert str(first.port) in error
     assert not status(conn)["in_step"]
 
@@ -58,10 +59,10 @@ def test_oversized_document_is_reported(start, impatient, tmp_path, is_there_bef
         if not is_there_before:
             in_sync(conn, "shop.large", "shop.others")
             SHOP.table("large").insert(huge).run(there)
-        error = until(lambda: tables(conn).get("shop.large", {}).get("error"))
+        error = wait_until(lambda: tables(conn).get("shop.large", {}).get("error"))
         assert '"huge"' in error and "16,777,216" in error
         assert tables(conn)["shop.large"]["state"] == "catching up"
-        until(lambda: tables(conn)["shop.others"]["state"] == "in step")
+        wait_until(lambda: tables(conn)["shop.others"]["state"] == "in step")
         SHOP.table("large").get("huge").delete().run(there)
         in_sync(conn, "shop.large", "shop.others")
         assert same(there, conn, SHOP.table("large"))
@@ -81,11 +82,11 @@ def test_unreadable_table_is_reported(start, impatient, tmp_path):
         SHOP.table("secret").grant("copier", {"read": False}).run(there)
         url = f"rethinkdb://copier@127.0.0.1:{source.port}"
         SYSTEM.table("sources").insert({"id": "main", "url": url}).run(conn)
-        assert "`read` permission" in until(lambda: tables(conn).get("shop.secret", {}).get("error"))
-        until(lambda: tables(conn)["shop.open"]["state"] == "in step")
+        assert "`read` permission" in wait_until(lambda: tables(conn).get("shop.secret", {}).get("error"))
+        wait_until(lambda: tables(conn)["shop.open"]["state"] == "in step")
         assert tables(conn)["shop.secret"]["state"] == "catching up"
-        assert "`admin`" in until(lambda: status(conn)["users_error"])
-        until(lambda: {"source_users", "source_table"} <= set(SYSTEM.table("current_issues")["type"].run(conn)))
+        assert "`admin`" in wait_until(lambda: status(conn)["users_error"])
+        wait_until(lambda: {"source_users", "source_table"} <= set(SYSTEM.table("current_issues")["type"].run(conn)))
         SHOP.table("secret").grant("copier", {"read": True}).run(there)
         in_sync(conn, "shop.open", "shop.secret")
 
@@ -104,10 +105,10 @@ def test_full_local_disk_is_reported(start, tmp_path):
             follow(conn, source)
             in_sync(conn, "shop.users")
             disk.fill(leave_bytes=3_000_000)
-            until(lambda: list(SYSTEM.table("current_issues").filter({"type": "disk_full"}).run(conn)))
+            wait_until(lambda: list(SYSTEM.table("current_issues").filter({"type": "disk_full"}).run(conn)))
             rows = r.range(3000).map(lambda at: {"id": at, "text": r.random(1e9).coerce_to("string").add("x" * 500)})
             assert SHOP.table("users").insert(rows).run(there)["inserted"] == 3000
-            assert "disk" in until(lambda: status(conn)["error"])
+            assert "disk" in wait_until(lambda: status(conn)["error"])
             assert not status(conn)["in_step"]
             disk.free()
             in_sync(conn, "shop.users")

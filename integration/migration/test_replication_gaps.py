@@ -7,7 +7,8 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.replication import SHOP, follow, in_sync, rewinddb, status
-from integration.kit.vaults import SYSTEM, add_vault, done, shipped, until
+from integration.kit.vaults import SYSTEM, add_vault, done, shipped
+from integration.kit.waiting import wait_until
 
 
 @pytest.fixture
@@ -25,13 +26,13 @@ def test_source_outage_is_reported_by_every_read_of_the_past(source, there, conn
     follow(conn, source)
     in_sync(conn, "shop.users")
     states = SYSTEM.table("differences").get(["-1h", "latest", ["shop.users"]])
-    until(lambda: states["not_in_step"][0]["until"].run(conn))
+    wait_until(lambda: states["not_in_step"][0]["until"].run(conn))
     done(conn)
     fine = r.now().to_iso8601().run(conn)
     server_flags = ("-c", f"127.0.0.1:{server.port}")
     time.sleep(1.1)  # recovery targets may be rounded to seconds
     source.kill()
-    until(lambda: not status(conn)["in_step"])
+    wait_until(lambda: not status(conn)["in_step"])
     time.sleep(1.1)
     broken = r.now().to_iso8601().run(conn)
     time.sleep(1.1)
@@ -40,7 +41,7 @@ def test_source_outage_is_reported_by_every_read_of_the_past(source, there, conn
         users.wait().run(again)
         users.get(1).update({"n": 1}).run(again)
     in_sync(conn, "shop.users")
-    until(lambda: states["not_in_step"].count().run(conn) == 2 and states["not_in_step"][1]["until"].run(conn))
+    wait_until(lambda: states["not_in_step"].count().run(conn) == 2 and states["not_in_step"][1]["until"].run(conn))
     shipped(conn)
 
     def gaps(*arguments):
@@ -72,7 +73,7 @@ def test_replica_outage_is_reported(source, there, start, tmp_path):
         in_sync(conn, "shop.users")
         done(conn)
         states = SYSTEM.table("differences").get(["-1h", "latest", ["shop.users"]])
-        until(lambda: states["not_in_step"][0]["until"].run(conn))
+        wait_until(lambda: states["not_in_step"][0]["until"].run(conn))
         shipped(conn)
     copy.kill()
     time.sleep(0.1)
@@ -82,7 +83,7 @@ def test_replica_outage_is_reported(source, there, start, tmp_path):
     copy = start(data_dir=tmp_path / "copy")
     with copy.connect() as conn:
         in_sync(conn, "shop.users")
-        until(lambda: states["not_in_step"].count().run(conn) == 2 and states["not_in_step"][1]["until"].run(conn))
+        wait_until(lambda: states["not_in_step"].count().run(conn) == 2 and states["not_in_step"][1]["until"].run(conn))
         shipped(conn)
         gap = SHOP.table("users").info().run(conn, at=down)["not_in_step"]
         assert gap["since"] < down < gap["until"]

@@ -6,7 +6,8 @@ from rethinkdb import r
 
 from integration.kit.replication import SHOP, in_sync, rewinddb, same, status
 from integration.kit.rethinkdb_process import RethinkDB
-from integration.kit.vaults import SYSTEM, until
+from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 from integration.migration.test_replication_stress import COUNTED, DELETED, KEYS, WRITERS, write
 
 
@@ -31,7 +32,7 @@ def test_sharded_table_with_moving_primaries(conn, server, tmp_path):
             SHOP.reconfigure(shards=2, replicas=3).run(there)
             is_over.wait(3)
             servers[2].kill()
-            until(lambda: not status(conn)["in_step"])
+            wait_until(lambda: not status(conn)["in_step"])
             is_over.wait(3)
             servers[2].start()
             SHOP.reconfigure(shards=3, replicas=2).run(there)
@@ -40,7 +41,7 @@ def test_sharded_table_with_moving_primaries(conn, server, tmp_path):
             for writer in writers:
                 writer.join()
             SHOP.wait().run(there)
-            until(lambda: status(conn)["in_step"], 300)
+            wait_until(lambda: status(conn)["in_step"])
             rewinddb("follow", "--compare", "-c", f"127.0.0.1:{server.port}")
             assert same(there, conn, COUNTED)
             assert same(there, conn, DELETED)

@@ -14,7 +14,7 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlError
 
 from integration.kit.replication import SHOP, follow, in_sync, rewinddb, same, status
-from integration.kit.vaults import until
+from integration.kit.waiting import wait_until
 
 KEYS = 300
 WRITERS = 3
@@ -113,7 +113,7 @@ def overflow(source, copy):
                     readers.append(child.pid)
         return readers
 
-    until(suspend_workers)
+    wait_until(suspend_workers)
     with source.connect() as conn:
         rows = r.range(OVERFLOW_ROWS).map(lambda at: {"id": at + KEYS, "by": "overflow"})
         assert DELETED.insert(rows, durability="soft").run(conn)["errors"] == 0
@@ -141,7 +141,7 @@ def test_replica_converges_with_versions_in_order(source, start, tmp_path):
         threading.Thread(target=listen, args=(listening, numbers), daemon=True).start()
         for writer in writers:
             writer.start()
-        until(lambda: sum(map(len, list(numbers.values()))) > KEYS)  # so that some rows have several versions
+        wait_until(lambda: sum(map(len, list(numbers.values()))) > KEYS)  # so that some rows have several versions
         faults = ["cut", "kill", "cut", "overflow", "cut"]
         rng.shuffle(faults)
         for fault in faults:
@@ -150,7 +150,7 @@ def test_replica_converges_with_versions_in_order(source, start, tmp_path):
             elif fault == "kill":
                 kept = dict(sorted(acknowledged))
                 source.kill()
-                until(lambda: not status(conn)["in_step"])
+                wait_until(lambda: not status(conn)["in_step"])
                 source.start()
             else:
                 wire.cut()
@@ -158,7 +158,7 @@ def test_replica_converges_with_versions_in_order(source, start, tmp_path):
         is_over.set()
         for writer in writers:
             writer.join()
-        until(lambda: status(conn)["in_step"], 300)
+        wait_until(lambda: status(conn)["in_step"])
         rewinddb("follow", "--compare", "-c", f"127.0.0.1:{copy.port}")
         with source.connect() as there:
             assert same(there, conn, COUNTED)

@@ -10,7 +10,8 @@ from rethinkdb import r
 from integration import DEADLINE_S
 from integration.kit import vaults
 from integration.kit.replication import SHOP, follow, in_sync, odd_documents, rewinddb, rows
-from integration.kit.vaults import add_vault, done, shipped, until
+from integration.kit.vaults import add_vault, done, shipped
+from integration.kit.waiting import wait_until
 
 USERS = SHOP.table("users")
 
@@ -65,7 +66,7 @@ def test_differing_rows_are_counted_and_written(source, there, conn, server, mom
     assert rows(there, USERS) == before
     assert "0 rows would be inserted, 0 changed, 0 deleted" in restore(*flags, "--dry-run")
     in_sync(conn, "shop.users")
-    until(lambda: rows(conn, USERS) == before)
+    wait_until(lambda: rows(conn, USERS) == before)
 
 
 def test_dropped_database_is_restored_after_interruption(
@@ -83,7 +84,7 @@ def test_dropped_database_is_restored_after_interruption(
     flags = ["--to", moment, "--into", f"rethinkdb://127.0.0.1:{source.port}", "-c", f"127.0.0.1:{server.port}"]
     command = [sys.executable, "-m", "rewinddb", "restore", *flags, "-i", "shop"]
     running = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    until(lambda: r.db_list().contains("shop").run(there) and SHOP.table_list().contains("users").run(there))
+    wait_until(lambda: r.db_list().contains("shop").run(there) and SHOP.table_list().contains("users").run(there))
     running.send_signal(signal.SIGINT)
     output, _ = running.communicate(timeout=DEADLINE_S)
     assert (running.returncode == 1 and "same command" in output) or "successful" in output

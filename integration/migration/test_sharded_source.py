@@ -6,7 +6,8 @@ from rethinkdb import r
 
 from integration.kit.replication import in_sync, rewinddb, rows, same
 from integration.kit.rethinkdb_process import RethinkDB
-from integration.kit.vaults import add_vault, done, moment, shipped, until
+from integration.kit.vaults import add_vault, done, moment, shipped
+from integration.kit.waiting import wait_until
 
 TABLES = {"shop": r.db("shop").table("items"), "logs": r.db("logs").table("items")}
 
@@ -19,7 +20,7 @@ def test_each_server_backs_up_and_restores_its_part(start, tmp_path):
         stack.callback(second.kill)
         cluster = f"127.0.0.1:{first.port},127.0.0.1:{second.port}"
         direct = stack.enter_context(first.connect())
-        until(lambda: r.db("rethinkdb").table("server_status").count().run(direct) == 2)
+        wait_until(lambda: r.db("rethinkdb").table("server_status").count().run(direct) == 2)
         for database, table in TABLES.items():
             r.db_create(database).run(direct)
             r.db(database).table_create("items", shards=2).run(direct)
@@ -45,7 +46,7 @@ def test_each_server_backs_up_and_restores_its_part(start, tmp_path):
         then = {}
         for database, conn in conns.items():
             table = TABLES[database]
-            until(lambda conn=conn, table=table: table.count().run(conn, at=moment(conn)) == 400)
+            wait_until(lambda conn=conn, table=table: table.count().run(conn, at=moment(conn)) == 400)
             then[database] = moment(conn)
             assert [name for name in TABLES if name in r.db_list().run(conn, at=then[database])] == [database]
             shipped(conn)
@@ -61,7 +62,7 @@ def test_each_server_backs_up_and_restores_its_part(start, tmp_path):
         assert rows(direct, TABLES["logs"]) == damaged_logs
 
         # The other part is restored from its vault alone, after the loss of its server.
-        until(lambda: TABLES["logs"].count().run(conns["logs"], at=moment(conns["logs"])) == 300)
+        wait_until(lambda: TABLES["logs"].count().run(conns["logs"], at=moment(conns["logs"])) == 300)
         shipped(conns["logs"])
         conns["logs"].close()
         servers["logs"].kill()

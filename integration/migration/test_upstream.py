@@ -10,7 +10,7 @@ from rethinkdb import errors, r
 
 import rewinddb  # noqa: F401 - adds backup() to the driver
 from integration import DEADLINE_S
-from integration.kit.vaults import until
+from integration.kit.waiting import wait_until
 from integration.proxy.test_drivers import run_program
 from rewinddb.app.server_process import ServerProcess
 from rewinddb.proxy.handshake import MAGIC_V1_0
@@ -154,7 +154,7 @@ def test_shutdown_lets_relayed_queries_finish(behind, tmp_path):
         asking = Thread(target=lambda: answers.append(query.run(conn)))
         asking.start()
         with behind.connect() as observer:
-            until(lambda: SYSTEM.table("jobs").filter({"type": "query"}).count().run(observer) > 2)
+            wait_until(lambda: SYSTEM.table("jobs").filter({"type": "query"}).count().run(observer) > 2)
         assert front.stop() == 0
         asking.join()
         assert answers == [sum(number % 7 for number in range(2_000_000))]
@@ -170,9 +170,9 @@ def test_proxy_replicates_upstream_but_not_itself(front, behind):
         sources = SYSTEM.table("sources")
         try:
             sources.insert({"id": "main", "url": f"rethinkdb://127.0.0.1:{front.port}"}).run(conn)
-            assert "this server" in until(lambda: sources.get("main")["error"].run(conn))
+            assert "this server" in wait_until(lambda: sources.get("main")["error"].run(conn))
             sources.get("main").update({"url": f"rethinkdb://127.0.0.1:{behind.port}"}).run(conn)
-            until(lambda: sources.get("main")["in_step"].run(conn))
+            wait_until(lambda: sources.get("main")["in_step"].run(conn))
             assert r.db("store").table("users").coerce_to("array").run(conn, at="latest") == [{"id": 1}]
         finally:
             sources.delete().run(conn)

@@ -11,10 +11,10 @@ import psutil
 import pytest
 from rethinkdb import errors, r
 
-from integration.kit.clusters import wait_until
 from integration.kit.raw_driver import LOG_IN
 from integration.kit.readers import DEADLINE_S, PROCESSES, readers_of
 from integration.kit.vaults import add_vault, done
+from integration.kit.waiting import wait_until
 from rewinddb.open_files import ENGINE_SHARE, RESERVED
 from rewinddb.server.readers.placement import INITIAL_QUERIES
 from tests import pem

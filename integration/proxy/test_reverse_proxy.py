@@ -10,7 +10,8 @@ import pycurl
 import pytest
 
 from integration import DEADLINE_S
-from integration.kit.clusters import free_port, wait_until
+from integration.kit.clusters import free_port
+from integration.kit.waiting import wait_until
 from tests import pem
 from tests.manual.code_blocks import read_blocks
 

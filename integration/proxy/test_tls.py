@@ -11,8 +11,8 @@ import pytest
 from rethinkdb import errors, r
 
 from integration import DEADLINE_S
-from integration.kit.clusters import wait_until
 from integration.kit.server_watch import poll_pause
+from integration.kit.waiting import wait_until
 from tests import pem
 
 

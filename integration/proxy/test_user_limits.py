@@ -4,8 +4,8 @@ import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlDriverError, ReqlError
 
-from integration.kit.clusters import wait_until
 from integration.kit.readers import wait_for_readers
+from integration.kit.waiting import wait_until
 
 SYSTEM = r.db("rethinkdb")
 USERS = SYSTEM.table("users")

@@ -13,7 +13,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from rethinkdb import r
 
 from integration import DEADLINE_S
-from integration.kit.clusters import Cluster, wait_until
+from integration.kit.clusters import Cluster
+from integration.kit.waiting import wait_until
 
 
 @pytest.fixture

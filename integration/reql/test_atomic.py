@@ -11,7 +11,8 @@ from functools import partial
 import pytest
 from rethinkdb import errors, r
 
-from integration.kit.clusters import Cluster, wait_until
+from integration.kit.clusters import Cluster
+from integration.kit.waiting import wait_until
 from rewinddb.conf.settings import Limits
 
 CLIENTS, ACCOUNTS, OPENING_BALANCE = 6, 200, 50

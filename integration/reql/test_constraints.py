@@ -11,10 +11,11 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.kit.cli import run_cli
-from integration.kit.clusters import Cluster, Member, wait_until
+from integration.kit.clusters import Cluster, Member
 from integration.kit.cutovers import Front, compare, cut_over, make_shop, prepared
 from integration.kit.replication import SHOP, source  # noqa: F401 - a fixture
-from integration.kit.vaults import SYSTEM, add_vault, done, job, moment, shipped, until
+from integration.kit.vaults import SYSTEM, add_vault, done, job, moment, shipped
+from integration.kit.waiting import wait_until
 from integration.reql.test_atomic import clients, fail_over_twice, run
 from rewinddb.app.server_process import StartupFailed
 from rewinddb.backup.recovery.queries.undo_targets import MAX_LISTED
@@ -44,7 +45,7 @@ def let_expiry_run(conn):
         create(conn, CLOCK, "clock")
     for _ in range(2):
         CLOCK.insert({"at": PAST}).run(conn)
-        until(lambda: CLOCK.is_empty().run(conn))
+        wait_until(lambda: CLOCK.is_empty().run(conn))
 
 
 def newest_query(conn, user="admin"):
@@ -80,7 +81,7 @@ def test_undo_of_many_queries_pauses_exactly_the_expiry_that_it_reverts(conn):
     for key in range(MAX_LISTED):
         other.insert({"id": key}).run(conn)
     T.insert({"id": 1, "at": PAST}).run(conn)
-    until(lambda: T.is_empty().run(conn))
+    wait_until(lambda: T.is_empty().run(conn))
     lines = SYSTEM.table("writes").get([since, "latest", {"each": True}])["writes"].run(conn)
     queries = [line["query"] for line in lines if "other" in line["text"] or line["user"] == "(expiry)"]
     assert done(conn, "undos", queries=queries)["more_queries"] == 1
@@ -206,7 +207,7 @@ def test_keys_stay_unique_and_rows_expire_across_failovers(tmp_path):
 
     def expire(conn):
         key = CLOCK.insert({"at": PAST}).run(conn)["generated_keys"][0]
-        until(lambda: CLOCK.get(key).eq(None).run(conn))
+        wait_until(lambda: CLOCK.get(key).eq(None).run(conn))
         counts["expired"] += 1
 
     with closing(Cluster(tmp_path, "--readers", "0", is_proxied=False)) as cluster:
@@ -285,7 +286,7 @@ def test_both_are_refused_until_a_cutover_is_finished(source, tmp_path):  # noqa
         rows.index_create("u", unique=True).run(conn)
         assert rows.config().update(expiry).run(conn)["replaced"] == 1
         assert rows.insert([{"id": 1, "u": 1}, {"id": 2, "u": 1}, {"id": 3, "at": PAST}]).run(conn)["errors"] == 1
-        until(lambda: keys(conn, rows) == [1])
+        wait_until(lambda: keys(conn, rows) == [1])
 
 
 @pytest.mark.extended
@@ -299,7 +300,7 @@ def test_rollback_lifts_both_after_the_setting_allowed_them(source, tmp_path):  
         r.expr([rows.index_create("u", unique=True), rows.index_create("at")]).run(conn)
         assert rows.config().update(RUNNING).run(conn)["replaced"] == 1
         assert rows.insert([{"id": 1, "u": 1}, {"id": 2, "u": 1}, {"id": 3, "at": PAST}]).run(conn)["errors"] == 1
-        until(lambda: keys(conn, rows) == [1])
+        wait_until(lambda: keys(conn, rows) == [1])
 
         cut_over(conn, action="cut_back")
         assert (keys(there, rows), sorted(rows.index_list().run(there))) == ([1], ["at", "u"])

@@ -6,9 +6,10 @@ import pytest
 from rethinkdb import r
 
 from integration.consensus.test_cluster import command
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, wait_until
+from integration.kit.clusters import LONG_ELECTION_MS, Cluster
 from integration.kit.raw_driver import CONTINUE, RawDriver, encode
 from integration.kit.readers import PROCESSES
+from integration.kit.waiting import wait_until
 
 FEED, WRITE = 1, 2
 TABLE = r.table("rows")

@@ -6,8 +6,8 @@ import resource
 import pytest
 from rethinkdb import r
 
-from integration.kit.clusters import wait_until
 from integration.kit.raw_driver import CONTINUE, DriverPool, RawDriver, encode, resident_bytes
+from integration.kit.waiting import wait_until
 
 MIB = 1 << 20
 CONNECTIONS, FEEDS_EACH = 20, 500

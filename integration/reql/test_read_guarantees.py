@@ -5,8 +5,9 @@ from contextlib import suppress
 import pytest
 from rethinkdb import errors, r
 
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, wait_until
+from integration.kit.clusters import LONG_ELECTION_MS, Cluster
 from integration.kit.readers import BY_READERS, PROCESSES, wait_for_readers
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
 ROWS = 6000

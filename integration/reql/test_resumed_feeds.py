@@ -6,7 +6,8 @@ from contextlib import closing
 
 from rethinkdb import errors, r
 
-from integration.kit.clusters import Cluster, wait_until
+from integration.kit.clusters import Cluster
+from integration.kit.waiting import wait_until
 from tests.manual.code_blocks import read_blocks
 
 CARDS, SYSTEM = r.table("cards"), r.db("rethinkdb")

@@ -6,7 +6,8 @@ import sys
 import pytest
 from rethinkdb import errors, r
 
-from integration.kit.vaults import SYSTEM, done, job, moment, until
+from integration.kit.vaults import SYSTEM, done, job, moment
+from integration.kit.waiting import wait_until
 from integration.reql.test_constraints import T, cli, newest_query  # noqa: F401
 
 NUMBERS = json.dumps({"properties": {"n": {"type": "number"}}})
@@ -74,9 +75,9 @@ def test_violated_or_lost_schema_is_an_issue(start):
     with start(command=(sys.executable, "-c", IGNORING_SERVER)) as server:
         assert T.insert({"id": 3, "n": "three"}).run(server.connect())["inserted"] == 1
     with start().connect() as conn:
-        assert until(lambda: issue_types(conn)) == {"schema_violated"}
+        assert wait_until(lambda: issue_types(conn)) == {"schema_violated"}
         T.get(3).delete().run(conn)
-        until(lambda: not issue_types(conn))
+        wait_until(lambda: not issue_types(conn))
         r.expr([r.table_drop("t"), r.table_create("t")]).run(conn)
         assert (issue_types(conn), T.config()["lost_constraints"].run(conn)) == ({"constraint_lost"}, ["its schema"])
         T.config().update({"lost_constraints": None}).run(conn)

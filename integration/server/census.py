@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from integration import ROOT
-from integration.kit.clusters import wait_until
+from integration.kit.waiting import wait_until
 
 COMMAND = (
     sys.executable,

@@ -7,8 +7,9 @@ import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S, ROOT
-from integration.kit.clusters import Cluster, wait_until
+from integration.kit.clusters import Cluster
 from integration.kit.vaults import add_vault
+from integration.kit.waiting import wait_until
 from tests.server.alerts.receivers import Web
 
 

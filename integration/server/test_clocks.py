@@ -7,7 +7,8 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.kit.faults.own_clock import OwnClock
-from integration.kit.vaults import SYSTEM, add_vault, done, shipped, until, vault
+from integration.kit.vaults import SYSTEM, add_vault, done, shipped, vault
+from integration.kit.waiting import wait_until
 
 DAY_S = 86_400
 ROW = r.table("t").get(1)
@@ -75,12 +76,12 @@ def test_archiving_and_schedules_continue_after_backward_jump(clock, tmp_path, s
     add_vault(conn, (tmp_path / "vault").as_uri())
     shipped(conn)
     clock.set(-600)
-    until(lambda: "clock_leap" in alarms(conn))
+    wait_until(lambda: "clock_leap" in alarms(conn))
     say(conn, "after")
     written = SYSTEM.table("recovery_targets").get("latest")["log_index"].run(conn)
-    until(lambda: vault(conn)["shipped_index"] >= written)
+    wait_until(lambda: vault(conn)["shipped_index"] >= written)
     SYSTEM.table("backup_schedules").insert({"name": "often", "cron": "* * * * *"}).run(conn)
-    until(lambda: SYSTEM.table("backups").filter({"schedule": "often", "state": "successful"}).count().run(conn))
+    wait_until(lambda: SYSTEM.table("backups").filter({"schedule": "often", "state": "successful"}).count().run(conn))
     assert server.stop() == 0
 
 
@@ -91,7 +92,7 @@ def test_forward_jump_expires_nothing(clock, tmp_path, conn):
         done(conn)
     images = {image.name for image in (tmp_path / "vault/images").iterdir()}
     clock.set(30 * DAY_S)
-    until(lambda: "clock_leap" in alarms(conn))
+    wait_until(lambda: "clock_leap" in alarms(conn))
     done(conn)
     done(conn, "backup_tasks", task="expire")
     assert images < {image.name for image in (tmp_path / "vault/images").iterdir()}
@@ -104,11 +105,11 @@ def test_clock_step_expires_no_row_early(clock, conn):
         conn
     )
     clock.set(2 * DAY_S)
-    until(lambda: "clock_leap" in alarms(conn))
+    wait_until(lambda: "clock_leap" in alarms(conn))
     clock.set(2 * DAY_S + 601, uptime_s=601)  # long enough for the log clock to follow
-    until(lambda: r.now().run(conn) > due)
+    wait_until(lambda: r.now().run(conn) > due)
     rows.insert({"id": "past", "at": r.epoch_time(1)}).run(conn)
-    until(lambda: rows.get("past").eq(None).run(conn))
+    wait_until(lambda: rows.get("past").eq(None).run(conn))
     assert rows.count().run(conn) == 1
 
 
@@ -153,11 +154,11 @@ def test_initially_wrong_clock_is_corrected(tmp_path):
                 targets[text] = datetime.now(UTC)
                 time.sleep(1.1)
             clock.set(0)
-            until(lambda: "clock_leap" in alarms(conn))
+            wait_until(lambda: "clock_leap" in alarms(conn))
             say(conn, "three")
             clock.set(700, 700)
-            until(lambda: abs(r.now().run(conn) - datetime.now(UTC)) < timedelta(seconds=800))
-            until(lambda: "clock_leap" not in alarms(conn))
+            wait_until(lambda: abs(r.now().run(conn) - datetime.now(UTC)) < timedelta(seconds=800))
+            wait_until(lambda: "clock_leap" not in alarms(conn))
             say(conn, "four")
             done(conn)
             shipped(conn)

@@ -12,7 +12,8 @@ from rethinkdb import r
 from twisted.internet.defer import maybeDeferred
 
 from integration import DEADLINE_S, ROOT
-from integration.kit.clusters import free_port, wait_until
+from integration.kit.clusters import free_port
+from integration.kit.waiting import wait_until
 from integration.manual.stateful_set import DIRECT, StatefulSet
 from rewinddb.model.issue import Issue
 from rewinddb.server.alerts.delivery import send

@@ -6,9 +6,10 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.kit.cli import run_cli
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, wait_until
+from integration.kit.clusters import LONG_ELECTION_MS, Cluster
 from integration.kit.readers import BY_READERS, ROOT, wait_for_readers
 from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 
 STATS = SYSTEM.table("query_stats")
 TABLE = r.table("t")

@@ -16,7 +16,6 @@ import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlDriverError, ReqlOpIndeterminateError, ReqlPermissionError
 
-from integration.kit.clusters import wait_until
 from integration.kit.faults.patches import patched
 from integration.kit.raw_driver import DriverPool, encode
 from integration.kit.readers import (
@@ -29,6 +28,7 @@ from integration.kit.readers import (
     wait_for_readers,
 )
 from integration.kit.server_watch import poll_pause
+from integration.kit.waiting import wait_until
 from integration.proxy.test_web import asker
 from rewinddb.app.server_process import COMMAND
 from rewinddb.proxy.handshake import MAGIC_V0_4, WIRE_JSON

@@ -6,7 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 from rethinkdb import r
 
 from integration.kit.faults.slow_disk import SlowDisk
-from integration.kit.vaults import SYSTEM, until
+from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 
 TABLE = r.table("docs")
 COLD = [
@@ -44,7 +45,7 @@ def test_cached_queries_are_answered_while_others_wait_for_the_disk(start, tmp_p
         disk.pause()
         try:
             waiting = [clients.submit(run, query) for query, _ in COLD]
-            until(lambda: SYSTEM.table("jobs").filter({"type": "query"}).count().run(conn) > len(COLD))
+            wait_until(lambda: SYSTEM.table("jobs").filter({"type": "query"}).count().run(conn) > len(COLD))
             assert cached.run(conn) == 303
             assert TABLE.get(101).update({"n": 1}).run(conn)["replaced"] == 1
             assert not any(future.done() for future in waiting)

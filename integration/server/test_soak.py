@@ -11,7 +11,8 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.clusters import Cluster
-from integration.kit.vaults import SYSTEM, until
+from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 from integration.server import census
 from integration.server.census import take_census
 from integration.server.soak import Soak
@@ -34,7 +35,7 @@ def slope(values):
 
 def at_rest(servers):
     with servers[0].connect() as conn:
-        until(lambda: SYSTEM.table("jobs").filter(r.row["type"] != "query").count().run(conn) == 0)
+        wait_until(lambda: SYSTEM.table("jobs").filter(r.row["type"] != "query").count().run(conn) == 0)
     return [min((take_census(server) for _ in range(2)), key=lambda one: one.allocated_bytes) for server in servers]
 
 

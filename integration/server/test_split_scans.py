@@ -10,8 +10,8 @@ import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlDriverError, ReqlOpIndeterminateError
 
-from integration.kit.clusters import wait_until
 from integration.kit.readers import DEADLINE_S, wait_for_readers
+from integration.kit.waiting import wait_until
 
 ROWS = r.table("rows")
 CACHE = ("--cache-bytes", "400000000")

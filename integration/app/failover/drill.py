@@ -12,7 +12,7 @@ from rethinkdb import r
 from integration.app.failover.site import MEMBERS, Site, outcome
 from integration.kit.aging import SYSTEM, VAULT, VAULT_NAME
 from integration.kit.cli import run_cli
-from integration.kit.clusters import wait_until
+from integration.kit.waiting import wait_until
 from rewinddb.app.standby.files import StandbyFiles
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader

@@ -7,7 +7,8 @@ from rethinkdb import errors, r
 
 from integration import DEADLINE_S
 from integration.kit.aging import SYSTEM, AgingCluster
-from integration.kit.clusters import Member, wait_until
+from integration.kit.clusters import Member
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 from rewinddb.app.standby.control import read_status
 from rewinddb.app.standby.files import StandbyFiles

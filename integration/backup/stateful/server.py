@@ -16,9 +16,10 @@ from rethinkdb.errors import ReqlRuntimeError
 from integration import DEADLINE_S
 from integration.backup.stateful.oracle import ADMIN, USERS, require
 from integration.kit.aging import AgingCluster
-from integration.kit.clusters import Cluster, branch_port_flags, wait_until
+from integration.kit.clusters import Cluster, branch_port_flags
 from integration.kit.faults.patches import patched
 from integration.kit.server_watch import tracebacks
+from integration.kit.waiting import wait_until
 
 SYSTEM = r.db("rethinkdb")
 POLL_S = 0.02

@@ -12,8 +12,8 @@ import pytest
 from rethinkdb import r
 
 from integration.conftest import FORKED_SERVERS
-from integration.kit.clusters import wait_until
 from integration.kit.forking.template import WORKER
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import StartupFailed
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="servers are forked only on Linux")
