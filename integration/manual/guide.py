@@ -22,6 +22,7 @@ from integration.kit.clusters import branch_port_flags, free_port
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 from tests.manual.outputs import matches
+from tests.manual.steps import Step, steps_file
 
 PROGRAMS = {"rewinddb", "cat", "chmod", "cp", "echo", "jq", "ls", "mkdir", "mv", "openssl"}
 ADDRESS = re.compile(r"\b(?!file:|s3:)\w+://\S*|\b2[89]01\d\b|\bhost=|--(?:advertise|peers) +[^ -]")
@@ -58,7 +59,7 @@ class Machine:
 
 
 class Guide:
-    """The reader's machines and Python session. A page's `<!-- test` comments use this object as `guide`."""
+    """The reader's machines and Python session. The test steps in `steps/` use this object as `guide`."""
 
     def __init__(self, directory, monkeypatch, cleanup, checks_outputs=True):
         self.directory, self.cleanup, self._checks_outputs = directory, cleanup, checks_outputs
@@ -89,7 +90,8 @@ class Guide:
             try:
                 self._run_block(block)
             except Exception as error:
-                error.add_note("\n".join([f"in the block at {page}:{block.line}", *self._differences]))
+                file = steps_file(page) if isinstance(block, Step) else page
+                error.add_note("\n".join([f"in the block at {file}:{block.line}", *self._differences]))
                 raise
         assert not self._differences, "\n".join(self._differences)
 
@@ -176,8 +178,8 @@ class Guide:
 
     def _run_block(self, block):
         printed, self._printed = self._printed, ""
-        if block.language == "test":
-            self._python(block.code, block.line)
+        if isinstance(block, Step):
+            self._python(block.code, block.line, steps_file(self.page))
         elif block.file:
             path = self.directory / block.file.lstrip("/")
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -185,7 +187,7 @@ class Guide:
         elif block.is_run and block.language == "python":
             stream = io.StringIO()
             self.names["print"] = partial(print, file=stream)
-            self._python(self._localize(block.code), block.line)
+            self._python(self._localize(block.code), block.line, ROOT / self.page)
             self._printed = stream.getvalue()
         elif block.is_run:
             for machine, command, shown in block.transcript():
@@ -197,9 +199,8 @@ class Guide:
         if self._checks_outputs and shown and not matches(shown, real):
             self._differences.append(f"{self.page}:{block.line} shows:\n{shown}\nThe output is:\n{real}")
 
-    def _python(self, code, line):
+    def _python(self, code, line, filename):
         """A failed write raises no exception, so the value of each top-level expression is checked."""
-        filename = str(ROOT / self.page)
         for statement in ast.increment_lineno(ast.parse(code), line - 1).body:
             if not isinstance(statement, ast.Expr):
                 exec(compile(ast.Module([statement], []), filename, "exec"), self.names)

@@ -12,28 +12,34 @@ from integration import DEADLINE_S, ROOT
 from integration.kit.server_watch import expect_exit
 from integration.manual.guide import Guide
 from tests.manual.code_blocks import parse, read_blocks, written_pages
+from tests.manual.steps import read_with_steps, steps_file
 
 PAGES = [page for page in written_pages() if any(block.is_run for block in read_blocks(page))]
 WITH_OWN_SERVERS = re.compile(r"guide\.machine\(|^\w+\$ |^# (?:Deployment|Upgrading|RethinkDB.s command line)$", re.M)
 """Matches a page that needs several machines, or installs a service."""
 
 
+def has_own_servers(page):
+    files = [file for file in (ROOT / page, steps_file(page)) if file.exists()]
+    return any(WITH_OWN_SERVERS.search(file.read_text(encoding="utf-8")) for file in files)
+
+
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.removeprefix("docs/").removesuffix(".md"))
 def test_examples(page, tmp_path, monkeypatch, request):
     expect_exit("This server was removed from its cluster")
-    Guide(tmp_path, monkeypatch, request.addfinalizer).run(page, read_blocks(page))
+    Guide(tmp_path, monkeypatch, request.addfinalizer).run(page, read_with_steps(page))
 
 
 def test_pages_can_be_followed_on_one_server(tmp_path, monkeypatch, request):
     """No page takes a name that an earlier one has used. Outputs differ here, as they include earlier data."""
     navigation = re.findall(r": (\S+\.md)$", (ROOT / "mkdocs.yml").read_text(encoding="utf-8"), re.MULTILINE)
     pages = sorted(PAGES, key=navigation.index)
-    pages = [page for page in pages if not WITH_OWN_SERVERS.search((ROOT / page).read_text(encoding="utf-8"))]
+    pages = [page for page in pages if not has_own_servers(page)]
     pages.remove("docs/backup.md")
     pages.insert(pages.index("docs/point-in-time-recovery.md"), "docs/backup.md")  # which sends the reader there
     guide = Guide(tmp_path, monkeypatch, request.addfinalizer, checks_outputs=False)
     for page in pages:
-        guide.run(page, read_blocks(page))
+        guide.run(page, read_with_steps(page))
 
 
 def test_wrong_examples_fail(tmp_path, monkeypatch, request):

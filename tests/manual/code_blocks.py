@@ -15,12 +15,12 @@ SHOWN_ONLY = ("text", "diff", "json", "yaml", "javascript", "typescript", "nginx
 """Not run by `test_guides.py`. `integration/proxy/test_drivers_js.py` runs the programs of docs/javascript.md."""
 
 BLOCK = re.compile(
-    r"^<!-- test\n(?P<hidden>.*?)^-->$"
-    r"|^(?:<!-- (?:not run: (?P<reason>[^\n]+?)|file: (?P<file>\S+)) -->\n+)?"
+    r"^(?:<!-- (?:not run: (?P<reason>[^\n]+?)|file: (?P<file>\S+)) -->\n+)?"
     r"```(?P<language>\w*)\n(?P<code>.*?)^```$",
     re.MULTILINE | re.DOTALL,
 )
 PAGE_NOT_RUN = re.compile(r"^<!-- page not run: (.+) -->$", re.MULTILINE)
+HEADING_OR_BLOCK = re.compile(rf"^#+ (?P<heading>[^\n]+)$|{BLOCK.pattern}", BLOCK.flags)
 PROMPT = re.compile(r"(\w*)\$ ")
 
 
@@ -28,7 +28,7 @@ PROMPT = re.compile(r"(\w*)\$ ")
 class Block:
     line: int
     heading: str
-    language: str  # "test" for the Python code of a `<!-- test` comment
+    language: str
     code: str
     reason_not_run: str | None
     file: str | None
@@ -65,17 +65,22 @@ def _is_complete(command):
     return True
 
 
+def sections(text):
+    """Returns (heading, blocks) for each section of a page."""
+    page_reason = marked[1] if (marked := PAGE_NOT_RUN.search(text)) else None
+    found = [("", [])]
+    for match in HEADING_OR_BLOCK.finditer(text):
+        if match["heading"]:
+            found.append((match["heading"], []))
+            continue
+        heading, blocks = found[-1]
+        line, reason = text.count("\n", 0, match.start("code")) + 1, match["reason"] or page_reason
+        blocks.append(Block(line, heading, match["language"], match["code"], reason, match["file"]))
+    return found
+
+
 def parse(text):
-    page_reason = found[1] if (found := PAGE_NOT_RUN.search(text)) else None
-    blocks, heading, end = [], "", 0
-    for match in BLOCK.finditer(text):
-        heading = [heading, *re.findall(r"^#+ (.+)$", text[end : match.start()], re.MULTILINE)][-1]
-        end = match.end()
-        group, language = ("hidden", "test") if match["hidden"] is not None else ("code", match["language"])
-        line = text.count("\n", 0, match.start(group)) + 1
-        reason = match["reason"] or page_reason
-        blocks.append(Block(line, heading, language, match[group], reason, match["file"]))
-    return blocks
+    return [block for _, blocks in sections(text) for block in blocks]
 
 
 def read_blocks(page):

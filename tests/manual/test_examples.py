@@ -12,6 +12,7 @@ from rewinddb.conf.settings import load
 from tests.manual.code_blocks import BLOCK, EXECUTABLE, SHOWN_ONLY, parse, read_blocks, written_pages
 from tests.manual.outputs import matches
 from tests.manual.reference import ROOT
+from tests.manual.steps import STEPS, Step, merge, read_with_steps, steps_file
 
 # From `rewinddb` or the deployment guide's `rdb` to the end of the code span, line or shell command.
 INVOCATION = re.compile(r"(?:`|^|^ {4}|\$ |-- |\| |/bin/)(?:rewinddb|rdb) ([a-z][^`#|>\n]*)", re.MULTILINE)
@@ -49,9 +50,22 @@ def test_documented_commands_and_flags_exist():
 @pytest.mark.parametrize("page", written_pages())
 def test_no_example_escapes_its_test(page):
     """A block without a known language would not be run, and a misplaced comment would have no effect."""
-    assert {block.language for block in read_blocks(page)} <= {*EXECUTABLE, *SHOWN_ONLY, "test"}
+    assert {block.language for block in read_blocks(page)} <= {*EXECUTABLE, *SHOWN_ONLY}
     prose = BLOCK.sub("", (ROOT / page).read_text(encoding="utf-8"))
     assert re.findall(r"(?<=\n\n) {4,}\S.*|^ *```.*|^<!-- (?:test|file|not run).*", prose, re.MULTILINE) == []
+
+
+def test_every_step_has_its_place_on_a_page():
+    pages = [page for page in written_pages() if any(isinstance(one, Step) for one in read_with_steps(page))]
+    assert set(map(steps_file, pages)) == set(STEPS.glob("*.py"))
+
+
+def test_steps_are_keyed_by_heading_and_block():
+    page = "# A\n```sh\n# one\n```\n```sh\ntwo\n```\n## B\n"
+    merged = merge(page, "# %% B: start\nlast\n# %% A: after block 1\nbetween\n")
+    assert [one.code.strip() for one in merged] == ["# one", "between", "two", "last"]
+    with pytest.raises(LookupError, match="A: after block 3"):
+        merge(page, "# %% A: after block 3\nlost\n")
 
 
 def test_documented_settings_are_valid(tmp_path):

@@ -1,0 +1,8 @@
+"""Test steps for docs/atomic-queries.md."""
+
+# %% Atomic queries (transactions): after block 3
+assert guide.result == 30
+assert accounts.get("bob")["balance"].run(conn) == 10
+
+# %% Compare and set: after block 1
+assert r.expr([r.table("carts").count(), r.table("purchases").count()]).run(conn) == [0, 1]

@@ -1,0 +1,8 @@
+"""Test steps for docs/upgrading.md."""
+
+# %% Upgrading: start
+guide.follow_backup_guide()
+guide.replace("rdb ", "rewinddb ")
+
+# %% Upgrading: after block 2
+guide.main.serve()  # the restart
