@@ -176,7 +176,7 @@ def running_cluster(directory: Path, count: int, catch_up_bytes: int = 1 << 30) 
         "storage: {cache_bytes: 268_435_456, flush_interval_ms: 2000}\n"
         f"log: {{segment_bytes: 8_388_608, retain_bytes: 0, catch_up_bytes: {catch_up_bytes}}}\n"
     )
-    cluster = Cluster(directory, "--config", str(settings), is_proxied=False)
+    cluster = Cluster(directory, "--config", str(settings), is_proxied=False, election_timeout_ms=None)
     try:
         yield cluster.grow(count)
     finally:

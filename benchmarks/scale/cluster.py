@@ -32,7 +32,7 @@ TARGETS: Final = {"the leader": (0,), "one follower": (1,), "all three": (0, 1, 
 @contextmanager
 def _rewinddb(directory: Path) -> Iterator[list[Endpoint]]:
     """Starts a cluster with an empty table. Yields its members, the leader first."""
-    with closing(Cluster(directory, is_proxied=False)) as cluster:
+    with closing(Cluster(directory, is_proxied=False, election_timeout_ms=None)) as cluster:
         members = [cluster.grow(MEMBERS).leader(), *cluster.followers()]
         with members[0].connect() as conn:
             r.table_create("docs").run(conn)

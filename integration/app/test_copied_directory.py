@@ -11,7 +11,7 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.kit.cli import run_cli
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster
+from integration.kit.clusters import Cluster
 from integration.kit.vaults import SYSTEM, add_vault, done, job, shipped, vault
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
@@ -95,7 +95,7 @@ def test_copy_becomes_a_separate_cluster_with_its_own_backups(original, start, t
 
 
 def test_last_member_continues_alone_on_request(tmp_path):
-    cluster = Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS).grow(3)
+    cluster = Cluster(tmp_path).grow(3)
     try:
         with cluster.leader().connect() as conn:
             r.table_create("t").run(conn)
@@ -126,7 +126,7 @@ def test_last_member_continues_alone_on_request(tmp_path):
 
 def test_survivor_succeeds_its_cluster_in_the_vault_but_its_copy_does_not(start, tmp_path):
     url = f"file://{tmp_path}/vault"
-    cluster = Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS).grow(2)
+    cluster = Cluster(tmp_path).grow(2)
     try:
         with cluster.leader().connect() as conn:
             r.table_create("t").run(conn)
@@ -153,7 +153,7 @@ def test_survivor_succeeds_its_cluster_in_the_vault_but_its_copy_does_not(start,
 
 
 def test_survivor_recovers_again_only_after_a_start_without_the_flag(tmp_path):
-    with closing(Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS).grow(1)) as cluster:
+    with closing(Cluster(tmp_path).grow(1)) as cluster:
         [survivor] = cluster.members
         survivor.kill()
         r.table_create("t").run(survivor.start("--as-new-cluster").connect())
@@ -167,7 +167,7 @@ def test_survivor_recovers_again_only_after_a_start_without_the_flag(tmp_path):
 
 
 def test_copy_of_a_member_does_not_replace_it(tmp_path):
-    cluster = Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS).grow(3)
+    cluster = Cluster(tmp_path).grow(3)
     try:
         member = cluster.followers()[0]
         member.kill()

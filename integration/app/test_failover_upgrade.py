@@ -6,7 +6,7 @@ import pytest
 from rethinkdb import r
 
 from integration.app.test_failover import STATE, TABLE, issues, on, promote, put
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster
+from integration.kit.clusters import Cluster
 from integration.kit.releases import OTHER_BUILD, Release
 from integration.kit.standbys import Standby
 from integration.kit.vaults import SYSTEM, add_vault, done, restored_rows, shipped
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.release
 
 def test_old_failover_test_is_a_warning_that_one_command_settles(tmp_path):
     previous, url = [OTHER_BUILD] if OTHER_BUILD else Release("9e141138").install(), (tmp_path / "vault").as_uri()
-    options = {"is_proxied": False, "commands": [previous], "election_timeout_ms": LONG_ELECTION_MS}
+    options = {"is_proxied": False, "commands": [previous]}
     with closing(Cluster(tmp_path, "--readers", "0", **options)) as cluster:
         members = cluster.grow(3).members
         with members[0].connect() as conn:

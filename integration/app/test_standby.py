@@ -13,7 +13,7 @@ from rethinkdb.errors import ReqlDriverError
 
 from integration import DEADLINE_S
 from integration.kit.cli import run_cli
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster
+from integration.kit.clusters import Cluster
 from integration.kit.standbys import Standby
 from integration.kit.vaults import SYSTEM, add_vault, done, shipped, vault
 from integration.kit.waiting import wait_until
@@ -55,7 +55,7 @@ def test_standby_survives_key_rotation_failover_and_crashes_and_replaces_the_clu
     own_key.write_bytes(key.read_bytes())
     config.write_text(f"bootstrap: {{key_file: {own_key}}}")
     with (
-        closing(Cluster(tmp_path, "--readers", "0", is_proxied=False, election_timeout_ms=LONG_ELECTION_MS)) as cluster,
+        closing(Cluster(tmp_path, "--readers", "0", is_proxied=False)) as cluster,
         Standby(tmp_path / "standby", url, "--config", str(config)) as standby,
     ):
         first, second = cluster.grow(2).members

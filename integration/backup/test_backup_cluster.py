@@ -5,14 +5,14 @@ import os
 import pytest
 from rethinkdb import errors, r
 
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster
+from integration.kit.clusters import Cluster
 from integration.kit.vaults import SYSTEM, add_vault, done, restored_rows, shipped, stuck, vault
 from integration.kit.waiting import wait_until
 
 
 @pytest.fixture
 def cluster(tmp_path):
-    cluster = Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS).grow(3)
+    cluster = Cluster(tmp_path).grow(3)
     yield cluster
     cluster.close()
 
@@ -94,7 +94,7 @@ def test_follower_takes_the_backup(cluster, tmp_path):
 
 
 def test_leader_takes_the_backup_if_followers_lack_the_secret(tmp_path, monkeypatch):
-    cluster = Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS)
+    cluster = Cluster(tmp_path)
     try:
         monkeypatch.setenv("OPTION_OF_THE_STORE", "yes")
         leader = cluster.add()

@@ -16,7 +16,7 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.kit.branches import BRANCHES, enter, make
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, free_port_range
+from integration.kit.clusters import Cluster, free_port_range
 from integration.kit.faults.small_disk import SmallDisk
 from integration.kit.replication import follow, in_sync
 from integration.kit.vaults import SYSTEM, moment
@@ -413,7 +413,7 @@ def test_missing_hard_links_are_explained(serve, small_disk):
 
 
 def test_branch_on_follower_has_newest_data(tmp_path):
-    cluster = Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS)
+    cluster = Cluster(tmp_path)
     try:
         cluster.grow(2)
         [follower] = cluster.followers()

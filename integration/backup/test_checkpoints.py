@@ -7,7 +7,7 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.cli import run_cli
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster
+from integration.kit.clusters import Cluster
 from integration.kit.vaults import moment
 from integration.kit.waiting import wait_until
 
@@ -95,7 +95,7 @@ def test_targets_are_readable_after_kill_and_log_release(start, settings, tmp_pa
 
 def test_follower_has_history_after_becoming_leader(tmp_path):
     """It joined by snapshot or log, and keeps its own checkpoints."""
-    cluster = Cluster(tmp_path, is_proxied=False, commands=[HASTY], election_timeout_ms=LONG_ELECTION_MS)
+    cluster = Cluster(tmp_path, is_proxied=False, commands=[HASTY])
     try:
         cluster.grow(2)
         leader, other = sorted(cluster.members, key=lambda member: not cluster.row_of(member.name)["is_leader"])

@@ -450,7 +450,7 @@ def test_cluster_erases_across_failover_and_purges_every_member(tmp_path):
     config = tmp_path / "settings.yaml"
     settings = {"log": {"segment_bytes": 1 << 20}, "branches": {"first_port": free_port_range()}}
     config.write_text(json.dumps(settings))
-    cluster = Cluster(tmp_path, "--config", str(config), is_proxied=False, election_timeout_ms=3000)
+    cluster = Cluster(tmp_path, "--config", str(config), is_proxied=False)
     try:
         leader = cluster.grow(3).leader()
         conn = leader.connect()

@@ -7,7 +7,7 @@ from rethinkdb import r
 
 from integration.kit.aging import AgingCluster
 from integration.kit.cli import run_cli
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster
+from integration.kit.clusters import Cluster
 from integration.kit.vaults import add_vault, done, shipped
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
@@ -65,7 +65,7 @@ def test_restored_directory_is_ready_with_its_indexes(start, tmp_path):
 
 
 def test_every_member_builds_the_indexes_of_an_undropped_table(tmp_path):
-    with closing(Cluster(tmp_path, "--log-level", "info", election_timeout_ms=LONG_ELECTION_MS)) as cluster:
+    with closing(Cluster(tmp_path, "--log-level", "info")) as cluster:
         cluster.grow(2)
         with cluster.leader().connect() as conn:
             create_table(conn)
@@ -103,7 +103,7 @@ def test_undrop_takes_the_entries_from_a_checkpoint(tmp_path):
 def test_two_members_join_by_snapshot_one_after_the_other(tmp_path):
     (tmp_path / "settings.yaml").write_text(SHORT_LOG)
     flags = ("--config", str(tmp_path / "settings.yaml"))
-    with closing(Cluster(tmp_path, *flags, election_timeout_ms=LONG_ELECTION_MS)) as cluster:
+    with closing(Cluster(tmp_path, *flags)) as cluster:
         [first] = cluster.grow(1).members
         with first.connect() as conn:
             r.table_create("t").run(conn)

@@ -25,7 +25,7 @@ def cluster(tmp_path):
     config = tmp_path / "settings.yaml"
     settings = {"log": {"segment_bytes": 1 << 20, "retain_bytes": 0}, "storage": {"flush_interval_ms": 200}}
     config.write_text(json.dumps(settings))
-    cluster = Cluster(tmp_path, "--config", str(config), "--readers", "0", is_proxied=False, election_timeout_ms=3000)
+    cluster = Cluster(tmp_path, "--config", str(config), "--readers", "0", is_proxied=False)
     try:
         founder = cluster.add()
         conn = founder.connect()

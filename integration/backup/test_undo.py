@@ -14,7 +14,7 @@ from rethinkdb import errors, r
 
 import rewinddb  # noqa: F401  (adds `undo` to the driver)
 from integration import DEADLINE_S, ROOT
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, free_port
+from integration.kit.clusters import Cluster, free_port
 from integration.kit.vaults import SYSTEM
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
@@ -194,7 +194,7 @@ def test_undo_resumes_after_interrupt_and_crash(tmp_path):
 
 @pytest.fixture
 def cluster(tmp_path):
-    made = Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS).grow(3)
+    made = Cluster(tmp_path).grow(3)
     yield made
     print(made.output())  # noqa: T201
     made.close()

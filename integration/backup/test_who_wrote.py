@@ -5,7 +5,7 @@ from functools import partial
 
 from rethinkdb import r
 
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster
+from integration.kit.clusters import Cluster
 from integration.kit.readers import BY_READERS, readers_of
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
@@ -28,7 +28,6 @@ def test_origin_is_recorded_through_readers_and_followers(tmp_path, monkeypatch)
         "1",
         is_proxied=False,
         commands=(COMMAND, BY_READERS, COMMAND),
-        election_timeout_ms=LONG_ELECTION_MS,
     )
     try:
         leader, follower, _ = cluster.grow(3).members

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from rethinkdb import r
 
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster
+from integration.kit.clusters import Cluster
 from integration.kit.faults.own_clock import OwnClock
 from integration.kit.vaults import SYSTEM
 from integration.kit.waiting import wait_until
@@ -22,7 +22,7 @@ def clocks(tmp_path):
 
 @pytest.fixture
 def cluster(tmp_path, clocks):
-    cluster = Cluster(tmp_path, is_proxied=False, election_timeout_ms=LONG_ELECTION_MS)
+    cluster = Cluster(tmp_path, is_proxied=False)
     for clock in clocks:
         cluster.add(environment=clock.environment)
     cluster.wait_for_voters(3)

@@ -10,7 +10,7 @@ import pytest
 from rethinkdb import errors, r
 
 from integration import ROOT
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, Member
+from integration.kit.clusters import Cluster, Member
 from integration.kit.faults.small_disk import SmallDisk
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess, StartupFailed
@@ -23,7 +23,7 @@ def cluster_of(tmp_path):
     made = []
 
     def make(count, *flags, **options):
-        cluster = Cluster(tmp_path / "cluster", *flags, election_timeout_ms=LONG_ELECTION_MS)
+        cluster = Cluster(tmp_path / "cluster", *flags)
         made.append(cluster)
         return cluster.grow(count, **options)
 

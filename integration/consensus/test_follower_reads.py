@@ -3,7 +3,7 @@
 import pytest
 from rethinkdb import errors, r
 
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster
+from integration.kit.clusters import Cluster
 from integration.kit.waiting import wait_until
 
 TABLE = r.table("t")
@@ -11,7 +11,7 @@ TABLE = r.table("t")
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("cluster"), election_timeout_ms=LONG_ELECTION_MS)
+    cluster = Cluster(tmp_path_factory.mktemp("cluster"))
     try:
         with cluster.grow(3).leader().connect() as conn:
             r.table_create("t").run(conn)

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 import yaml
 from rethinkdb import errors, r
 
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster, free_port_range
+from integration.kit.clusters import Cluster, free_port_range
 from integration.kit.faults.patches import patched
 from integration.kit.server_watch import expect_exit
 from integration.kit.waiting import wait_until
@@ -195,5 +195,5 @@ class AgingCluster(Cluster):
         settings.write_text(yaml.safe_dump({**SETTINGS, "branches": {"first_port": free_port_range()}}))
         flags = ("--config", str(settings), "--readers", "0")
         commands = [patched(command, "fast_aging", "small_caches", *patches)]
-        super().__init__(folder, *flags, commands=commands, election_timeout_ms=LONG_ELECTION_MS, **options)
+        super().__init__(folder, *flags, commands=commands, **options)
         self.aging = Aging(self)

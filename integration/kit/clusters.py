@@ -33,8 +33,8 @@ from rewinddb.server.cluster.join_protocol import SECRET_BYTES, Invitation, enco
 
 READER = "rewinddb.app.reader"
 DISK_FULL = "No space left|File too large"
-LONG_ELECTION_MS = 2000
-"""An election timeout for tests that assume a stable leader. A failover must still fit into `LEADER_WAIT_S`."""
+LONG_ELECTION_MS = 3000
+"""An election timeout that a busy machine does not exceed. A failover must still fit into `LEADER_WAIT_S`."""
 PORTS = range(10_000, 20_000)  # below the ephemeral ports and those of branches
 PORT_RANGES = range(20_000, 28_000, 125)  # the first port of each; a test has up to 100 branches
 
@@ -218,7 +218,7 @@ class Member:
             at = flags.index("--config")
             settings = yaml.safe_load(Path(flags[at + 1]).read_text())
             flags = flags[:at] + flags[at + 2 :]
-        settings.setdefault("cluster", {})["election_timeout_ms"] = self.cluster.election_timeout_ms
+        settings.setdefault("cluster", {}).setdefault("election_timeout_ms", self.cluster.election_timeout_ms)
         self.cluster.folder.mkdir(parents=True, exist_ok=True)
         file = self.cluster.folder / f"{self.name}.yaml"
         file.write_text(yaml.safe_dump(settings))
@@ -274,7 +274,7 @@ class Cluster:
         is_proxied: Links go through proxies, which use this process's CPU time.
         has_web: Each server has an HTTP port.
         commands: The commands that start servers, used in rotation.
-        election_timeout_ms: If set, replaces the default, which a server on a busy machine can exceed.
+        election_timeout_ms: Applies unless a settings file has its own. Tests of elections pass None, for the default.
     """
 
     def __init__(
@@ -285,7 +285,7 @@ class Cluster:
         is_proxied=True,
         has_web=False,
         commands=(COMMAND,),
-        election_timeout_ms=None,
+        election_timeout_ms=LONG_ELECTION_MS,
     ):
         self.election_timeout_ms = election_timeout_ms
         self.folder = folder

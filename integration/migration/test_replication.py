@@ -11,7 +11,7 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlAuthError, ReqlDriverError, ReqlError, ReqlPermissionError
 
 from integration import DEADLINE_S
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster
+from integration.kit.clusters import Cluster
 from integration.kit.replication import SHOP, Rewind, follow, in_sync, odd_documents, rewinddb, same, status, tables
 from integration.kit.vaults import SYSTEM, add_vault, done, shipped
 from integration.kit.waiting import wait_until
@@ -275,7 +275,7 @@ def test_next_leader_resumes_and_all_members_reject_writes(source, there, tmp_pa
     SHOP.table("users").insert({"id": 1}).run(there)
     folder = tmp_path / "members"
     folder.mkdir()
-    cluster = Cluster(folder, election_timeout_ms=LONG_ELECTION_MS).grow(3)
+    cluster = Cluster(folder).grow(3)
     try:
         old = cluster.leader()
         with old.connect() as conn:

@@ -6,7 +6,7 @@ import pytest
 from rethinkdb import r
 
 from integration.consensus.test_cluster import command
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster
+from integration.kit.clusters import Cluster
 from integration.kit.raw_driver import CONTINUE, RawDriver, encode
 from integration.kit.readers import PROCESSES
 from integration.kit.waiting import wait_until
@@ -37,7 +37,6 @@ def follower(tmp_path_factory):
         "--readers",
         "1",
         is_proxied=False,
-        election_timeout_ms=LONG_ELECTION_MS,
     )
     try:
         yield cluster.grow(3).followers()[0]

@@ -62,7 +62,7 @@ def test_recovery_expiry_and_erasure_give_new_results(start):
 
 
 def test_feed_through_a_follower_ends_with_a_failover(tmp_path):
-    with closing(Cluster(tmp_path, is_proxied=False, election_timeout_ms=3000)) as cluster:
+    with closing(Cluster(tmp_path, is_proxied=False)) as cluster:
         leader, conn = cluster.grow(3).leader(), cluster.followers()[0].connect()
         create_orders(conn)
         feed = TOTAL.run(conn, read_mode="outdated")

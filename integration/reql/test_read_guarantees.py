@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 from rethinkdb import errors, r
 
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster
+from integration.kit.clusters import Cluster
 from integration.kit.readers import BY_READERS, PROCESSES, wait_for_readers
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
@@ -19,7 +19,7 @@ def server(request, tmp_path_factory):
     """A server whose connections read in another process than the one that writes."""
     directory = tmp_path_factory.mktemp(request.param)
     if request.param == "follower":
-        cluster = Cluster(directory, election_timeout_ms=LONG_ELECTION_MS)
+        cluster = Cluster(directory)
         try:
             yield cluster.grow(2).followers()[0]
         finally:

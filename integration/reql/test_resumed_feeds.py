@@ -51,7 +51,7 @@ def test_rows_older_than_the_log_leave_a_filter_after_a_crash(start, tmp_path):
 
 def check_reconnect_loop(directory, subscribe):
     """`subscribe(ports)` yields the keys of OPEN_CARDS after each change and heartbeat."""
-    with closing(Cluster(directory, is_proxied=False, election_timeout_ms=3000)) as cluster:
+    with closing(Cluster(directory, is_proxied=False)) as cluster:
         leader = cluster.grow(3).leader()
         ports = [member.driver_port for member in (leader, *cluster.followers())]
         with leader.connect() as conn:

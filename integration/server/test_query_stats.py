@@ -6,7 +6,7 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.kit.cli import run_cli
-from integration.kit.clusters import LONG_ELECTION_MS, Cluster
+from integration.kit.clusters import Cluster
 from integration.kit.readers import BY_READERS, ROOT, wait_for_readers
 from integration.kit.vaults import SYSTEM
 from integration.kit.waiting import wait_until
@@ -71,7 +71,7 @@ def test_queries_of_readers_are_counted_once(start):
 
 
 def test_members_are_summed_and_reset(tmp_path):
-    cluster = Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS)
+    cluster = Cluster(tmp_path)
     try:
         leader = cluster.grow(3).leader().connect()
         fill(leader)
