@@ -95,7 +95,7 @@ issues:
   source_unfenced: Tables at the source briefly accepted direct writes after a cutover. Those writes are not in RewindDB
   source_users: The source's users and permissions are not being replicated
   table_availability: A member that holds the table is unreachable. Critical if there is no leader
-  schema_violated: "An earlier release wrote rows that [do not match their table's schema](schemas.md#other-versions-and-tools)"
+  schema_violated: "An earlier release wrote rows that [do not match their table's schema](upgrading.md#mixed-versions)"
   unique_violated: "An earlier release let [duplicates into a unique index](unique-indexes.md#lost-constraints-and-duplicates)"
 
 python:
