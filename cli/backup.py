@@ -16,7 +16,6 @@ import click
 from msgspec import to_builtins
 
 from rewinddb.backup.vaults.archiving.writers import OfflineTool
-from rewinddb.backup.vaults.format.access import VaultRef
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.cli.admin_client import AdminClient, JobFailed, Row, without_none
 from rewinddb.cli.click_classes import SectionedCommand, SectionedGroup
@@ -266,7 +265,7 @@ def verify(depth: str, part: str | None, **flags: Any) -> None:
         from rewinddb.backup.vault_requests import VerifyVault
 
         with tempfile.TemporaryDirectory(prefix="rewinddb-verify-") as scratch:
-            vault, rows = VaultRef(opened.access), Path(scratch) / "rows"
+            vault, rows = opened.ref, Path(scratch) / "rows"
             request = VerifyVault(vault=vault, writer=OfflineTool(), depth=depth, part=fraction, scratch=rows)
             return vault_jobs.verify(request, _ProgressPipe(progress))
 
@@ -307,7 +306,7 @@ def drill(**flags: Any) -> None:
         from rewinddb.backup.vault_requests import RunDrill
 
         with tempfile.TemporaryDirectory(prefix="rewinddb-drill-") as scratch:
-            request = RunDrill(vault=VaultRef(opened.access), writer=OfflineTool(), scratch=Path(scratch) / "rows")
+            request = RunDrill(vault=opened.ref, writer=OfflineTool(), scratch=Path(scratch) / "rows")
             return vault_jobs.drill(request, _ProgressPipe(progress))
 
     task = VaultTask("drill", flags)
@@ -340,7 +339,7 @@ def consolidate(**flags: Any) -> None:
         from rewinddb.backup import vault_jobs
         from rewinddb.backup.vault_requests import ConsolidateImages
 
-        request = ConsolidateImages(vault=VaultRef(opened.access), writer=OfflineTool())
+        request = ConsolidateImages(vault=opened.ref, writer=OfflineTool())
         return vault_jobs.consolidate(request, _ProgressPipe(progress))
 
     task = VaultTask("consolidate", flags)
@@ -378,7 +377,7 @@ def expire(images: tuple[str, ...], dry_run: bool, **flags: Any) -> None:
         from rewinddb.backup.vault_requests import DeleteImages, ExpireImages
         from rewinddb.backup.vaults.lifecycle.retention import parse_policy
 
-        ref, policy = VaultRef(opened.access), parse_policy(retention)
+        ref, policy = opened.ref, parse_policy(retention)
         pipe = _ProgressPipe(progress)
         if images:
             named = DeleteImages(

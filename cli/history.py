@@ -9,7 +9,6 @@ from typing import Any, Final
 
 import click
 
-from rewinddb.backup.vaults.format.access import VaultRef
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines
 from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import ExistingDataDir, SectionedCommand
@@ -67,7 +66,7 @@ def _read_history_locally(
     from rewinddb.backup.recovery.reading.history_source import HistorySource
     from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
 
-    vault = None if opened is None else VaultRef(opened.access)
+    vault = None if opened is None else opened.ref
     log = None if data_dir is None else LocalLogInfo.scan(data_dir / "log", now_ms())
     request = FindVersions(source=HistorySource(vault=vault, log=log), table=table, key=key, limit=limit)
     result: Row = to_datum(find_versions(request, NullPipe()))
@@ -148,7 +147,7 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
             from rewinddb.backup.recovery.reading.history_source import HistorySource
 
             start, end = (parse_target_in_vault(opened.vault, text).absolute_text for text in (start, end))
-            source = HistorySource(vault=VaultRef(opened.access), now_ms=now_ms())
+            source = HistorySource(vault=opened.ref, now_ms=now_ms())
             request = DiffTargets(source=source, first=start, second=end, names=list(names), page=DiffPage(0, max_keys))
             result = to_datum(diff_targets(request, NullPipe()))
         code = EXIT_FAILED if result["older_tables"] else EXIT_OK

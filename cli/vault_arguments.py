@@ -28,7 +28,7 @@ from rewinddb.model.escaping import escape_line
 from rewinddb.model.selection import parse_name
 
 if TYPE_CHECKING:
-    from rewinddb.backup.vaults.format.access import VaultAccess
+    from rewinddb.backup.vaults.format.access import VaultAccess, VaultRef
 
 ARCHIVING_STATES: Final = ("ok", "starting")  # a vault in these states will soon have the latest changes
 ARCHIVE_TIMEOUT_S: Final = 10.0
@@ -68,6 +68,12 @@ class OpenedVault(NamedTuple):
     access: VaultAccess
     notes: tuple[str, ...] = ()
     passed: tuple[str, ...] = ()
+
+    @property
+    def ref(self) -> VaultRef:
+        from rewinddb.backup.vaults.format.access import VaultRef
+
+        return VaultRef(self.access, successors=self.vault.successors)
 
 
 @dataclass(frozen=True)
@@ -115,10 +121,12 @@ class VaultArguments:
         """
         from rewinddb.backup.vaults.planning.url_resolution import resolve_url
 
-        access, notes, passed = resolve_url(self.access(), parse_recovery_target(target, now_ms()), image, now_ms())
-        for note in notes:
+        resolved = resolve_url(self.access(), parse_recovery_target(target, now_ms()), image, now_ms())
+        for note in resolved.notes:
             click.echo(f"Warning: {escape_line(note)}", err=True)
-        return OpenedVault(_open(access), access, notes, passed)
+        vault = _open(resolved.access)
+        vault.successors = resolved.successors
+        return OpenedVault(vault, resolved.access, resolved.notes, resolved.passed)
 
     def open_for(self, target: str, server: ConnectionParams, image: str | None = None) -> OpenedVault | None:
         """Decides where a command reads the past: None means on `server`, or else from this vault in its own process.

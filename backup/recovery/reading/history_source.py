@@ -125,7 +125,7 @@ def _resolve(ref: VaultRef, target: RecoveryTarget, image: str | None, now_ms: i
         resolved = resolve_url(ref.access, target, image, now_ms)
     except BadSetting as error:
         raise UnusableAccess(error.message, error.hint) from error
-    return replace(ref, access=resolved.access), resolved.notes
+    return replace(ref, access=resolved.access, successors=resolved.successors), resolved.notes
 
 
 class HistoryRequest(WorkerRequest[ResultT, EventT, CommandT], frozen=True, kw_only=True):

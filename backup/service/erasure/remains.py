@@ -53,7 +53,10 @@ def warnings_of_earlier_clusters(vault: VaultDocument) -> Iterator[str]:
     """A successor's erasures apply to its predecessors, but those of a copy do not apply to the original."""
     for one in of_earlier_clusters(vault):
         if is_successor_location(vault.url):
-            yield f"The bytes remain in {one.what}, although a restore from a predecessor leaves the rows out."
+            yield (
+                f"The bytes remain in {one.what}. A restore from a predecessor leaves the rows out only if this "
+                "cluster was promoted, with `rewinddb standby promote` or `rewinddb promote`."
+            )
         else:
             yield f"A restore from {one.what} still returns the rows."
 

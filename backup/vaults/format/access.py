@@ -186,11 +186,14 @@ class VaultRef:
     Attributes:
         is_known: it was claimed before, so it must have a label.
         cluster_id: the cluster that must own it; None for any.
+        successors: if the user's URL leads to a later cluster, the IDs of the clusters after this one, up to that
+            one. This location is then read as their past, so their erasures apply.
     """
 
     access: VaultAccess
     is_known: bool = False
     cluster_id: str | None = None
+    successors: tuple[str, ...] = ()
 
     def open(self) -> Vault:
         """Opens the vault.
@@ -204,6 +207,7 @@ class VaultRef:
             vault = open_vault(self.access)
         except BadSetting as error:
             raise UnusableAccess(error.message, error.hint) from error
+        vault.successors = self.successors
         label = vault.label() if self.is_known or self.cluster_id else None
         if label is None and self.is_known:
             raise VaultMissing(vault)

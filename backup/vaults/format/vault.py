@@ -84,7 +84,12 @@ class Vault:
         options: options for the storage client, or a function that returns them on each reconnect.
         retry_delays_s: delays between the attempts of a request (see RETRY_DELAYS_S); empty for a single attempt.
         connect: opens the store, given the URL and the options.
+
+    Attributes:
+        successors: see `VaultRef`.
     """
+
+    successors: tuple[str, ...] = ()
 
     def __init__(
         self,

@@ -51,7 +51,8 @@ def with_predecessors(vault: Vault, contents: VaultContents, target: RecoveryTar
     own = next((one for one in archives if one.url == vault.url.rstrip("/")), None)
     if own is None:
         return contents
-    contents = replace(contents, erasing={one.cluster_id: vault.at(one.url) for one in erasing_archives(own, archives)})
+    erasing = erasing_archives(own, archives, vault.successors)
+    contents = replace(contents, erasing={one.cluster_id: vault.at(one.url) for one in erasing})
     for archive, _, fork_index in log_parts(own, archives)[-2::-1]:
         assert fork_index is not None
         if (usable := _count_backups(contents, target)) >= ENOUGH_BACKUPS and target is not None:

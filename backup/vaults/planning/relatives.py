@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from rewinddb.backup.vaults.planning.successors import ClusterArchive, discarded_ids, predecessors
+from rewinddb.backup.vaults.planning.successors import ClusterArchive, discarded_ids, is_claimed, predecessors
 
 
 class Relative(Struct, frozen=True, kw_only=True):
@@ -59,11 +59,13 @@ def find_relatives(
     ]
 
 
-def erasing_archives(archive: ClusterArchive, archives: Sequence[ClusterArchive]) -> list[ClusterArchive]:
+def erasing_archives(
+    archive: ClusterArchive, archives: Sequence[ClusterArchive], successors: Sequence[str] = ()
+) -> list[ClusterArchive]:
     """Returns the other clusters whose erasures hide all versions of a row in `archive`.
 
-    They are its successors, and for a discarded cluster also those that remain. A discarded cluster hides nothing in
-    others, so that a failover test cannot erase production's rows.
+    They are its successors, and for a discarded cluster also those that remain, if they hold the newest claim or lead
+    to its holder. One without a claim may be a staging server, and counts only if it is among `successors`.
     """
     discarded = discarded_ids(archives)
     related = {one.cluster_id for one in find_relatives(archive.cluster_id, archive.family, archives)}
@@ -71,5 +73,6 @@ def erasing_archives(archive: ClusterArchive, archives: Sequence[ClusterArchive]
         one
         for one in archives
         if one.cluster_id in related - discarded
+        and (is_claimed(one, archives) or one.cluster_id in successors)
         and (archive.cluster_id in discarded or archive in predecessors(one, archives))
     ]

@@ -11,6 +11,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -45,11 +46,13 @@ class ResolvedUrl(NamedTuple):
     Attributes:
         notes: warnings that name the other clusters which the user may have meant.
         passed: the URLs of the clusters that the URL led past.
+        successors: see `VaultRef`.
     """
 
     access: VaultAccess
     notes: tuple[str, ...] = ()
     passed: tuple[str, ...] = ()
+    successors: tuple[str, ...] = ()
 
 
 def resolve_url(access: VaultAccess, target: RecoveryTarget, image: str | None, now_ms: int) -> ResolvedUrl:
@@ -85,7 +88,10 @@ def resolve_url(access: VaultAccess, target: RecoveryTarget, image: str | None, 
             f"The cluster at {other.url} was written later, until {format_time(other.end_ms)}. "
             f"For its data, use {_as_options([other])}."
         )
-    return ResolvedUrl(replace(access, url=chosen.url), tuple(notes), tuple(map(exact_url, passed)))
+    successors = []
+    with suppress(AmbiguousCluster):
+        successors = [one.cluster_id for one in succession(find_archive(archives, url), archives)][len(passed) + 1 :]
+    return ResolvedUrl(replace(access, url=chosen.url), tuple(notes), tuple(map(exact_url, passed)), tuple(successors))
 
 
 def exact_url(archive: ClusterArchive) -> str:

@@ -8,8 +8,10 @@ from rewinddb.backup.recovery.checks.drill import drill
 from rewinddb.backup.recovery.checks.verify import FILES, verify
 from rewinddb.backup.recovery.queries.versions import document_versions
 from rewinddb.backup.recovery.reading.history import local_history, vault_history
+from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault, retry_with_older_image
 from rewinddb.backup.recovery.reading.target_scan import documents_at, scan_to_target
+from rewinddb.backup.vaults.format.access import VaultRef, access_for_url
 from rewinddb.backup.vaults.format.claims import Claim, ClaimName, write_claim
 from rewinddb.backup.vaults.format.erasure_list import add_erasures
 from rewinddb.backup.vaults.format.manifest import SliceName
@@ -150,14 +152,29 @@ def test_erasure_hides_all_versions_in_predecessors_unless_its_cluster_is_discar
     middle = fork(first, 6, B, 9)
     last = fork(middle, 7, C, 10)
     add_erasures(last.vault, [erasure(last, 9)])
+    write_claim(first.vault, ClaimName(A, 2, C), Claim(B))
     assert [row_in(past.source("index:5")) for past in (first, middle, last)] == [None] * 3
     assert [row_in(past.source()) for past in (first, middle, last)] == [None, None, row_of(1, -10)]
     write_claim(first.vault, ClaimName(A, 3, B), Claim(A, (C,)))
     assert [row_in(past.source()) for past in (first, middle)] == [row_of(1, 10), row_of(1, -9)]
 
 
+def test_erasure_without_a_claim_applies_only_where_the_url_leads_to_its_cluster(first):
+    def row_by(url):
+        return row_in(HistorySource(vault=VaultRef(access_for_url(url)), is_chosen=True).plan("index:5").source)
+
+    staging, url = fork(first, 10, B, 12), first.vault.url
+    add_erasures(staging.vault, [erasure(staging, 12)])
+    assert row_in(first.source()) == row_of(1, 10)
+    assert [row_by(one) for one in (url, staging.vault.url, f"{url}/cluster={A[:8]}")] == [None, None, row_of(1, 5)]
+    first.later_ms += 60_000
+    first.ship((first.write(put_row(1, 2)),) * 2)
+    assert [row_by(one) for one in (url, staging.vault.url)] == [row_of(1, 5), None]
+
+
 def test_erasure_that_the_vault_still_lacks_reaches_the_predecessor_on_its_server(first):
     successor = fork(first, 6, B, 8)
+    write_claim(first.vault, ClaimName(A, 1, B), Claim(A))
     info = replace(successor.place(7), erasures=(erasure(successor, 8),))
     assert row_in(plan_from_vault(first.vault, LATEST_TARGET, own_log=info).source) is None
 
@@ -179,4 +196,5 @@ def test_erasure_spares_another_table_with_the_same_id(first):
     successor = fork(first, 6, B, 8)
     first.ship((first.write(make_table(3, "late"), put_row(3, 1)),) * 2)
     add_erasures(successor.vault, [erasure(successor, 8, 3, "another")])
+    write_claim(first.vault, ClaimName(A, 1, B), Claim(A))
     assert row_in(first.source(), 3) == row_of(1)

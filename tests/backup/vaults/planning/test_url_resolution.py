@@ -7,7 +7,7 @@ import pytest
 from rewinddb.backup.vaults.format.access import access_for_url
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.planning.successors import AmbiguousCluster, cluster_location
-from rewinddb.backup.vaults.planning.url_resolution import resolve_url
+from rewinddb.backup.vaults.planning.url_resolution import ResolvedUrl, resolve_url
 from tests.backup.vault_kit import OfflineVault, put_image, put_segment
 
 A, B, C = "aaaaaaaa-1", "bbbbbbbb-2", "cccccccc-3"
@@ -38,7 +38,7 @@ def suggested(text):
 
 
 def test_vault_with_one_cluster_is_used_as_given(url):
-    assert resolve(url) == (access_for_url(url), (), ())
+    assert resolve(url) == ResolvedUrl(access_for_url(url))
 
 
 @pytest.mark.parametrize(
@@ -81,7 +81,7 @@ def test_copy_that_may_have_replaced_the_cluster_is_a_candidate(url):
 
 def test_copy_beside_a_running_cluster_is_ignored_until_it_outlives_it(url):
     copy = add_cluster(cluster_location(url, B), B, 20, 105)
-    assert resolve(url, now_s=106) == (access_for_url(url), (), ())
+    assert resolve(url, now_s=106) == ResolvedUrl(access_for_url(url))
     assert resolve(url).access.url == url and suggested(resolve(url).notes[0]) == [copy]
 
 
