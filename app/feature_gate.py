@@ -11,6 +11,7 @@ from rewinddb.conf.settings import Features
 from rewinddb.migration.replication.ownership import OWNED, ROLLING_BACK, is_in_state
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.features import JOB_FEATURES
 from rewinddb.model.features_in_use import features_in_use
 from rewinddb.model.issue import Issue
 from rewinddb.server.cluster.members import current_members
@@ -29,6 +30,13 @@ class FeatureGate:
     def require(self, feature: str) -> None:
         """Raises ReqlOpFailedError with the reason unless the feature may be used now."""
         if self._allowed_at.get(feature) == self._catalog.revision:
+            return
+        if feature in JOB_FEATURES:
+            if names := self._members_without(feature):
+                raise ReqlOpFailedError(
+                    f"Cannot use {feature} while the cluster has members of an older version: {', '.join(names)}.  "
+                    "They could resume the job without that option. Upgrade or remove them."
+                )
             return
         if not self._settings.allow_with_older_members and (names := self._members_without(feature)):
             raise ReqlOpFailedError(

@@ -41,6 +41,16 @@ _count = partial(plural, grouped=True)
 @click.option("--until", metavar="TIME", help="End of the period. [now]")
 @click.option("--table", "tables", multiple=True, metavar="DB[.TABLE]", help="Only writes to this table or database.")
 @click.option("--key", "keys", multiple=True, metavar="KEY", help="Only writes to the row with this primary key.")
+@click.option(
+    "--field",
+    "only_fields",
+    multiple=True,
+    metavar="FIELD",
+    help="Revert only this field, such as address.city, and leave inserted and deleted rows alone.",
+)
+@click.option(
+    "--ignore", "ignore_fields", multiple=True, metavar="FIELD", help="Keep this field as it is. It never conflicts."
+)
 @click.option("--dry-run", is_flag=True, help="Only show what would be done.")
 @click.option("--into", metavar="DB.TABLE", help="Write the reverted rows into this table instead.")
 @click.option(
@@ -66,7 +76,10 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
             "queries": list(queries),
             "user": flags["by"],
             **{name: flags[name] for name in ("dry_run", "address", "since", "until", "into", "atomic")},
-            **{name: list(flags[name]) or None for name in ("tables", "overwrite", "delta")},
+            **{
+                name: list(flags[name]) or None
+                for name in ("tables", "overwrite", "delta", "only_fields", "ignore_fields")
+            },
             "keys": list(map(parse_key, keys)) or None,
             "keep_conflicts": None if file is None else True,
         }

@@ -17,3 +17,8 @@ SCHEMAS: Final = "schemas"
 SWITCHOVER: Final = "demote and promote"
 
 GATED_FEATURES: Final = (ATOMIC_QUERIES, UNIQUE_INDEXES, ROW_EXPIRY, ERASURE, HISTORY_PERMISSION, SCHEMAS, SWITCHOVER)
+
+UNDO_SELECTIONS: Final = "undo by shape, period or field"
+
+JOB_FEATURES: Final = (UNDO_SELECTIONS,)
+"""Options of jobs, which any member may have to resume. No setting allows them earlier, and cutovers do not matter."""

@@ -35,6 +35,7 @@ from rewinddb.model.field_changes import (
     merge_array,
     subtract_delta,
 )
+from rewinddb.model.field_selection import ALL_FIELDS, FieldSelection, reverted_paths
 
 RowText = bytes | None
 """A row's JSON text; None if the row does not exist"""
@@ -46,11 +47,15 @@ _FIRST: Final = attrgetter("first")
 
 
 class Reverted(NamedTuple):
-    """An undo reverted `path` of the writes to a row at the log positions `first` to `last`."""
+    """An undo reverted `path` of the writes to a row at the log positions `first` to `last`.
+
+    is_selective: the undo had a selection of fields, so that it left the others on purpose.
+    """
 
     first: int
     last: int
     path: Path = ()
+    is_selective: bool = False
 
 
 class WriteRun(msgspec.Struct, array_like=True):
@@ -109,6 +114,26 @@ class RowHistory(msgspec.Struct, array_like=True):
             for field in fields
             if not any(name.startswith(f"{field}.") or f"{field}.".startswith(name) for name in changed)
         }
+
+    def unmatched(self, fields: FieldSelection) -> FieldSelection:
+        """Returns the names of a selection that match nothing in this row.
+
+        A selected field must have been changed by a targeted write. An ignored one only has to occur.
+        """
+        pairs = [(_loaded(run.before), _loaded(run.after)) for run in self.runs if run.is_target]
+        versions = [_loaded(self.row), *(row for pair in pairs for row in pair)]
+
+        def is_changed(field: FieldSelection) -> bool:
+            return any(field.differs(after, before) for before, after in pairs)
+
+        def occurs(field: FieldSelection) -> bool:
+            is_changed_later = any(field.includes(path) for run in self.runs for path in run.changed)
+            return is_changed_later or is_changed(field) or any(field.differs({}, row) for row in versions)
+
+        return FieldSelection(
+            [name for name in fields.only if not is_changed(FieldSelection([name]))],
+            [name for name in fields.ignore if not occurs(FieldSelection([name]))],
+        )
 
     def keep(self, units: Collection[str]) -> None:
         """Turns the writes of these atomic queries into writes that are not targeted."""
@@ -197,18 +222,23 @@ class UndoResult(NamedTuple):
     counters: Sequence[str] = ()
 
 
-def undo_row(history: RowHistory, overwrite: Collection[str] = (), delta: Collection[str] = ()) -> UndoResult:
-    """Reverts the targeted writes.
+def undo_row(
+    history: RowHistory,
+    overwrite: Collection[str] = (),
+    delta: Collection[str] = (),
+    fields: FieldSelection = ALL_FIELDS,
+) -> UndoResult:
+    """Reverts the selected `fields` of the targeted writes.
 
     overwrite: fields that get their old value despite a conflict. delta: numeric fields that are reverted by their
     difference. "address.city" names a nested field.
     """
-    if len(history.runs) == 1 and history.runs[0].is_target:  # nothing was written since, as with most rows
-        [run] = history.runs
+    if len(history.runs) == 1 and history.runs[0].is_target and fields.is_everything:
+        [run] = history.runs  # nothing was written since, as with most rows
         return UndoResult(
             run.before, [], [Reverted(run.first, run.last)], {run.unit: UnitState.REVERTED} if run.unit else {}
         )
-    return _RowUndo(history, overwrite, delta).run()
+    return _RowUndo(history, overwrite, delta, fields).run()
 
 
 class _LaterWrites:
@@ -241,12 +271,17 @@ class _LaterWrites:
 class _RowUndo:
     """Walks the runs of one row from the newest to the oldest."""
 
-    def __init__(self, history: RowHistory, overwrite: Collection[str], delta: Collection[str]) -> None:
+    def __init__(
+        self, history: RowHistory, overwrite: Collection[str], delta: Collection[str], fields: FieldSelection
+    ) -> None:
         self._history = history
         self._overwrite = overwrite
         self._delta = delta
+        self._fields = fields
         self._undos = [run for run in reversed(history.runs) if run.reverts]
+        self._selective_undos = {run.first for run in self._undos if run.reverts[0].is_selective}
         self._run = history.runs[0]  # the one that is being reverted
+        self._selected_paths: list[Path] = []  # what `fields` selects of that run's changes
         self._later = _LaterWrites()  # other than undos
         self._later_undos = _LaterWrites()  # those that count as later writes for this run
         self._conflicts: dict[Path, FieldConflict] = {}
@@ -262,10 +297,7 @@ class _RowUndo:
         row = _loaded(self._history.row)
         for run in reversed(self._history.runs):
             if run.is_target:
-                self._run = run
-                self._later_undos = self._undos_that_count()
-                after = _loaded(run.after)
-                row = self._value(self._still_to_revert(_loaded(run.before), after, ()), after, row, ())
+                row = self._revert_run(run, row)
             elif not run.reverts:
                 for path, change in run.changed.items():
                     if not self._reverted_at(run, path):
@@ -273,6 +305,19 @@ class _RowUndo:
         text = None if row is MISSING else d.dumps(row)
         counters = [".".join(path) for path in self._held if path in self._counted and path not in self._conflicts]
         return UndoResult(text, list(self._conflicts.values()), self._reverted, self._units, counters)
+
+    def _revert_run(self, run: WriteRun, row: Any) -> Any:
+        self._run = run
+        before, after = _loaded(run.before), _loaded(run.after)
+        parts = self._reverted_parts(before, after) if self._selective_undos else {}
+        if parts:
+            after = FieldSelection([".".join(path) for path in parts]).merge(after, before)
+        self._later_undos = self._undos_that_count(parts)
+        if not self._fields.is_everything:
+            selected = self._fields.merge(after, before)
+            self._selected_paths = list(reverted_paths(before, after, selected))
+            before = selected
+        return self._value(self._still_to_revert(before, after, ()), after, row, ())
 
     def _note(self, state: UnitState) -> None:
         if unit := self._run.unit:
@@ -300,13 +345,29 @@ class _RowUndo:
         runs = self._history.runs
         return runs[bisect_left(runs, writes.first, key=_FIRST) : bisect_right(runs, writes.last, key=_FIRST)]
 
-    def _undos_that_count(self) -> _LaterWrites:
-        """The changes of later undos, except where they only cancel writes that are later, too."""
+    def _reverted_parts(self, before: Any, after: Any) -> dict[Path, int]:
+        """The fields that undos reverted within objects that the run created or removed, with each undo's position.
+
+        Such an undo counts as a correction of the run, since as a later write it would conflict with the whole object.
+        """
+        whole = {path for path, change in changes_between(before, after, ()) if path and change == REPLACED}
+        paths = {one.path for undo in self._undos for one in undo.reverts} if whole else ()
+        return {
+            path: position
+            for path in paths
+            if not whole.isdisjoint(_prefixes(path[:-1]))
+            and (position := self._reverted_at(self._run, path)) > self._reverted_at(self._run, path[:-1])
+        }
+
+    def _undos_that_count(self, parts: Mapping[Path, int]) -> _LaterWrites:
+        """The changes of later undos, except where they only cancel writes that are later, too, or reverted `parts`."""
         found, run = _LaterWrites(), self._run
         for undo in self._undos:
             if undo.first <= run.last:
                 break
             for path, change in undo.changed.items():
+                if any(position == undo.first and _overlap(part, path) for part, position in parts.items()):
+                    continue
                 if (undo.first, path) not in self._oldest_reverted:
                     firsts = (one.first for one in undo.reverts if _overlap(one.path, path))
                     self._oldest_reverted[undo.first, path] = min(firsts, default=0)
@@ -332,7 +393,8 @@ class _RowUndo:
             return [self._still_to_revert(old, new, (*path, str(at))) for at, (old, new) in pairs]
         if not self._is_settled(path):
             return before
-        self._note(UnitState.SETTLED)
+        if self._reverted_at(self._run, path) not in self._selective_undos:  # which leave the rest to another undo
+            self._note(UnitState.SETTLED)
         return after
 
     def _is_settled(self, path: Path) -> bool:
@@ -361,6 +423,8 @@ class _RowUndo:
                 return self._object(before, after, now, path)
             if not self._later.touches(path) and not self._later_undos.touches(path) and is_same(after, now):
                 return self._revert(path, before)
+            if is_plain_object(after) and is_plain_object(now) and self._is_selection_untouched(after, now, path):
+                return (path and self._object({}, after, now, path)) or self._revert(path, before)
             if path and before is MISSING and is_plain_object(after) and is_plain_object(now):
                 return self._object({}, after, now, path) or self._revert(path, MISSING)
             if self._is_counter(path) and (number := subtract_delta(before, after, now)) is not None:
@@ -374,7 +438,7 @@ class _RowUndo:
                     return self._revert(path, merged)
         # A balance that has its old value by coincidence still includes the transfer, so for a unit that is a conflict.
         if holds_old_value(before, after, now) and not self._run.unit:
-            self._held.setdefault(path, []).append(Reverted(self._run.first, self._run.last, path))
+            self._held.setdefault(path, []).extend(self._records(path))
             if is_same(before, now):
                 self._conflicts.pop(path, None)
             later = self._later.changed.get(path)
@@ -382,12 +446,22 @@ class _RowUndo:
                 self._counted.add(path)
             return now
         if EVERYTHING in self._overwrite or any(".".join(one) in self._overwrite for one in _prefixes(path) if one):
-            return self._revert(path, before)
+            value = self._fields.merge(now, before, path)
+            if is_same(value, before) or not is_same(value, now):
+                return self._revert(path, value)
         self._note(UnitState.CONFLICT)
         self._conflicts[path] = self._conflicts.get(path, FieldConflict(path, before, after, now))._replace(
             before=before
         )
         return now
+
+    def _is_selection_untouched(self, after: Any, now: Any, path: Path) -> bool:
+        """Whether only fields that are not selected were changed in an object or row that the run created."""
+        fields = self._fields
+        if not fields.divides(path) or fields.differs(after, now, path):
+            return False
+        changed = (*self._later.changed, *self._later_undos.changed)
+        return not any(_is_prefix(path, one) and fields.includes(one) and not fields.divides(one) for one in changed)
 
     def _object(self, before: Any, after: Any, now: Any, path: Path) -> dict[str, Any]:
         merged = dict(now)
@@ -403,16 +477,22 @@ class _RowUndo:
 
     def _revert(self, path: Path, value: Any) -> Any:
         """Records that the field of the run is reverted, and returns `value`."""
-        reverted = Reverted(self._run.first, self._run.last, path)
+        reverted = self._records(path)
         # A newer write whose field held its old value must not be reverted by a repeated undo once that value is gone.
         for held in [held for held in self._held if _overlap(held, path)]:
             self._reverted += self._held.pop(held)
-        self._reverted.append(reverted)
+        self._reverted += reverted
         self._note(UnitState.REVERTED)
         if self._run.reverts:
-            self._reverted_undos.append(reverted)
+            self._reverted_undos += reverted
             self._in_effect.clear()
         return value
+
+    def _records(self, path: Path) -> list[Reverted]:
+        """Names only the selected parts of a field, so that another undo can revert the rest."""
+        paths = [one for one in self._selected_paths if _is_prefix(path, one)] if self._fields.divides(path) else []
+        is_selective = not self._fields.is_everything
+        return [Reverted(self._run.first, self._run.last, one, is_selective) for one in paths or [path]]
 
     def _is_counter(self, path: Path) -> bool:
         return ".".join(path) in self._delta

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 
+from rewinddb.model.errors import BadSetting
+from rewinddb.model.field_selection import ALL_FIELDS, FieldSelection
 from rewinddb.model.undo_rules import RowHistory, UndoResult, UnitState, undo_row
 
 
@@ -23,14 +25,18 @@ def undo_units(
     incomplete: Iterable[str],
     maybe_yield: Callable[[], object],
     find_refused: Callable[[list[UndoResult]], Collection[int]] = lambda results: (),
+    fields: FieldSelection = ALL_FIELDS,
 ) -> tuple[list[UndoResult], set[str]]:
     """Returns the result for each history, and the IDs of the atomic queries that are kept. Modifies the histories.
 
     `incomplete` are the queries that also wrote rows which cannot be reverted, as in a dropped table.
     `find_refused` returns the positions of results that must not be written. Those rows stay as they are.
+    Raises BadSetting if `fields` leaves out a row that an atomic query inserted or deleted.
     """
     rows_of: dict[str, list[int]] = defaultdict(list)
     for at, history in enumerate(histories):
+        if fields.only:
+            _refuse_whole_rows(history)
         for unit in units_of(history):
             rows_of[unit].append(at)
     results: dict[int, UndoResult] = {}
@@ -42,7 +48,7 @@ def undo_units(
         blocked = set()
         for at in stale:
             histories[at].keep(kept)
-            result = undo_row(histories[at], overwrite, delta)
+            result = undo_row(histories[at], overwrite, delta, fields)
             if at in refused:
                 result = UndoResult(histories[at].row, result.conflicts, [])
             if at in results:  # the conflicts that explain why a query is kept must still be reported
@@ -60,3 +66,12 @@ def undo_units(
         kept |= blocked
         stale = {*found, *(at for unit in blocked for at in rows_of[unit])}
     return list(results.values()), kept
+
+
+def _refuse_whole_rows(history: RowHistory) -> None:
+    for run in history.runs:
+        if run.unit and (run.before is None) != (run.after is None):
+            raise BadSetting(
+                f"Query {run.unit} is atomic, and the given fields leave out rows that it inserted or deleted.",
+                "Use `--ignore` to revert those rows too, or `--no-atomic` to revert only the fields.",
+            )

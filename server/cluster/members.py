@@ -21,7 +21,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.digits import parse_port
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import DeleteSystem, PutSystem
-from rewinddb.model.features import GATED_FEATURES
+from rewinddb.model.features import GATED_FEATURES, JOB_FEATURES
 from rewinddb.server.system_tables.server_info import SERVERS
 
 MEMBERS: Final = "members"
@@ -44,6 +44,7 @@ FEATURES: Final = (
     CUT_OVERS,
     CONFIRMS_RELEASE,
     *GATED_FEATURES,
+    *JOB_FEATURES,
 )
 """The features that a member reports. Members of the first release use one only if all members have it."""
 

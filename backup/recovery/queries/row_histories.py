@@ -108,13 +108,16 @@ def decode_history(row: bytes) -> RowHistory:
 
 def encode_reverted(by_row: Iterable[Iterable[Reverted]]) -> str:
     """Encodes the field REVERTED of an undo's document: what each row effect of the same entry reverted."""
-    return d.dumps([[[first, last - first, *path] for first, last, path in row] for row in by_row]).decode()
+    return d.dumps([[[first, last - first, *path] for first, last, path, _ in row] for row in by_row]).decode()
 
 
-def _decode_reverted(effects: Sequence[Effect]) -> list[list[list[Any]]]:
-    """Decodes what `encode_reverted` stored in an entry. Returns [] unless an undo wrote it."""
+def _decode_reverted(effects: Sequence[Effect]) -> list[tuple[bool, list[list[Any]]]]:
+    """Returns `Reverted.is_selective` and what `encode_reverted` stored, by row; [] unless an undo wrote the entry."""
     last = PutSystem.of(effects[-1])
-    return list(d.loads(last.document.get(REVERTED, b"[]"))) if last and last.collection == UNDOS else []
+    if not last or last.collection != UNDOS:
+        return []
+    is_selective = bool(last.document.get("only_fields") or last.document.get("ignore_fields"))
+    return [(is_selective, records) for records in d.loads(last.document.get(REVERTED, b"[]"))]
 
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
@@ -246,8 +249,9 @@ def _history(
     ]
     for _, _, position, row, table_id, is_target in items:
         if position < 0:
+            is_selective, records = d.loads(row or b"")
             reverts[-position] = [
-                Reverted(first, first + more, tuple(path)) for first, more, *path in d.loads(row or b"")
+                Reverted(first, first + more, tuple(path), is_selective) for first, more, *path in records
             ]
             continue
         while restores and restores[-1][0] < position:

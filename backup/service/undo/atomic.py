@@ -96,7 +96,9 @@ class AtomicUndo(RowUndo):
                     histories.append(self._history(table, key, encoded, now))
                 self._fibers.maybe_yield()
         refuse = partial(self._find_violations, rows, batch)
-        results, kept = undo_units(histories, job.overwrite, job.delta, incomplete, self._fibers.maybe_yield, refuse)
+        results, kept = undo_units(
+            histories, job.overwrite, job.delta, incomplete, self._fibers.maybe_yield, refuse, self._fields
+        )
         self._check_size(rows, results)
         # The record of what was reverted is in the order of the entry, which begins with the new rows.
         for (table, key, now), result in sorted(zip(rows, results, strict=True), key=lambda one: one[0][2] is not None):

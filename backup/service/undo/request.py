@@ -20,6 +20,8 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.datum_types import TIME
 from rewinddb.model.documents import Collection, Document, Row, replace
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.features import UNDO_SELECTIONS
+from rewinddb.model.field_selection import FieldSelection
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName, parse_name
@@ -35,6 +37,8 @@ from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
 
 MAX_QUERIES: Final = 1000
 MAX_KEYS: Final = 1000
+MAX_SELECTED_FIELDS: Final = 200
+MAX_FIELD_NAME: Final = 1000  # characters
 MAX_PENDING: Final = 5  # unfinished undos per user
 SHOWN_QUERIES: Final = 3
 MAX_SHOWN_ID: Final = 50  # characters; the name of a job has up to 200
@@ -66,6 +70,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
         into: the table that receives the rows instead of the original.
         into_from: the UUID of that original, once it is known.
         overwrite, delta: see `undo_row`.
+        only_fields, ignore_fields: see `FieldSelection`.
         atomic: whether it is one log entry, in which atomic queries are units. None: if it selects such a query.
         kept, more_kept: the first atomic queries that are not reverted, and the number of others.
         undo: its own query ID.
@@ -90,6 +95,8 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     into_from: str | UnsetType = UNSET
     overwrite: list[str] = []
     delta: list[str] = []
+    only_fields: list[str] = []
+    ignore_fields: list[str] = []
     tables: list[str] = []
     keys: list[Any] = []
     keep_conflicts: bool = False
@@ -118,6 +125,15 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     done: tuple[int, str] | None = None
     reverted: str | UnsetType = UNSET
 
+    @property
+    def field_selection(self) -> FieldSelection:
+        return FieldSelection(self.only_fields, self.ignore_fields)
+
+    @property
+    def has_gated_selection(self) -> bool:
+        """Whether a member without UNDO_SELECTIONS would revert other writes if it resumed the job."""
+        return bool(self.only_fields or self.ignore_fields)
+
     def describe_failure(self, reason: str) -> str:
         done = self.changed + self.inserted + self.deleted
         if self.undo is None or self.into is not None or not done:
@@ -136,6 +152,8 @@ def undos_table(queue: JobQueue[UndoJob]) -> SystemTable:
             raise refuse(f"Undo `{change.key}` already exists.")  # another user's, hidden from this one
         row, now_ms = change.new or {}, queue.documents.now_ms()
         job, waits = checked(lambda: parse_undo(change.key, row, now_ms, change.env.query.client))
+        if job.has_gated_selection:
+            change.env.data.require_feature(UNDO_SELECTIONS)
         if change.env.permissions is not None:
             job = restrict_to_user(job, UNDOS.all(change.catalog).values())
         return job, waits
@@ -196,6 +214,8 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
         into=_into(fields.text("into")),
         overwrite=_field_names(fields.any("overwrite"), "overwrite"),
         delta=_field_names(fields.any("delta"), "delta"),
+        only_fields=_selected_fields(fields, "only_fields"),
+        ignore_fields=_selected_fields(fields, "ignore_fields"),
         tables=[str(parse_name(name)) for name in fields.names("tables", "table")],
         keys=parse_keys(fields, MAX_KEYS) or [],
         keep_conflicts=fields.flag("keep_conflicts", False),
@@ -207,6 +227,12 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
         primary_key_bytes(row_key)
     if EVERYTHING in job.delta:
         raise refuse("`delta` takes the names of counters; '*' is not one.")
+    if row.get("only_fields") == []:
+        raise refuse("`only_fields` is empty. Name a field, or leave it out to revert all fields.")
+    selection = job.field_selection
+    for name in job.only_fields:
+        if not selection.includes(tuple(name.split("."))):
+            raise refuse(f"The field `{name}` is both selected and ignored.")
     job = replace(job, name=job.name or undo_name(job))
     check_key_and_name(UNDOS.name, key, job.name)
     return job, waits
@@ -251,6 +277,15 @@ def _field_names(given: Any, field: str) -> list[str]:
     names = [given] if isinstance(given, str) else [] if given is None else given
     if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
         raise refuse(f"`{field}` must be a list of field names.")
+    return names
+
+
+def _selected_fields(fields: RowParser, field: str) -> list[str]:
+    names = _field_names(fields.any(field), field)
+    if len(names) > MAX_SELECTED_FIELDS or any(
+        name in ("", EVERYTHING) or len(name) > MAX_FIELD_NAME for name in names
+    ):
+        raise refuse(f"`{field}` takes up to {MAX_SELECTED_FIELDS} field names, such as 'total' or 'address.city'.")
     return names
 
 

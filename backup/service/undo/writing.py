@@ -29,6 +29,7 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import Overloaded, RewindError
+from rewinddb.model.field_selection import ALL_FIELDS
 from rewinddb.model.lineage import Source
 from rewinddb.model.origin import QueryId, WritingQuery
 from rewinddb.model.table_definition import pause_effects
@@ -171,6 +172,8 @@ class RowUndo:
         self._preview: tuple[int, PreviewBatch] | None = None  # with its table ID
         is_resumed = job.row.done is not None  # it does not see the earlier rows
         self._unmatched_fields = set() if is_resumed else {*job.row.overwrite, *job.row.delta} - {EVERYTHING}
+        self._fields = job.row.field_selection
+        self._unmatched_selection = ALL_FIELDS if is_resumed else self._fields
 
     def run(self) -> None:
         """Runs the undo. On failure, the rows already written stay."""
@@ -184,7 +187,8 @@ class RowUndo:
             name = QueryId.parse(row.undo)
             self._query.began(name.entry, name.position)
         self._undo_all()
-        warnings = map(_unmatched_warning, sorted(self._unmatched_fields))
+        warnings = list(map(_unmatched_warning, sorted(self._unmatched_fields | self._unmatched_selection.only)))
+        warnings += map(_unmatched_ignore_warning, sorted(self._unmatched_selection.ignore))
         self._job.row = replace(self._job.row, warnings=[*self._job.row.warnings, *warnings])
 
     def _undo_all(self) -> None:
@@ -254,7 +258,7 @@ class RowUndo:
             keys = chunk.keys[begin : begin + MAX_ROWS]
             for key, now in zip(keys, data.get_pending_many(table.live.table_id, keys), strict=True):
                 history = self._history(table, key, chunk.rows[end], now)
-                batch.add(data, rows, table, key, now, undo_row(history, job.overwrite, job.delta))
+                batch.add(data, rows, table, key, now, undo_row(history, job.overwrite, job.delta, self._fields))
                 end += 1
                 if not end % TIME_CHECK_ROWS and self._fibers.run_s() > TIME_SLICE_S:
                     break
@@ -315,6 +319,8 @@ class RowUndo:
             self._unmatched_fields = history.untouched(self._unmatched_fields)
         self._source.later.extend(table.live.table_id, key, history)
         history.replace(now)
+        if not self._unmatched_selection.is_everything:
+            self._unmatched_selection = history.unmatched(self._unmatched_selection)
         return history
 
     def _job_effects(self, batch: UndoBatch, catalog: Catalog) -> list[Effect]:
@@ -337,6 +343,10 @@ class RowUndo:
 
 def _unmatched_warning(field: str) -> str:
     return f"The queries changed no field `{field}` in an existing row, so naming it has no effect. Check the name."
+
+
+def _unmatched_ignore_warning(field: str) -> str:
+    return f"The rows have no field `{field}`, so ignoring it has no effect. Check the name."
 
 
 def _change_kind(now: bytes | None, new_row: bytes | None) -> str:

@@ -942,6 +942,8 @@ export interface UndoJob {
   into_from?: string;
   overwrite: string[];
   delta: string[];
+  only_fields: string[];
+  ignore_fields: string[];
   tables: string[];
   keys: unknown[];
   keep_conflicts: boolean;

@@ -1,0 +1,75 @@
+"""Selects the fields that an undo reverts, by names such as `address.city` and `items.0.price`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from typing import Any, Final
+
+from rewinddb.model.field_changes import MISSING, Path, have_same_positions, is_plain_object, is_same
+
+
+class FieldSelection:
+    """The fields `only`, or all if that is empty, except those in `ignore`. A name includes the fields within it."""
+
+    def __init__(self, only: Collection[str] = (), ignore: Collection[str] = ()) -> None:
+        self.only = frozenset(only)
+        self.ignore = frozenset(ignore)
+        self.is_everything = not only and not ignore
+        self._parents = {name[:at] for name in (*only, *ignore) for at, letter in enumerate(name) if letter == "."}
+
+    def includes(self, path: Path) -> bool:
+        """Whether the field itself is selected. For (), whether insertions and deletions of rows are."""
+        names = [".".join(path[: at + 1]) for at in range(len(path))]
+        return self.ignore.isdisjoint(names) and not (self.only and self.only.isdisjoint(names))
+
+    def divides(self, path: Path) -> bool:
+        """Whether it names a field within this one."""
+        return ".".join(path) in self._parents if path else not self.is_everything
+
+    def merge(self, base: Any, source: Any, path: Path = ()) -> Any:
+        """Returns `base` with the selected fields of `source`. Both are values at `path`, or MISSING.
+
+        An object is created if selected fields need it, and gives way to `source` once it has lost all of its fields.
+        """
+        is_row_missing = not path and (base is MISSING or source is MISSING)
+        if self.divides(path) and not is_row_missing:
+            if have_same_positions(base, source):
+                return [self.merge(one, other, (*path, name)) for name, (one, other) in _children(base, source)]
+            fields = {
+                name: self.merge(one, other, (*path, name)) for name, (one, other) in _children(*_objects(base, source))
+            }
+            if merged := {name: value for name, value in fields.items() if value is not MISSING}:
+                return merged
+            if fields:
+                return base if not is_plain_object(base) else {} if is_plain_object(source) else source
+        return source if self.includes(path) else base
+
+    def differs(self, one: Any, other: Any, path: Path = ()) -> bool:
+        """Whether two values differ in a selected field."""
+        return not is_same(self.merge(one, other, path), one)
+
+
+ALL_FIELDS: Final = FieldSelection()
+
+
+def reverted_paths(before: Any, after: Any, result: Any, path: Path = ()) -> Iterator[Path]:
+    """Yields the outermost fields in which `result`, a merge of the other two, returns from `after` to `before`."""
+    if is_same(result, after):
+        return
+    if is_same(result, before):
+        yield path
+        return
+    versions = before, after, result
+    for name, (old, new, merged) in _children(*(versions if result.__class__ is list else _objects(*versions))):
+        yield from reverted_paths(old, new, merged, (*path, name))
+
+
+def _objects(*values: Any) -> list[dict[str, Any]]:
+    return [value if is_plain_object(value) else {} for value in values]
+
+
+def _children(*values: Any) -> Iterator[tuple[str, tuple[Any, ...]]]:
+    """Pairs the fields of objects, or the items of equally long arrays."""
+    if values[0].__class__ is list:
+        return ((str(at), items) for at, items in enumerate(zip(*values, strict=True)))
+    return ((name, tuple(value.get(name, MISSING) for value in values)) for name in sorted(set().union(*values)))

@@ -1,0 +1,86 @@
+"""An undo with a selection of fields changes only those, and leaves the rest to another undo."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from rewinddb.model.field_selection import FieldSelection
+from tests.model.test_undo_rules import FLAT_ROWS, FREE, ITEMS, OPTIONS, ROWS, RowLog, positions, text
+
+NAMES = st.sets(st.sampled_from(["a", "b", "a.x", "a.y", "a.0.p", "a.x.y"]), max_size=2)
+SELECTIONS = st.builds(FieldSelection, NAMES, NAMES)
+NESTED = st.recursive(st.sampled_from([None, 1, 2]), lambda inner: st.dictionaries(st.sampled_from("xy"), inner))
+ALL_ROWS = st.one_of(ROWS, st.lists(st.dictionaries(st.sampled_from("ab"), NESTED), min_size=2, max_size=4))
+
+
+def only(*names):
+    return FieldSelection(only=names)
+
+
+def ignore(*names):
+    return FieldSelection(ignore=names)
+
+
+@given(st.lists(FLAT_ROWS, min_size=2, max_size=7), st.sampled_from([only("a"), ignore("b", "c")]), st.data())
+def test_selected_field_ends_as_in_a_whole_undo_and_others_stay(rows, fields, draws):
+    whole, part = RowLog(*rows), RowLog(*rows)
+    targets, options = draws.draw(positions(whole)), draws.draw(OPTIONS)
+    conflicts = whole.undo(*targets, **options)
+    assert part.undo(*targets, fields=fields, **options) == [name for name in conflicts if name == "a"]
+    assert [part.row.get(name) for name in "abc"] == [whole.row.get("a"), rows[-1].get("b"), rows[-1].get("c")]
+
+
+@given(ALL_ROWS, st.lists(SELECTIONS, min_size=1, max_size=3))
+def test_another_undo_reverts_the_rest(rows, selections):
+    log = RowLog(*rows[:2])
+    for fields in selections:
+        assert log.undo(1, fields=fields) == []
+    for _ in range(2):
+        assert log.undo(1) == [] and text(log.row) == text(rows[0])
+
+
+@given(ALL_ROWS, SELECTIONS, st.data())
+def test_undo_can_be_repeated_and_undone(rows, fields, draws):
+    log = RowLog(*rows)
+    targets, options = draws.draw(positions(log)), draws.draw(OPTIONS)
+    log.undo(*targets, fields=fields, **options)
+    undone = text(log.row)
+    assert log.plan(*targets, fields=fields, **options).row == undone
+    if len(log.versions) > len(rows):
+        assert log.undo(len(rows)) == [] and text(log.row) == text(rows[-1])
+        assert log.plan(*targets, fields=fields, **options).row == undone
+
+
+XY = {"a": {"x": 1, "y": 2}}
+CASES = {
+    "nested": (only("a.x"), [XY, {"a": {"x": 0, "y": 0}}], {"a": {"x": 1, "y": 0}}, []),
+    "an exception": (FieldSelection(["a"], ["a.x"]), [XY, {"a": {}, "b": 1}], {"a": {"y": 2}, "b": 1}, []),
+    "of a removed object": (only("a.x"), [XY, {}], {"a": {"x": 1}}, []),
+    "of an object that became null": (only("a.x"), [XY, {"a": None}], {"a": {"x": 1}}, []),
+    "of a new object": (only("a.x"), [{}, XY], {"a": {"y": 2}}, []),
+    "of an item": (only("i.0.p"), [{"i": ITEMS}, {"i": FREE}], {"i": [ITEMS[0], FREE[1]]}, []),
+    "a name with a dot": (only("a"), [{"a": 1, "a.x": 1}, {"a": 2, "a.x": 2}], {"a": 1, "a.x": 2}, []),
+    "an insert stays": (only("a"), [None, XY], XY, []),
+    "a delete stays": (only("a"), [XY, None], None, []),
+    "deleted later": (only("a"), [{"a": 1}, {"a": 2}, None], None, [""]),
+    "deleted later, other field": (only("b"), [{"a": 1}, {"a": 2}, None], None, []),
+    "ignored in an insert": (ignore("t"), [None, {"t": 1}, {"t": 2}], None, []),
+    "ignored in a new object of an insert": (ignore("a.x"), [None, {"b": 1}, {"a": {"x": 1}, "b": 1}], None, []),
+    "not ignored in an insert": (ignore("t"), [None, {"a": 1}, {"a": 2}, {"a": 1, "t": 2}], {"a": 1, "t": 2}, [""]),
+    "inserted again": (ignore("t"), [None, {"t": 1}, None, {"t": 2}], {"t": 2}, [""]),
+    "a deleted row returns whole": (ignore("a"), [XY, None], XY, []),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_examples(name):
+    fields, versions, expected, conflicts = CASES[name]
+    log = RowLog(*versions)
+    assert log.undo(1, fields=fields) == conflicts
+    assert log.row == expected
+
+
+def test_overwrite_stays_within_the_selection():
+    versions = {"a": 1, "b": 1}, {"a": 2, "b": 2}, None, {"a": 3, "b": 3}
+    assert RowLog(*versions).plan(1, overwrite="*", fields=only("a")).row == text({"a": 1, "b": 3})
+    assert RowLog(*versions[:3]).undo(1, overwrite="*", fields=only("a")) == [""]
