@@ -1,10 +1,16 @@
-"""Vault storage backend for Google Cloud Storage. gcsfs cannot list from a name on, so listings use the JSON API."""
+"""Vault storage backend for Google Cloud Storage.
+
+Listings and uploads use the JSON API. gcsfs cannot list from a name on. Its multipart uploads end the content with a
+bare line feed, so that a parser can take a final carriage return for a part of the boundary.
+"""
 
 from __future__ import annotations
 
 from typing import Any
+from urllib.parse import quote
 
 from rewinddb.backup.stores.bucket import BucketStore, Listing
+from rewinddb.backup.stores.deadlines import write_deadline_s
 from rewinddb.backup.stores.fsspec_store import BoundedFileSystem
 
 
@@ -12,6 +18,19 @@ class GoogleStore(BucketStore):
     """Stores objects through a gcsfs file system."""
 
     _fs: BoundedFileSystem
+
+    def write(self, path: str, content: bytes, sync_directory: bool) -> None:
+        if not content:  # it has no byte to lose, and not every server accepts a request without a body
+            super().write(path, content, sync_directory)
+            return
+        client, (bucket, _, key) = self._fs.wrapped, path.partition("/")
+        url = f"{client._location}/upload/storage/v1/b/{quote(bucket, safe='')}/o"
+        headers = {"Content-Type": "application/octet-stream"}
+        upload = client._call("POST", url, uploadType="media", name=key, headers=headers, data=content, json_out=True)
+        stored = int(self._fs.run(upload, write_deadline_s(len(content)))["size"])
+        client.invalidate_cache()
+        if stored != len(content):
+            raise OSError(f"Google Cloud Storage stored {stored} of the {len(content)} bytes of {path}")
 
     def _list_bucket(self, bucket: str, prefix: str, after: str = "", is_shallow: bool = False) -> Listing:
         found = Listing([], [])

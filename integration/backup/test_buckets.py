@@ -1,9 +1,10 @@
 """The three cloud stores behave alike, on their emulators."""
 
 import pytest
+from gcp_storage_emulator import server as emulator
 
 from integration.kit.stores import BUCKET, azure, gcs, s3  # noqa: F401
-from rewinddb.backup.vaults.format.vault import NotInVault
+from rewinddb.backup.vaults.format.vault import NotInVault, VaultUnavailable
 from tests.backup.vault_kit import OfflineVault
 
 
@@ -35,6 +36,23 @@ def test_listings(store):
     assert vault.names("log") == [("log/b", 4), ("log/c", 4)] and vault.get_stored("log/b") == b"rows"
     with pytest.raises(NotInVault):
         vault.get_stored("log/a")
+
+
+@pytest.mark.extended
+def test_objects_keep_any_last_byte(store):
+    scheme, options = store
+    vault = OfflineVault(f"{scheme}://{BUCKET}/endings", options)
+    for content in (b"", b"\r\n", *(b"rows" + bytes([last]) for last in range(256))):
+        vault.put_stored(f"log/a{content.hex()}", content)
+        assert vault.get_stored(f"log/a{content.hex()}") == content
+
+
+@pytest.mark.parametrize("store", ["gcs"], indirect=True)
+def test_shortened_upload_fails(store, monkeypatch):
+    read = emulator._read_data
+    monkeypatch.setattr(emulator, "_read_data", lambda *request: (body := read(*request)) and body[:-1])
+    with pytest.raises(VaultUnavailable, match="stored 3 of the 4 bytes"):
+        OfflineVault(f"gs://{BUCKET}/shortened", store[1]).put_stored("log/a", b"rows")
 
 
 def test_missing_bucket(store):
