@@ -89,11 +89,11 @@ def test_reads_match_sorted_dict(
         compare(rng, *views)
         assert engine.applied_index == number and views[0].applied_index == views[1].applied_index
     assert engine.has_views
-    low, high = PREFIXES[0], prefix_end(PREFIXES[-1])
-    take, rows = engine.row_reader(low, high), scan(model, low, high)
-    while expected := list(islice(rows, 70)):
-        assert take(70) == expected
-    assert take(1) == []
+    for low, high in ((first, prefix_end(last)) for first, last in (PREFIXES[:2], PREFIXES[2:])):  # rows, and indexes
+        take, rows = engine.row_reader(low, high), scan(model, low, high)
+        while expected := list(islice(rows, 70)):
+            assert take(70) == expected
+        assert take(1) == []
     views[0].close()
     assert not engine.has_views
     engine.close()

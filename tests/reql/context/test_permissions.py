@@ -211,7 +211,7 @@ def test_every_term_requires_its_permission(
     ],
 )
 def test_terms_that_need_no_permission(world: UserWorld, query: Any) -> None:
-    world.as_ann(query)
+    assert world.as_ann(query) == world.run(query)
 
 
 def test_grant_applies_to_cached_queries(world: UserWorld) -> None:

@@ -92,12 +92,11 @@ class Forge:
         source, scan, tables = self.chosen()
         rebuild(source, self.folder / "rows", ignore_progress, TableSubset(scan, tables))
 
-    def chunks(self) -> None:
+    def chunks(self):
         source, scan, tables = self.chosen()
         scratch = self.folder / "scratch"
         try:
-            for _ in table_chunks(source, scan, tables, scratch, ignore_progress)[1]:
-                pass
+            return list(table_chunks(source, scan, tables, scratch, ignore_progress)[1])
         finally:
             rmtree(scratch, ignore_errors=True)
 
@@ -130,7 +129,7 @@ def test_valid_forged_vault_is_accepted(forge: Forge) -> None:
 
 def test_valid_forged_blocks_are_passed_on(forge: Forge) -> None:
     forge.image(forge.table(forge.block("images/i/t/0", packed([KEY], [ROW]))))
-    forge.chunks()
+    assert [(chunk.rows, chunk.plain) for chunk in forge.chunks()] == [(1, packed([KEY], [ROW]))]
 
 
 @pytest.mark.parametrize(
