@@ -5,13 +5,14 @@
 | quick | `make test` | a fifth, the same in every run |
 | core | `make test-core` | as quick, but the files are on a real disk |
 | ci | `make test-slow` | all, the same in every run |
-| random | pytest alone | all, new in every run |
+| random | pytest alone, `make test-all` | all, new in every run or from `--hypothesis-seed` |
 | explore | `make explore` | five times as many, new in every run |
 | mutants | `make mutants` | as quick, without shrinking |
 
 A test with a parameter named `seed` runs its first seeds in `make test`; the others are marked as slow. Likewise,
 a test with the marker `sampled` runs a fixed fifth of its cases. A slow case that differs from another one only in its
-seed is also marked as `repeated`, and `make test-core` leaves it out.
+seed is also marked as `repeated`, and `make test-core` leaves it out. `make test-all` gives these cases, and
+Hypothesis, new seeds for each commit.
 """
 
 import gc
@@ -30,6 +31,7 @@ from tests.example_counts import FULL_EXAMPLES
 
 QUICK_SHARE = 1 / 5
 QUICK_EXAMPLES = round(FULL_EXAMPLES * QUICK_SHARE)
+SEED_PERIOD = 600  # tests select their variants by the remainders of a seed
 MEMORY_DISK = "/dev/shm"
 MEMORY_DISK_BYTES = 2 << 30
 
@@ -46,8 +48,10 @@ for name, options in {
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE") or ("ci" if os.environ.get("CI") else "random"))
 
 
-def pytest_addoption(pluginmanager):
+def pytest_addoption(parser, pluginmanager):
     pluginmanager.import_plugin("tests.cpu_report")
+    pluginmanager.import_plugin("tests.assert_coverage")
+    parser.addoption("--new-seeds", type=int, default=0, help="a number from which repeated cases derive their seeds")
 
 
 @pytest.hookimpl(tryfirst=True)  # before pytest chooses the directory
@@ -83,10 +87,19 @@ def pytest_collection():
 
 
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects
-def pytest_collection_modifyitems(items):
+def pytest_collection_modifyitems(config, items):
     _mark_later_seeds(items)
     _mark_unsampled_cases(items)
     _mark_repeated_cases(items)
+    _shift_repeated_seeds(items, config.getoption("--new-seeds") * SEED_PERIOD)
+
+
+def _shift_repeated_seeds(items, shift):
+    """Seeds from a `range` are arbitrary. Those from a list were chosen, and stay."""
+    for item in items:
+        seeds = next((mark.args[1] for mark in item.iter_markers("parametrize") if mark.args[0] == "seed"), None)
+        if isinstance(seeds, range) and item.get_closest_marker("repeated"):
+            item.callspec.params["seed"] += shift
 
 
 def _mark_repeated_cases(items):
