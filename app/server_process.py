@@ -48,6 +48,7 @@ class ServerProcess:
         environment: Mapping[str, str] = os.environ,
     ) -> None:
         self.data_dir = data_dir
+        self.environment = dict(environment)
         self.lines: list[str] = []
         self.port = 0
         self._is_standby = False

@@ -73,6 +73,8 @@ def pytest_configure(config):
 
 def pytest_addoption(parser, pluginmanager):
     pluginmanager.import_plugin("tests.cpu_report")
+    pluginmanager.import_plugin("tests.assert_coverage")
+    pluginmanager.import_plugin("integration.kit.recovery_plugin")
     parser.addoption("--rounds", type=int, default=20, help="how often the crash tests kill the server")
     parser.addoption("--cluster-seconds", type=int, default=60, help="duration of fault injection in the cluster test")
     parser.addoption("--cluster-members", type=int, default=5, help="how many servers the cluster test has")

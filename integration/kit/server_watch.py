@@ -36,6 +36,10 @@ def expect_traceback(pattern):
     _expected_tracebacks.append(pattern)
 
 
+def running_servers():
+    return [server for server in _watches if server.is_running]
+
+
 def poll_pause(seconds):
     """Sleeps between two polls. Fails if a server has exited unexpectedly, since the wait would then be in vain."""
     for watch in list(_watches.values()):

@@ -1,0 +1,106 @@
+"""Checks that a vault which a server reports as healthy restores what a driver reads from that server.
+
+The check only reads from the server and the vault. `recovery_plugin` runs it after every test.
+"""
+
+import json
+import re
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from rethinkdb import r
+
+from integration import DEADLINE_S
+from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
+from rewinddb.app.server_process import ServerProcess
+
+RESTORE = (sys.executable, "-m", "rewinddb", "restore", "--to", "latest")
+RAW = {"time_format": "raw", "binary_format": "raw"}
+LOCATION = re.compile(r"(?P<base>.*?)(?:/clusters/(?P<cluster>\w+)(?P<predecessor>-after-\w+)?)?")
+REPORTED_DIFFERENCES = 10
+
+
+def read_state(conn):
+    """Returns all rows, indexes, constraints, users and grants, each under a key that names it."""
+    state = {("database", name): True for name in r.db_list().run(conn)}
+    state |= {("user", row["id"]): row for row in SYSTEM.table("users").run(conn)}
+    state |= {("grant", *row["id"]): row for row in SYSTEM.table("permissions").run(conn)}
+    # A restored cluster has other servers, and its row expiry is paused.
+    for config in list(SYSTEM.table("table_config").run(conn, **RAW)):
+        name, table = f"{config['db']}.{config['name']}", r.db(config["db"]).table(config["name"])
+        expiry = config.get("expiry") and config["expiry"] | {"paused": None}
+        state["table", name] = config | {"shards": len(config["shards"]), "expiry": expiry}
+        for index in table.index_wait().run(conn, **RAW):
+            entries = (
+                None if index["geo"] else table.between(r.minval, r.maxval, index=index["index"]).count().run(conn)
+            )
+            state["index", name, index["index"]] = index, entries
+        for row in table.run(conn, **RAW):
+            state["row", name, json.dumps(row[config["primary_key"]])] = json.dumps(row, sort_keys=True)
+    return state
+
+
+def healthy_vaults(conn):
+    """The vaults that archive, unless the server reports an issue with its backups, or has no base backup yet."""
+    for issue in SYSTEM.table("current_issues").run(conn):
+        is_about_backups = issue["type"].startswith(("backup_", "cluster_"))
+        if (is_about_backups and issue["critical"]) or issue["type"] == "backup_too_old":
+            return []
+    return list(SYSTEM.table("vaults").filter({"state": "ok", "pause": False}).run(conn))
+
+
+def check_recovery(server, conn, **login):
+    """Restores each healthy vault and compares it with the server. Returns how many it has checked."""
+
+    def compare():
+        expected = read_state(conn)
+        wait_until(lambda: all(vault["gap"] == 0 for vault in healthy_vaults(conn)), "the archiver")
+        vaults = healthy_vaults(conn)
+        found = [line for one in vaults for line in _differences(one, expected, _restored_state(server, one, login))]
+        if found and read_state(conn) != expected:  # as by row expiry, or a job
+            return None
+        assert not found, "\n".join(["A healthy vault restores other data:", *found[:REPORTED_DIFFERENCES]])
+        return [len(vaults)]
+
+    return wait_until(compare, "a pause in the writes", tolerate=())[0] if healthy_vaults(conn) else 0
+
+
+def _differences(vault, expected, restored):
+    for key in expected | restored:
+        if (served := expected.get(key)) != (found := restored.get(key)):
+            yield f"{key}: the server has {served!s:.500}, and the vault {vault['name']} restores {found!s:.500}"
+
+
+def _recovery_url(vault):
+    """The base URL. Only a declared copy has to name its cluster."""
+    url = LOCATION.fullmatch(vault["url"])
+    return f"{url['base']}/cluster={url['cluster']}" if url["cluster"] and not url["predecessor"] else url["base"]
+
+
+def _access_flags(vault, variables, directory):
+    options = dict(vault.get("options") or {})
+    if vault.get("options_file"):
+        options |= json.loads(Path(vault["options_file"]).read_text())
+    options |= {option: variables[name] for option, name in (vault.get("environment") or {}).items()}
+    (directory / "options.json").write_text(json.dumps(options))
+    flags = {
+        "--vault": _recovery_url(vault),
+        "--vault-key": vault.get("key_file"),
+        "--vault-passphrase-file": vault.get("passphrase_file"),
+        "--vault-options": options and directory / "options.json",
+    }
+    return [f"{flag}={value}" for flag, value in flags.items() if value]
+
+
+def _restored_state(server, vault, login):
+    variables = server.environment  # may have the store's address and credentials
+    with tempfile.TemporaryDirectory(prefix="rewinddb-recovery-") as name:
+        directory = Path(name)
+        command = [*RESTORE, *_access_flags(vault, variables, directory), "--data-dir", directory / "data"]
+        done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+        assert done.returncode == 0, f"The healthy vault {vault['name']} does not restore:\n{done.stdout}{done.stderr}"
+        with ServerProcess(directory / "data", "--no-http") as restored, restored.connect(**login) as conn:
+            return read_state(conn)

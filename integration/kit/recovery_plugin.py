@@ -1,0 +1,122 @@
+"""A pytest plugin: with `--check-recovery`, every test that has a healthy vault also tests its recovery.
+
+The check (`recovery.py`) covers the servers that run when a test returns, and those that the test closes as a whole
+before that: a `Cluster`, or a `ServerProcess` at the end of its `with`. A test opts out with a reason:
+
+    @pytest.mark.no_recovery_check("it damages the vault, and runs no verification")
+"""
+
+import sys
+from collections import Counter
+from inspect import signature
+
+import psutil
+import pytest
+from rethinkdb import errors, net, r
+
+from integration.kit.clusters import Cluster
+from integration.kit.recovery import check_recovery
+from integration.kit.server_watch import running_servers
+from integration.kit.vaults import SYSTEM
+from rewinddb.app.server_process import ServerProcess
+
+PROPERTY = "recovery"
+NO_LOGIN = {"password": "", "ssl": {}}
+
+_logins = {}  # by port: how tests have connected as admin
+
+
+def pytest_addoption(parser):
+    parser.addoption("--check-recovery", action="store_true", help="restore each healthy vault at the end of its test")
+
+
+def pytest_configure(config):
+    config.addinivalue_line("markers", "no_recovery_check(reason): the test's vault is not restored at its end")
+    if not config.getoption("--check-recovery"):
+        return
+    plain, parameters = net.Connection.__init__, signature(net.Connection.__init__)
+
+    def record_login(*arguments, **options):
+        given = parameters.bind(*arguments, **options).arguments
+        login = {"password": given["password"] or given["auth_key"] or "", "ssl": given["ssl"]}
+        if given["user"] == "admin" and login not in _logins.setdefault(given["port"], []):
+            _logins[given["port"]].insert(0, login)
+        plain(*arguments, **options)
+
+    net.Connection.__init__ = record_login
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item):
+    opt_out = item.get_closest_marker("no_recovery_check")
+    if opt_out and not any(opt_out.args):
+        pytest.fail("`no_recovery_check` needs a reason.")
+    if not item.config.getoption("--check-recovery"):
+        return (yield)
+    if opt_out:
+        item.user_properties.append((PROPERTY, "opted out"))
+        return (yield)
+
+    def check(servers):
+        item.user_properties.extend((PROPERTY, outcome) for outcome in _check_servers(servers))
+
+    def check_before(close, servers_of):
+        def checked(owner, *arguments):
+            try:
+                if sys.exception() is None:
+                    check(servers_of(owner))
+            finally:
+                close(owner, *arguments)
+
+        return checked
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Cluster, "close", check_before(Cluster.close, lambda one: [m.process for m in one.members]))
+        patch.setattr(ServerProcess, "__exit__", check_before(ServerProcess.__exit__, lambda one: [one]))
+        result = yield
+    check(running_servers())
+    return result
+
+
+def _check_servers(servers):
+    """Yields an outcome for each cluster with a vault, and for each server that cannot say whether it has one."""
+    checked = []
+    for server in servers:
+        if not (server and server.is_running and server.port):
+            continue
+        conn, password = _connect(server)
+        if conn is None:
+            yield "no connection"
+            continue
+        with conn:
+            try:
+                urls = sorted(SYSTEM.table("vaults", read_mode="outdated")["url"].run(conn))
+                if not urls or urls in checked:
+                    continue
+                SYSTEM.table("vaults").count().run(conn)
+            except (errors.ReqlAvailabilityError, errors.ReqlDriverError):
+                yield "no answer"
+                continue
+            checked.append(urls)
+            yield "restored and equal" if check_recovery(server, conn, password=password) else "no healthy vault"
+
+
+def _connect(server):
+    """Returns (connection, password), or (None, None) if the server is paused or accepts no known login."""
+    if psutil.Process(server.pid).status() != psutil.STATUS_STOPPED:
+        for login in (*_logins.get(server.port, ()), NO_LOGIN):
+            try:
+                return r.connect("127.0.0.1", port=server.port, **login), login["password"]
+            except errors.ReqlDriverError:
+                continue
+    return None, None
+
+
+def pytest_terminal_summary(terminalreporter):
+    reports = terminalreporter.stats.get("passed", ())
+    outcomes = [(value, one.nodeid) for one in reports for name, value in one.user_properties if name == PROPERTY]
+    for outcome, count in Counter(outcome for outcome, _ in outcomes).most_common():
+        terminalreporter.write_line(f"RECOVERY {outcome}: {count}")
+        if outcome in ("no connection", "no answer"):
+            for test in sorted({test for one, test in outcomes if one == outcome}):
+                terminalreporter.write_line(f"  {test}")
