@@ -11,7 +11,6 @@ import subprocess
 import sys
 import tarfile
 import threading
-import time
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
@@ -21,6 +20,7 @@ from rethinkdb import r
 
 from integration import DEADLINE_S, ROOT
 from integration.kit.cli import run_cli
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 from rewinddb.model.rethinkdb.function_blob import encode_index_function, field_function
 
@@ -461,9 +461,7 @@ def test_server_crash_during_dump(server, conn, tmp_path):
         stderr=subprocess.PIPE,
         stdout=subprocess.PIPE,
     )
-    deadline = time.monotonic() + DEADLINE_S
-    while not list(tmp_path.glob("a.tar.gz*")):
-        assert time.monotonic() < deadline
+    wait_until(lambda: list(tmp_path.glob("a.tar.gz*")), "the start of the dump", pause_s=0.001)
     server.kill()
     _, errors = process.communicate(timeout=DEADLINE_S)
     assert b"Traceback" not in errors

@@ -7,7 +7,6 @@ import time
 import pytest
 from rethinkdb import r
 
-from integration import DEADLINE_S
 from integration.kit.console import address, now, run
 from integration.kit.vaults import add_vault, done, shipped
 from integration.kit.waiting import wait_until
@@ -163,13 +162,14 @@ def test_changefeed_reconnects_after_restart(start, tmp_path, browser):
     browser.until("[role=alert]")
     server = start("--http-port", port)
     browser.until("#main", "Live")
-    deadline = time.monotonic() + DEADLINE_S
     with server.connect() as conn:
-        while "after" not in browser.text("#main"):
-            assert time.monotonic() < deadline
+
+        def shows_a_change():
             r.table("t").insert({"id": "after"}, conflict="replace").run(conn)
             r.table("t").get("after").delete().run(conn)
-            time.sleep(0.2)
+            return "after" in browser.text("#main")
+
+        wait_until(shows_a_change, "the new feed", pause_s=0.2)
     assert "before" in browser.text("#main")
 
 

@@ -4,14 +4,13 @@ import base64
 import os
 import re
 import subprocess
-import time
 from pathlib import Path
 
 import requests
 
 from integration import DEADLINE_S
 from integration.kit.clusters import free_port
-from integration.kit.server_watch import poll_pause
+from integration.kit.waiting import wait_until
 
 FLAGS = [
     "--headless=new",
@@ -81,17 +80,15 @@ class Browser:
 
     def until(self, selector, pattern=""):
         """Waits until an element exists and its text matches, and returns the text."""
-        deadline = time.monotonic() + DEADLINE_S
-        while not (self.exists(selector) and re.search(pattern, text := self.text(selector))):
-            assert time.monotonic() < deadline, f"{selector} never matched {pattern!r}: {self.text('body')}"
-            poll_pause(0.02)
-        return text
+        return wait_until(
+            lambda: self.exists(selector) and re.search(pattern, self.text(selector)),
+            lambda: f"{selector} to match {pattern!r} in: {self.text('body')}",
+            pause_s=0.02,
+            tolerate=(),
+        ).string
 
     def until_gone(self, selector):
-        deadline = time.monotonic() + DEADLINE_S
-        while self.exists(selector):
-            assert time.monotonic() < deadline, f"{selector} is still there"
-            poll_pause(0.02)
+        wait_until(lambda: not self.exists(selector), f"the removal of {selector}", pause_s=0.02, tolerate=())
 
     def click(self, selector):
         self.until(selector)

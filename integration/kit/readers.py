@@ -15,7 +15,7 @@ from typing import Any
 from rethinkdb import r
 
 from integration.kit.raw_driver import DriverPool, RawDriver, encode
-from integration.kit.server_watch import poll_pause
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
 ROOT = Path(__file__).parents[2]
@@ -36,13 +36,10 @@ def readers_of(conn: Any) -> list[dict[str, Any]]:
 
 def wait_for_readers(server: ServerProcess, count: int) -> list[dict[str, Any]]:
     """Waits until `count` readers are ready and returns their rows."""
-    until_s = time.monotonic() + DEADLINE_S
     with server.connect() as conn:
-        while len(found := readers_of(conn)) < count:
-            if time.monotonic() > until_s:
-                raise TimeoutError(f"there are {len(found)} readers and not {count}:\n{server.output}")
-            poll_pause(0.05)
-    return found
+        return wait_until(
+            lambda: len(found := readers_of(conn)) >= count and found, lambda: f"{count} readers of:\n{server.output}"
+        )
 
 
 class FreshnessChecker:

@@ -3,12 +3,13 @@
 import os
 import signal
 import subprocess
-import time
+from contextlib import suppress
 
 from rethinkdb import r
-from rethinkdb.errors import ReqlAuthError, ReqlError
+from rethinkdb.errors import ReqlAuthError
 
 from integration.kit.clusters import free_port
+from integration.kit.waiting import wait_until
 
 BINARY = os.environ.get("RETHINKDB")
 START_S = 60
@@ -38,17 +39,13 @@ class RethinkDB:
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
         )
-        ends = time.monotonic() + START_S
-        while True:
-            try:
-                self.connect().close()
-                return
-            except ReqlAuthError:
-                return
-            except ReqlError:
-                assert self.process.poll() is None, "RethinkDB ended"
-                assert time.monotonic() < ends, "RethinkDB does not start"
-                time.sleep(0.1)
+        wait_until(self._is_listening, "the start of RethinkDB", START_S, pause_s=0.1)
+
+    def _is_listening(self):
+        assert self.process.poll() is None, "RethinkDB ended"
+        with suppress(ReqlAuthError):
+            self.connect().close()
+        return True
 
     def connect(self, **options):
         return r.connect(host="127.0.0.1", port=self.port, **options)

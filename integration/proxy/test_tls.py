@@ -5,13 +5,11 @@ import re
 import signal
 import socket
 import ssl
-import time
 
 import pytest
 from rethinkdb import errors, r
 
 from integration import DEADLINE_S
-from integration.kit.server_watch import poll_pause
 from integration.kit.waiting import wait_until
 from tests import pem
 
@@ -52,18 +50,16 @@ def test_sighup_reloads_certificates_and_log_files(start, tmp_path, files):
     pem.make(tmp_path)
     log.rename(tmp_path / "server.log.1")
     os.kill(server.pid, signal.SIGHUP)
-    until = time.monotonic() + DEADLINE_S
-    while [ssl.get_server_certificate(("127.0.0.1", port)) for port in ports] != [files[0].read_text()] * 2:
-        assert time.monotonic() < until
-        poll_pause(0.05)
+    wait_until(
+        lambda: [ssl.get_server_certificate(("127.0.0.1", port)) for port in ports] == [files[0].read_text()] * 2,
+        "the new certificate",
+    )
     wait_until(lambda: "reloaded certificate" in log.read_text(), "a line in the new log file")
     assert files[0].read_text() != before[0]
     assert r.db_list().run(conn) == ["rethinkdb", "test"]  # connections stay
     files[0].write_text("no certificate")
     os.kill(server.pid, signal.SIGHUP)
-    while "cannot reload certificate" not in log.read_text():
-        assert time.monotonic() < until
-        poll_pause(0.05)
+    wait_until(lambda: "cannot reload certificate" in log.read_text(), "the error")
     assert ssl.get_server_certificate(("127.0.0.1", ports[0])) != before[0]
     assert server.stop() == 0
 

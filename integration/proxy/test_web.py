@@ -4,7 +4,6 @@ import base64
 import json
 import re
 import struct
-import time
 import urllib.error
 import urllib.request
 
@@ -114,9 +113,7 @@ def test_metrics_follow_permissions(start, tmp_path):
         assert not [name for name in names if name in page]
         return {name for name in names if name in metrics}
 
-    deadline = time.monotonic() + DEADLINE_S
-    while "attic" not in visible_names("admin", "correct horse") and time.monotonic() < deadline:
-        time.sleep(0.2)
+    wait_until(lambda: "attic" in visible_names("admin", "correct horse"), "the metrics of `attic`")
     assert visible_names("admin", "correct horse") == {"orders", "salaries", "attic"}
     assert visible_names("nobody") == set()
     assert visible_names("clerk") == {"orders"}

@@ -2,7 +2,6 @@
 
 import resource
 import sys
-import time
 from secrets import token_hex
 
 import pytest
@@ -11,6 +10,7 @@ from rethinkdb import errors, r
 from integration import DEADLINE_S
 from integration.kit.faults.small_disk import SmallDisk
 from integration.kit.server_watch import expect_exit, expect_traceback
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import StartupFailed
 
 
@@ -65,13 +65,9 @@ def on_small_disk(start, small_disk, tmp_path):
 
 def written_again(conn, row):
     """Retries a write until it succeeds."""
-    until = time.monotonic() + DEADLINE_S
-    while True:
-        try:
-            return r.table("t").insert(row, conflict="replace").run(conn)
-        except errors.ReqlOpFailedError as error:
-            assert "disk" in error.message
-            assert time.monotonic() < until, error
+    return wait_until(
+        lambda: r.table("t").insert(row, conflict="replace").run(conn), "a write", tolerate=errors.ReqlOpFailedError
+    )
 
 
 def test_full_disk_rejects_writes_but_serves_reads(on_small_disk, small_disk):

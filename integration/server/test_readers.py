@@ -27,7 +27,6 @@ from integration.kit.readers import (
     readers_of,
     wait_for_readers,
 )
-from integration.kit.server_watch import poll_pause
 from integration.kit.waiting import wait_until
 from integration.proxy.test_web import asker
 from rewinddb.app.server_process import COMMAND
@@ -113,10 +112,7 @@ def test_hung_reader_is_replaced(start):
     with connect_until(server) as conn:
         assert ROWS.insert({"id": 1}).run(conn)["inserted"] == 1  # the hung reader's feeds cannot acknowledge it
         os.kill(server.pid, signal.SIGUSR1)
-        until = time.monotonic() + DEADLINE_S
-        while first in {row["pid"] for row in PROCESSES.run(conn)}:
-            assert time.monotonic() < until, server.output
-            poll_pause(0.2)
+        wait_until(lambda: first not in {row["pid"] for row in PROCESSES.run(conn)}, "the end of the hung reader")
     for feed, was_hung in zip(feeds, is_hung, strict=True):
         with pytest.raises(ReqlDriverError) if was_hung else nullcontext():
             assert feed.next(wait=DEADLINE_S)["new_val"] == {"id": 1}
@@ -191,10 +187,7 @@ def test_reader_switches_checkpoint_when_an_index_is_ready(start):
         feed = ROWS.changes().run(conn)
         ROWS.index_create("n").run(conn)
         ROWS.index_wait().run(conn)
-        until = time.monotonic() + DEADLINE_S
-        while server.output.count("requested a new checkpoint") < 2:
-            assert time.monotonic() < until, server.output
-            poll_pause(0.1)
+        wait_until(lambda: server.output.count("requested a new checkpoint") >= 2, "new checkpoints")
         for number in range(300):  # spans the checkpoint switch
             ROWS.get(number).update({"n": 10}).run(conn)
             assert ROWS.get_all(10, index="n").count().run(conn) == number + 1

@@ -86,9 +86,9 @@ def test_killed_query_stops_in_all_processes(start):
     with server.connect() as conn, server.connect() as other, ThreadPoolExecutor() as threads:
         fill(conn)
         answer = threads.submit(ROWS.sum(lambda row: r.range(row["n"] + 10_000).sum()).run, conn)
-        until_s = time.monotonic() + DEADLINE_S
-        while not (ours := [job for job in jobs.run(other) if "range" in job["info"].get("query", "")]):
-            assert time.monotonic() < until_s, server.output
+        ours = wait_until(
+            lambda: [job for job in jobs.run(other) if "range" in job["info"].get("query", "")], "the job"
+        )
         assert len(ours) == 1
         assert jobs.get(ours[0]["id"]).delete().run(other)["deleted"] == 1
         with pytest.raises(ReqlOpIndeterminateError):

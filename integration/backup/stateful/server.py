@@ -5,7 +5,6 @@ import os
 import shutil
 import subprocess
 import tempfile
-import time
 from contextlib import ExitStack, closing
 from itertools import count
 from pathlib import Path
@@ -108,10 +107,7 @@ class Server:
         return query.run(self._connections[user], **options)
 
     def wait_for(self, condition):
-        deadline = time.monotonic() + DEADLINE_S
-        while not self.run(condition):
-            require(time.monotonic() < deadline, "timeout", str(condition))
-            time.sleep(POLL_S)
+        wait_until(lambda: self.run(condition), lambda: str(condition), pause_s=POLL_S, tolerate=())
 
     def wait_for_vaults(self):
         self.aging.wait_until_archived()

@@ -9,6 +9,8 @@ from contextlib import contextmanager, suppress
 
 from rethinkdb import errors
 
+from integration.kit.waiting import WaitTimeout, wait_until
+
 
 class Violation(AssertionError):
     """An invariant does not hold."""
@@ -144,17 +146,20 @@ class History:
 
     def until(self, condition, what, pause_s=0.1):
         """Polls until `condition()` is true despite unavailability, and returns its value."""
-        until_s, last = time.monotonic() + self.patience_s, None
-        while time.monotonic() < until_s:
+
+        def attempt():
+            self.sleep(0)  # raises once the run has failed
             try:
-                if last := condition():
-                    return last
+                return condition()
             except Exception as error:
-                if not is_unavailable(error):
-                    raise
-                last = error
-            self.sleep(pause_s)
-        raise Violation(f"{what() if callable(what) else what}: not within {self.patience_s} s; last seen: {last!r}")
+                if is_unavailable(error):
+                    raise Unavailable(repr(error)) from error
+                raise
+
+        try:
+            return wait_until(attempt, what, self.patience_s, pause_s=pause_s, tolerate=Unavailable)
+        except WaitTimeout as timeout:
+            raise Violation(str(timeout)) from None
 
     def wait_for_next_fault(self):
         """Returns once another fault has been healed, or none is left."""

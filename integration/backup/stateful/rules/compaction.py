@@ -4,14 +4,11 @@ At its real pace it takes a quarter of an hour, so this group runs only on reque
 The rules of the other groups then race with it.
 """
 
-import time
-
 from rethinkdb import r
 
-from integration import DEADLINE_S
 from integration.backup.stateful.machine import step
-from integration.backup.stateful.oracle import require
 from integration.backup.stateful.rules.vaults import VAULTS, VaultRules
+from integration.kit.waiting import wait_until
 
 MAX_CHANGES = 8  # a merge, its filter and the deletion of its parts are five
 
@@ -39,9 +36,13 @@ class CompactionRules(VaultRules):
 
     def _write_until(self, condition):
         """Adds log entries that the model does not see, since their number depends on timing."""
-        deadline, name = time.monotonic() + DEADLINE_S, f"{self.prefix}_noise"
-        while not condition():
-            require(time.monotonic() < deadline, "timeout", "compaction")
+        name = f"{self.prefix}_noise"
+
+        def is_met_or_write():
+            if condition():
+                return True
             self.server.run(r.db_create(name))
             self.server.run(r.db_drop(name))
-            time.sleep(0.3)
+            return False
+
+        wait_until(is_met_or_write, "compaction", pause_s=0.3, tolerate=())
