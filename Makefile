@@ -18,13 +18,16 @@ FUZZ_S ?= 300
 JOBS ?= $(CORES)
 COUNT ?= 20
 SEED ?= 1
+COMMIT_SEED = $(shell echo $$((0x$$(git rev-parse HEAD | cut -c1-6) + 2)))
 # More options for pytest or another tool, such as ARGS=--random-order or ARGS="-k undo".
 ARGS ?=
 TESTS := tests -q -rfEs --cpu-report 20 -n $(CORES) --dist worksteal $(ARGS)
 # Integration tests need no reactor and mostly wait for servers, so they get more workers than there are cores.
 REAL := -q -rfEs -p no:twisted -o addopts=--import-mode=importlib -n $$((3 * $(CORES))) --maxprocesses 24 \
 	--dist loadfile --no-loadscope-reorder --durations 15 --cpu-report 200
-ALONE := $(BIN)/pytest integration -q -p no:twisted -o addopts=--import-mode=importlib -m alone
+SHORT_RUNS = --rounds 6 --cluster-seconds 30 --seed $(SEED)
+CORE = $(REAL) -m "not extended and not release" $(SHORT_RUNS) $(RECOVERY) $(ARGS)
+ALONE := $(BIN)/pytest integration -q -p no:twisted -o addopts=--import-mode=importlib -m alone --seed $(SEED) $(RECOVERY)
 # Without cached bytecode, every process that a test starts would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -32,7 +35,7 @@ FOLDERS := app backup branches cli conf consensus dump migration model proxy req
 
 .PHONY: demo serve cluster test test-core test-slow lint check test-all format integration integration-core \
 	integration-extended conformance conformance-readers explore crash starts soak sim fuzz mutants console console-check \
-	pictures docs site clean conformance-upstream upgrades dist bench constraints test-newest
+	pictures docs site clean conformance-upstream upgrades dist bench constraints test-newest subject pauses
 # Most targets use all cores. Only test-all and .ci/run run some side by side.
 ifndef SIDE_BY_SIDE
 .NOTPARALLEL:
@@ -54,7 +57,7 @@ test-core: $(VENV)/.tools $(VENV)/.compiled  ## the slow unit tests, with one se
 	HYPOTHESIS_PROFILE=core $(BIN)/pytest $(TESTS) -m "slow and not repeated"
 
 test-slow: $(VENV)/.tools $(VENV)/.compiled  ## the slow unit tests, and all random examples and seeds
-	HYPOTHESIS_PROFILE=ci $(BIN)/pytest $(TESTS) -m "slow or hypothesis"
+	HYPOTHESIS_PROFILE=random $(BIN)/pytest $(TESTS) -m "slow or hypothesis" --hypothesis-seed $(SEED) --new-seeds $$(($(SEED) - 1))
 
 lint: $(VENV)/.tools  ## format, lint, types and import layers
 	$(BIN)/ruff format --check .
@@ -64,10 +67,16 @@ lint: $(VENV)/.tools  ## format, lint, types and import layers
 
 check: lint test test-slow
 
+test-all: SEED = $(COMMIT_SEED)
+test-all: export ASSERT_COVERAGE = $(CURDIR)/build/asserts
 test-all: $(VENV)/.tools $(VENV)/.extra-site $(VENV)/.compiled  ## every test that needs only this clone
+	@echo "All seeds derive from SEED=$(SEED). Pass it to a target to repeat its choices."
+	rm -rf build/asserts
 	$(MAKE) SIDE_BY_SIDE=1 -j $(CORES) -Orecurse $(addprefix timed-,lint console-check site)
-	$(MAKE) $(addprefix timed-,test test-slow integration-core integration-extended upgrades dist)
-	$(MAKE) SIDE_BY_SIDE=1 -j 3 -Orecurse $(addprefix timed-,conformance conformance-readers sim) START=13 SEEDS=48
+	$(MAKE) $(addprefix timed-,test test-slow integration-core integration-extended upgrades dist) \
+		SEED=$(SEED) RECOVERY=--check-recovery
+	$(BIN)/python -m tests.assert_coverage build/asserts
+	$(MAKE) SIDE_BY_SIDE=1 -j 3 -Orecurse $(addprefix timed-,conformance conformance-readers sim) START=$(SEED) SEEDS=48
 
 timed-%: $(VENV)/.tools $(VENV)/.compiled  ## any target, followed by its duration and CPU time: make timed-lint
 	@$(BIN)/python .ci/timed.py $* $(MAKE) --no-print-directory $*
@@ -92,10 +101,16 @@ integration: $(VENV)/.tools $(VENV)/.compiled  ## real processes: kill -9, the o
 	$(ALONE)
 
 integration-core: $(VENV)/.tools $(VENV)/.compiled  ## the integration tests that protect data
-	$(BIN)/pytest integration $(REAL) -m "not extended and not release" --rounds 6 --cluster-seconds 30 --seed 1 $(ARGS)
+	$(BIN)/pytest integration $(CORE)
+
+subject: $(VENV)/.tools $(VENV)/.compiled  ## those of one folder or file: IN=backup
+	$(BIN)/pytest integration/$(or $(IN),$(error IN must name a folder of integration/)) $(CORE)
+
+pauses: $(VENV)/.tools $(VENV)/.compiled  ## the tests of integration-core, or of IN=FOLDER, while random processes are paused
+	$(BIN)/python -m integration.kit.faults.random_pauses $(SEED) $(BIN)/pytest integration/$(IN) $(CORE)
 
 integration-extended: $(VENV)/.tools $(VENV)/.compiled  ## the others: see integration/suites.py
-	$(BIN)/pytest integration $(REAL) -n $$((2 * $(CORES))) -m "extended and not alone" --rounds 6 --cluster-seconds 30 --seed 1 $(ARGS)
+	$(BIN)/pytest integration $(REAL) -n $$((2 * $(CORES))) -m "extended and not alone" $(SHORT_RUNS) $(RECOVERY) $(ARGS)
 	$(ALONE)
 
 conformance: $(VENV)/.tools $(VENV)/.compiled  ## compares answers with those recorded from RethinkDB
@@ -113,13 +128,13 @@ conformance-upstream: $(VENV)/.tools $(VENV)/.compiled  ## the suites of RETHINK
 upgrades: $(VENV)/.tools $(VENV)/.compiled  ## opens what each release stores, and upgrades a cluster of each
 	$(BIN)/pytest integration/app/test_released_data.py integration/app/test_rolling_upgrade.py integration/test_public_surface.py \
 		integration/app/test_failover_upgrade.py \
-		$(REAL) -n $(CORES) --dist worksteal $(ARGS)
+		$(REAL) -n $(CORES) --dist worksteal $(RECOVERY) $(ARGS)
 
 dist: $(VENV)/.tools $(VENV)/.extra-release  ## an sdist and a wheel in dist/, each checked by a backup and a restore
 	rm -rf dist src/*.egg-info/SOURCES.txt
 	$(BIN)/python -m build --quiet --no-isolation
 	$(BIN)/twine check --strict dist/*
-	$(BIN)/pytest integration/app/test_dist.py $(REAL) -n $(CORES) --dist load $(ARGS)
+	$(BIN)/pytest integration/app/test_dist.py $(REAL) -n $(CORES) --dist load $(RECOVERY) $(ARGS)
 
 bench: $(VENV)/.tools $(VENV)/.extra-plots $(VENV)/.compiled  ## measures and writes the manual's figures, or ONLY="filters undo"; SHORT=1 for a trial
 	$(BIN)/python -m benchmarks.report $(ONLY) $(if $(SHORT),--short)

@@ -40,7 +40,7 @@ nav:
       - Live queries: docs/live-queries.md
       - Query statistics: docs/query-statistics.md
       - Branches: docs/branches.md
-      - Testing your application: docs/testing.md
+      - Testing your application: docs/testing-applications.md
   - Fix mistakes:
       - Choose a recovery method: docs/choose-a-recovery.md
       - Query history: docs/query-history.md
@@ -102,5 +102,6 @@ nav:
       - Changelog: CHANGELOG.md
   - Internals:
       - Contributing: CONTRIBUTING.md
+      - Testing RewindDB: docs/testing.md
       - Backup internals: docs/backup-internals.md
       - Design notes and decisions: docs/decisions/README.md

@@ -19,7 +19,7 @@ from integration.kit.readers import BY_READERS
 from integration.kit.replication import impatient, source, there  # noqa: F401  (fixtures
 from integration.kit.server_watch import pytest_runtest_teardown, watch_servers  # noqa: F401  (a hook and a fixture
 from integration.kit.upstream import behind, front  # noqa: F401  (fixtures
-from integration.suites import is_extended, missing_requirement, needs_real_starts
+from integration.suites import is_extended, is_left_to_upgrades, missing_requirement, needs_real_starts
 from rewinddb.app.server_process import COMMAND, ServerProcess
 
 FORKED_SERVERS = pytest.StashKey[ForkedServers]()
@@ -32,6 +32,8 @@ def pytest_collection_modifyitems(config, items):
             item.add_marker(pytest.mark.timeout(4 * DEADLINE_S))
         if is_extended(item):
             item.add_marker(pytest.mark.extended)
+        if is_left_to_upgrades(item):
+            item.add_marker(pytest.mark.release)
     if config.getoption("--by-readers"):
         own = [item for item in items if item.get_closest_marker("own_placement")]
         config.hook.pytest_deselected(items=own)
@@ -87,13 +89,18 @@ def pytest_addoption(parser, pluginmanager):
 
 
 @pytest.fixture
-def rng(request):
-    """A seeded RNG. A failing test's output has the seed that replays it. In CI the seed is fixed."""
+def run_seed(request):
+    """The seed of this run, which a failing test's output shows. In CI it is fixed."""
     seed = request.config.getoption("--seed")
     if seed is None:
         seed = 1 if os.environ.get("CI") else random.randrange(1 << 32)
     print(f"replay the same choices with --seed {seed}")  # noqa: T201
-    return random.Random(seed)
+    return seed
+
+
+@pytest.fixture
+def rng(run_seed):
+    return random.Random(run_seed)
 
 
 @pytest.fixture

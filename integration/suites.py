@@ -11,6 +11,7 @@ from importlib.util import find_spec
 
 from integration import ROOT
 from integration.kit.faults import named_hosts
+from integration.kit.releases import RELEASES
 from integration.kit.rethinkdb_process import BINARY
 
 EXTENDED = (
@@ -44,6 +45,9 @@ EXTENDED = (
 
 The only test of a guarantee about data does not belong here. A single case can also have the marker `extended`.
 """
+
+PROMISES = (f"test_released_data.py::*{RELEASES[-1]}*]", "test_guides.py::*quick-start]", "test_public_surface.py*")
+"""Exceptions that CI runs, so that what worked with the previous release keeps working."""
 
 REAL_STARTS = (
     # Startup, shutdown, packaging, and the resources of a process
@@ -136,7 +140,11 @@ def _matches(item, patterns):
 
 
 def is_extended(item):
-    return _matches(item, EXTENDED)
+    return _matches(item, EXTENDED) and not _matches(item, PROMISES)
+
+
+def is_left_to_upgrades(item):
+    return _matches(item, ("test_released_data.py*",)) and not _matches(item, PROMISES)
 
 
 def needs_real_starts(item):

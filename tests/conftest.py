@@ -4,8 +4,8 @@
 | --- | --- | --- |
 | quick | `make test` | a fifth, the same in every run |
 | core | `make test-core` | as quick, but the files are on a real disk |
-| ci | `make test-slow` | all, the same in every run |
-| random | pytest alone, `make test-all` | all, new in every run or from `--hypothesis-seed` |
+| ci | pytest alone, in CI | all, the same in every run |
+| random | pytest alone, `make test-slow` | all, new in every run or from `--hypothesis-seed` |
 | explore | `make explore` | five times as many, new in every run |
 | mutants | `make mutants` | as quick, without shrinking |
 

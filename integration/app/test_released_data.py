@@ -17,8 +17,6 @@ from integration.kit.releases import RELEASES, Release
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
-pytestmark = pytest.mark.release
-
 SYSTEM, SHOP = r.db("rethinkdb"), r.db("shop")
 ITEMS, KEYS, SESSIONS = SHOP.table("items"), SHOP.table("keys"), SHOP.table("sessions")
 CLERK = {"user": "clerk", "password": "cherry"}

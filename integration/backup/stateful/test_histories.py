@@ -4,7 +4,6 @@ To minimize a failure: `python -m integration.backup.stateful --seed SEED --hist
 """
 
 import os
-import random
 
 import pytest
 
@@ -14,7 +13,6 @@ from rewinddb.app.server_process import COMMAND
 
 IS_EXPLORING = os.environ.get("HYPOTHESIS_PROFILE") == "explore"
 BATCHES = 100 if IS_EXPLORING else 7
-FIRST_SEED = random.randrange(1 << 32) if IS_EXPLORING else 1
 CASTS = {
     "general": ([name for name in DEFAULT_GROUPS if name not in ("constraints", "aging", "standby")], ()),
     "aging": (["aging", "subscriber", "erasure"], ("clients",)),
@@ -29,32 +27,39 @@ CASTS = {
 """The groups whose rules must all run, and those that run with them."""
 
 
+@pytest.fixture
+def first_seed(run_seed):
+    """Odd, since odd seeds run on an aged server."""
+    return run_seed | 1
+
+
 @pytest.mark.parametrize("batch", range(BATCHES))
-def test_server_agrees_with_model(batch):
-    print(f"seed {FIRST_SEED + batch}")  # noqa: T201
+def test_server_agrees_with_model(batch, first_seed):
+    print(f"seed {first_seed + batch}")  # noqa: T201
     report = Report()
-    run_batch(COMMAND, report, FIRST_SEED + batch)
+    run_batch(COMMAND, report, first_seed + batch)
     assert report.passed
 
 
 @pytest.mark.parametrize("cast", CASTS)
-def test_every_rule_runs_and_agrees_with_model(cast):
-    assert run_tour(COMMAND, Report(), FIRST_SEED, *CASTS[cast]) == []
+def test_every_rule_runs_and_agrees_with_model(cast, first_seed):
+    assert run_tour(COMMAND, Report(), first_seed, *CASTS[cast]) == []
 
 
 def test_every_group_is_in_a_cast():
     assert {name for groups, _ in CASTS.values() for name in groups} == GROUPS.keys()
 
 
-def test_constraints_agree_with_model():
+def test_constraints_agree_with_model(first_seed):
     report = Report()
-    run_batch(COMMAND, report, FIRST_SEED, ("constraints", "restart"))
+    run_batch(COMMAND, report, first_seed, ("constraints", "restart"))
     assert report.passed
 
 
 @pytest.mark.parametrize("batch", range(BATCHES if IS_EXPLORING else 1))
-def test_erasure_follows_rows_through_copies(monkeypatch, batch):
+def test_erasure_follows_rows_through_copies(monkeypatch, batch, first_seed):
     monkeypatch.setattr("integration.backup.stateful.runner.BATCH", 9 if IS_EXPLORING else 5)
     report = Report()
-    run_batch(COMMAND, report, FIRST_SEED + batch, ("lineage",))
-    assert report.steps["erase_with_lineage"] or IS_EXPLORING
+    run_batch(COMMAND, report, first_seed + batch, ("lineage",))
+    assert report.passed
+    assert report.steps["erase_with_lineage"] or first_seed + batch != 1
