@@ -1,7 +1,8 @@
 """The processes of RewindDB: assembly of all components, startup and shutdown.
 
     assembly                                    creates the components of a server and connects them
-    daemon, lifecycle, daemonize                startup, signals, shutdown and fatal errors
+    daemon, lifecycle, daemonize, launch        startup, signals, shutdown and fatal errors
+    conversion/                                 deciding where the data come from, and converting RethinkDB's
     check_settings                              `serve --check-config`
     cluster_startup, new_cluster/               finding, founding or recovering the cluster
     standby/                                    replaying a vault until a promotion

@@ -76,6 +76,7 @@ from rewinddb.server.context import ServerContext
 from rewinddb.server.data.attempt import AtomicLimits
 from rewinddb.server.data.commit import refuse_row_effects
 from rewinddb.server.data.constraint_audit import ConstraintAudit
+from rewinddb.server.data.deleted_log import DeletedLogMonitor
 from rewinddb.server.data.disk_reads import DiskReads, PrefetchingMachine
 from rewinddb.server.data.disk_space import DiskSpaceMonitor
 from rewinddb.server.data.dropped_space import DroppedSpaceCollector
@@ -137,6 +138,7 @@ class Assembly:
         loop: asyncio.AbstractEventLoop,
         on_fatal: Callable[[Exception], None],
         inherited: Inherited = NOTHING_INHERITED,
+        unused_data: Issue | None = None,
     ) -> None:
         self.settings = settings
         self.directory = directory
@@ -144,6 +146,7 @@ class Assembly:
         self._loop = loop
         self._on_fatal = on_fatal
         self.inherited = inherited
+        self._unused_data = unused_data
         self.is_started = self.is_stopping = False
         self.memory_plan = MemoryPlan(settings)
         self.timers = LoopTimers(loop)
@@ -261,6 +264,7 @@ class Assembly:
             require_feature=self._feature_gate.require,
             atomic_limits=AtomicLimits(limits.atomic_rows, limits.atomic_bytes, limits.atomic_time_ms),
         )
+        self.deleted_log = DeletedLogMonitor(self.directory, self.store, self.replica, self._on_fatal)
         self.index_builds = IndexBuildScheduler(machine, self.reactor, self._on_fatal, self.disk.plan_index_build)
 
     def _create_node(self) -> Node:
@@ -546,6 +550,8 @@ class Assembly:
         yield from self.log_time.issues()
         yield from [*self.space.issues()] or disk_issues(self.context.cluster)
         yield from certificate_issues()
+        if self._unused_data is not None and not self.machine.catalog.tables:
+            yield self._unused_data
         yield from self.cluster_service.issues()
         yield from self._feature_gate.leader_issues(self.node.leader_id)
 
@@ -554,6 +560,7 @@ class Assembly:
             self.log_time.tick,
             self.checkpoints.tick,
             self.space.tick,
+            self.deleted_log.tick,
             self.disk.tick,
             self.dropped_space.tick,
             *self.drivers.tasks,
@@ -587,7 +594,7 @@ class Assembly:
         return DriverListener(
             self.cutover.new_connection,
             self.reactor,
-            driver.address,
+            driver.addresses,
             driver.port,
             tls=tls,
             hand_off=hand_off,
@@ -613,7 +620,7 @@ class Assembly:
         pages = replace(pages, environment=http.environment, state=self._state, connect_to_branch=connect)
         path = "".join(f"/{part}" for part in http.path.split("/") if part)
         return HttpListener(
-            self.clients, pages, self.reactor, http.address, http.port, tls=tls, hosts=http.hosts, path=path
+            self.clients, pages, self.reactor, http.addresses, http.port, tls=tls, hosts=http.hosts, path=path
         )
 
     def _state(self) -> ServerState:

@@ -11,10 +11,10 @@ from pathlib import Path
 
 from rewinddb.app.conversion.location import preview_location
 from rewinddb.app.initial_data import check_initial_password, initial_password
+from rewinddb.app.launch import FOREGROUND, Launch
 from rewinddb.app.new_cluster.bootstrap import bootstrap_vault_access
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import BadSetting, FolderInUse, RewindError
-from rewinddb.server.cluster.data_loss_guard import check_data_expected
 from rewinddb.server.cluster.discovery import read_peer_key
 from rewinddb.server.cluster.join_protocol import decode_token
 from rewinddb.server.host.data_directory import check_data_directory
@@ -23,16 +23,17 @@ from rewinddb.server.host.ports import check_ports_free
 from rewinddb.server.host.tls import FileCertificate
 
 
-def check_settings(settings: Settings) -> None:
-    """Raises BadSetting with every problem that would prevent startup."""
-    problems = []
+def check_settings(settings: Settings, launch: Launch = FOREGROUND) -> tuple[str, ...]:
+    """Returns the warnings of startup. Raises BadSetting with every problem that would prevent it."""
+    problems, own_files = [], launch.own_files(settings)
     try:
-        settings = preview_location(settings)
+        location = launch.locate(settings)
+        settings = preview_location(settings, location)
     except RewindError as error:
         problems.append(str(error))
     for check in (
         _check_logging,
-        *(() if problems else (check_data_expected, _check_directory_and_ports)),
+        *(() if problems else (lambda settings: _check_directory_and_ports(settings, own_files),)),
         _check_certificates,
         _check_password,
         lambda settings: bootstrap_vault_access(settings.bootstrap) if settings.bootstrap.vault else None,
@@ -45,6 +46,7 @@ def check_settings(settings: Settings) -> None:
             problems.append(str(error))
     if problems:
         raise BadSetting("\n".join(problems))
+    return location.warnings
 
 
 def _check_logging(settings: Settings) -> None:
@@ -52,20 +54,22 @@ def _check_logging(settings: Settings) -> None:
     if section.config_file:
         read_logging_config(section.config_file)
     elif section.file:
-        _check_writable(Path(section.file), "logging.file")
+        _check_writable(Path(section.file), "logging.file", settings)
     if section.audit_file:
-        _check_writable(Path(section.audit_file), "logging.audit_file")
+        _check_writable(Path(section.audit_file), "logging.audit_file", settings)
 
 
-def _check_writable(path: Path, setting: str) -> None:
+def _check_writable(path: Path, setting: str, settings: Settings) -> None:
+    if not path.parent.exists() and path.parent.resolve() == Path(settings.server.data_dir).resolve():
+        return  # the server creates that directory
     target = path if path.exists() else path.parent
     if path.is_dir() or not target.exists() or not os.access(target, os.W_OK):
         raise BadSetting(f"{setting}: found {str(path)!r}; allowed: a file that can be written")
 
 
-def _check_directory_and_ports(settings: Settings) -> None:
+def _check_directory_and_ports(settings: Settings, own_files: list[Path]) -> None:
     try:
-        check_data_directory(Path(settings.server.data_dir))
+        check_data_directory(Path(settings.server.data_dir), own_files)
     except FolderInUse:
         return  # presumably by the server with these settings, which also holds the ports
     check_ports_free(settings)

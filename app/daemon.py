@@ -14,19 +14,24 @@ import os
 import signal
 import sys
 import threading
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from rewinddb.app.conversion.location import located_data
+from rewinddb.app.daemonize import pid_file
 from rewinddb.app.inherited import NOTHING_INHERITED, Inherited
 from rewinddb.app.initial_data import check_initial_password
+from rewinddb.app.launch import FOREGROUND, Launch
 from rewinddb.app.standby.role import finish_promotion, is_standby
 from rewinddb.app.storage_files import free_disk_space
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.issue import Issue
 from rewinddb.open_files import raise_open_file_limit
 from rewinddb.server import VERSION
-from rewinddb.server.cluster.data_loss_guard import DataMissing, check_data_expected
+from rewinddb.server.cluster.data_loss_guard import DataMissing
+from rewinddb.server.data.deleted_log import LogDeleted
 from rewinddb.server.host import log_output, log_writer
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.event_loop import GC_THRESHOLDS, GIL_SWITCH_INTERVAL_S, RECURSION_LIMIT, install_reactor
@@ -62,18 +67,36 @@ def init_process(settings: Settings) -> None:
     log_output.capture_python_errors()
 
 
-def run(settings: Settings) -> int:
+def run(settings: Settings, launch: Launch = FOREGROUND) -> int:
     """Runs a server and returns its exit code. Raises RewindError if it cannot start."""
-    init_process(settings)
     try:
-        print_line(f"Running rewinddb {VERSION}...")
-        with located_data(settings, print_line) as located:
-            return _run(located)
+        location = launch.locate(settings)
     except RewindError as error:
-        if _has_own_log(settings):
-            log.critical("the server could not start: %s", error)
-        log_writer.flush(log_output.EXIT_TIMEOUT_S)  # before the caller prints the error
+        file = Path(settings.logging.file).resolve()
+        if file.exists() or Path(settings.server.data_dir).resolve() not in file.parents:  # it gets no new file
+            init_process(settings)
+            _log_failed_start(settings, error)
         raise
+    settings = launch.prepare_files(settings)
+    with pid_file(launch.pid_file):
+        init_process(settings)
+        if settings.logging.file and not settings.logging.config_file and (launch.is_daemon or launch.is_rethinkdb):
+            log_output.copy_output_to_log(settings.logging.file)
+        try:
+            print_line(f"Running rewinddb {VERSION}...")
+            for warning in location.warnings:
+                print_line(f"Warning: {warning}")
+            with located_data(settings, location, print_line) as located:
+                return _run(located, launch.own_files(settings), location.unused)
+        except RewindError as error:
+            _log_failed_start(settings, error)
+            raise
+
+
+def _log_failed_start(settings: Settings, error: RewindError) -> None:
+    if _has_own_log(settings):
+        log.critical("the server could not start: %s", error)
+    log_writer.flush(log_output.EXIT_TIMEOUT_S)  # before the caller prints the error
 
 
 def _has_own_log(settings: Settings) -> bool:
@@ -81,13 +104,14 @@ def _has_own_log(settings: Settings) -> bool:
     return bool(settings.logging.file or settings.logging.config_file)
 
 
-def _run(settings: Settings) -> int:
-    check_data_expected(settings)
+def _run(settings: Settings, own_files: list[Path], unused_data: Issue | None) -> int:
     check_initial_password(settings)
     path = Path(settings.server.data_dir)
     if not (path / "identity.json").exists():
         check_ports_free(settings)  # first, so that a failed start leaves no directory behind
-    directory = DataDirectory(path)
+    directory = DataDirectory(path, own_files)
+    if not directory.has_cluster and not settings.server.name:  # `create` may have stored a name
+        settings = replace(settings, server=replace(settings.server, name=directory.identity.name))
     if directory.is_new:
         print_line(f"Initializing directory {directory.path}")
     cluster, follows_vault = settings.cluster, is_standby(settings.bootstrap, directory)
@@ -122,7 +146,7 @@ def _run(settings: Settings) -> int:
     print_line(f"Loading data from directory {directory.path}")
     free_disk_space(directory)
     try:
-        return Daemon(settings, directory, loop).run()
+        return Daemon(settings, directory, loop, unused_data=unused_data).run()
     finally:
         directory.close()
 
@@ -141,6 +165,7 @@ class Daemon:
         directory: DataDirectory,
         loop: asyncio.AbstractEventLoop,
         inherited: Inherited = NOTHING_INHERITED,
+        unused_data: Issue | None = None,
     ) -> None:
         from twisted.internet import reactor
 
@@ -152,9 +177,15 @@ class Daemon:
         self._loop = loop
         self._reactor: Any = reactor
         self._exit_code = 0
-        self._is_ready = self._is_stopping = False
+        self._is_ready = self._is_stopping = self._has_failed = False
         self.assembly = Assembly(
-            settings, directory, reactor=reactor, loop=loop, on_fatal=self.fail, inherited=inherited
+            settings,
+            directory,
+            reactor=reactor,
+            loop=loop,
+            on_fatal=self.fail,
+            inherited=inherited,
+            unused_data=unused_data,
         )
         self._server: Lifecycle = Lifecycle(self.assembly)
 
@@ -179,8 +210,11 @@ class Daemon:
             self._force_exit_after(FORCED_EXIT_TIMEOUT_S)
             self._reactor.callLater(0, self._stop_reactor)
             return
-        self._is_stopping = True
         print_line(f"Server got {reason}; shutting down...")
+        self._drain()
+
+    def _drain(self) -> None:
+        self._is_stopping = True
         timeout_s = self._settings.server.shutdown_timeout_ms / 1000
         self._force_exit_after(timeout_s + FLUSH_TIMEOUT_S)
         drained = self._server.drain(timeout_s)
@@ -215,13 +249,18 @@ class Daemon:
         notify_started()
 
     def _fail(self, error: BaseException) -> None:
-        if self._exit_code:
+        if self._has_failed:
             return
         self._exit_code = 1
         is_known = isinstance(error, RewindError)
         log.critical("fatal error, shutting down: %s", error, exc_info=None if is_known else error)
         if not self._is_ready and _has_own_log(self._settings):
             print_line(f"The server could not start: {error}")
+        if isinstance(error, LogDeleted):
+            if not self._is_stopping:
+                self._drain()
+            return
+        self._has_failed = True
         self._force_exit_after(FATAL_EXIT_TIMEOUT_S)
         if self._is_stopping:
             self._reactor.callLater(

@@ -16,20 +16,20 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.publishing import LOST_AND_FOUND
 from rewinddb.server.host.start_notice import when_started
 
 
-def switch_user(user: str, group: str, directory: Path) -> None:
-    """Switches to `user` and `group`, if given. Creates a missing data directory with them as its owner."""
+def switch_user(user: str, group: str, directory: Path | None) -> None:
+    """Switches to `user` and `group`, if given. They become the owner of a missing or empty data directory."""
     try:
         account = pwd.getpwnam(user) if user else None
         group_id = grp.getgrnam(group).gr_gid if group else account.pw_gid if account else -1
     except KeyError as error:
         raise BadSetting(f"--runuser, --rungroup: {error.args[0]}") from error
     try:
-        if not directory.exists():
-            directory.mkdir(parents=True, mode=0o700)
-            os.chown(directory, account.pw_uid if account else -1, group_id)
+        if directory is not None:
+            _hand_over(directory, account.pw_uid if account else -1, group_id)
         if group_id >= 0:
             os.setgid(group_id)
         if account is not None:
@@ -41,6 +41,16 @@ def switch_user(user: str, group: str, directory: Path) -> None:
             f"Cannot run as user {user or 'unchanged'} and group {group or 'of that user'}: {error.strerror}.",
             "Start the server as root, or as that user.",
         ) from error
+
+
+def _hand_over(directory: Path, user_id: int, group_id: int) -> None:
+    if not directory.exists():
+        directory.mkdir(parents=True, mode=0o700)
+        os.chown(directory, user_id, group_id)
+        return
+    with suppress(PermissionError):  # the user may be able to write it as it is
+        if all(entry.name == LOST_AND_FOUND for entry in directory.iterdir()):
+            os.chown(directory, user_id, group_id)
 
 
 def daemonize() -> None:

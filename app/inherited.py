@@ -17,7 +17,7 @@ class Inherited:
     """Inherited resources.
 
     Attributes:
-        sockets: listening sockets of the driver port; see `proxy.listener.open_sockets`.
+        sockets: listening sockets of the driver port; see `proxy.sockets.open_sockets`.
         disk: like `disk_usage`, limited to the space that the server may use.
         disk_name: the name of that space in error messages.
         is_branch: whether there is a parent server.

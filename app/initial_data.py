@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from uuid import uuid4
 
-from rewinddb.conf.settings import Admin, Settings
+from rewinddb.conf.settings import Admin, Listener, Settings
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import CreateDatabase
@@ -68,7 +68,8 @@ def check_initial_password(settings: Settings) -> None:
 
 def check_password(settings: Settings, has_password: bool) -> None:
     """Raises BadSetting if `admin.require_password` is set, `admin` has none and a port is exposed."""
-    if settings.admin.require_password and not has_password and (address := _exposed_address(settings)):
+    listeners = [settings.driver, *([settings.http] if settings.http.enabled else [])]
+    if settings.admin.require_password and not has_password and (address := _exposed_address(*listeners)):
         raise BadSetting(
             f"The user admin has no password, and other machines could connect to {address}: "
             "admin.require_password forbids that.",
@@ -79,16 +80,16 @@ def check_password(settings: Settings, has_password: bool) -> None:
 
 def warn_about_open_port(settings: Settings, port: int, has_password: bool) -> None:
     """Logs a warning if the driver port is exposed and `admin` has no password."""
-    if not has_password and not is_loopback(settings.driver.address):
+    if not has_password and (address := _exposed_address(settings.driver)):
         log.warning(
             "the user admin has no password, and drivers can connect from other machines: anyone who can reach %s "
             "port %d can read and change all data",
-            settings.driver.address,
+            address,
             port,
         )
 
 
-def _exposed_address(settings: Settings) -> str:
+def _exposed_address(*listeners: Listener) -> str:
     """Returns a non-loopback address on which clients can log in, or ""."""
-    addresses = [settings.driver.address, *([settings.http.address] if settings.http.enabled else [])]
+    addresses = [address.host for listener in listeners for address in listener.addresses]
     return next((address for address in addresses if not is_loopback(address)), "")

@@ -12,7 +12,6 @@ from typing import Any, Final
 
 import orjson
 from twisted.internet.defer import Deferred, ensureDeferred, maybeDeferred
-from twisted.internet.error import CannotListenError
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
@@ -152,6 +151,7 @@ class Lifecycle:
     async def _drain(self, timeout_s: float) -> None:
         server = self._server
         server.is_stopping = True
+        server.deleted_log.tick()
         await server.departures.announce()
         await self._stop_listening()
         await server.branches.stop()
@@ -163,6 +163,8 @@ class Lifecycle:
         server.index_builds.stop()
         self._stop_tasks()
         await server.node.stop()
+        if server.node.failed is None:
+            server.deleted_log.finish(server.machine.applied_index)
         await maybeDeferred(server.cluster_service.stop)
 
     def abandon(self, error: BaseException, grace_s: float) -> Deferred[None]:
@@ -232,9 +234,9 @@ class Lifecycle:
         http = server.settings.http
         try:
             await web.start()
-        except CannotListenError as error:
-            reason, advice = error.socketError, " set http.enabled to false,"
-            raise cannot_listen("HTTP", "http", http.address, http.port, reason, advice) from error
+        except OSError as error:
+            advice = " set http.enabled to false,"
+            raise cannot_listen("HTTP", "http", http.address, http.port, error, advice) from error
         server.system_tables.server_info = replace(server.system_tables.server_info, http_port=web.port)
 
 

@@ -53,7 +53,7 @@ from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.os_calls import monotonic_seconds, sync_path
-from rewinddb.proxy.listener import open_sockets
+from rewinddb.proxy.sockets import open_sockets
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.disk_space import reserved_bytes
 from rewinddb.server.host.ports import cannot_listen
@@ -419,13 +419,13 @@ class BranchService:
 
     async def _listen(self, port: int) -> list[socket.socket]:
         """Returns listening sockets for a port, or [] if it is in use."""
-        address, loop = self._settings.driver.address, self._server.loop
+        driver, loop = self._settings.driver, self._server.loop
         try:
-            return await Deferred.fromFuture(asyncio.ensure_future(open_sockets(loop, address, port), loop=loop))
+            return await Deferred.fromFuture(loop.run_in_executor(None, open_sockets, driver.addresses, port))
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
                 return []
-            raise cannot_listen("the drivers of a branch", "driver", address, port, error) from error
+            raise cannot_listen("the drivers of a branch", "driver", driver.address, port, error) from error
 
 
 def create_branch_service(

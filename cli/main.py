@@ -97,8 +97,9 @@ class LazyGroup(SectionedGroup):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if "rethinkdb" in (ctx.info_name, *args[:1]):
-            from rewinddb.cli.rethinkdb_options import translate_command_line
+            from rewinddb.cli.rethinkdb_options import RETHINKDB_ARGUMENTS, translate_command_line
 
+            ctx.meta[RETHINKDB_ARGUMENTS] = args[1:] if args[:1] == ["rethinkdb"] else list(args)
             args = translate_command_line(ctx.info_name or "", args)
         return super().parse_args(ctx, args)
 

@@ -11,8 +11,7 @@ import msgspec
 
 from rewinddb.cli.options import same_server
 from rewinddb.cli.output import EXIT_FAILED, EXIT_INCOMPLETE, EXIT_OK, Output
-from rewinddb.cli.rethinkdb_options import RETHINKDB_DIRECTORY
-from rewinddb.conf.settings import is_data_dir, resolve_data_dir
+from rewinddb.conf.settings import RETHINKDB_DIRECTORY, is_data_dir, resolve_data_dir
 from rewinddb.dump.restore_archive import RestoreOptions
 from rewinddb.migration.directories.findings import summarize
 from rewinddb.migration.directories.restore import Inspection, inspect_directories, restore_directories

@@ -8,16 +8,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
+from rewinddb.cli.bind_options import bound_addresses
 from rewinddb.cli.click_classes import PathArgument, SectionedCommand
-from rewinddb.conf.settings import check_data_dir_name, is_data_dir
+from rewinddb.conf.settings import RETHINKDB_DIRECTORY, REWINDDB_DIRECTORY, check_data_dir_name, is_data_dir, load
 from rewinddb.model.digits import parse_digits
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.listen_address import ListenAddress
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.model.text_files import read_text
 from rewinddb.model.user_paths import expand_home
@@ -25,8 +28,8 @@ from rewinddb.model.user_paths import expand_home
 DEFAULT_PORTS: Final = {"driver": 28015, "cluster": 29015, "http": 8080}
 _LISTENERS: Final = tuple(DEFAULT_PORTS)
 MIB: Final = 1 << 20
-RETHINKDB_DIRECTORY: Final = "rethinkdb_data"
-REWINDDB_DIRECTORY: Final = "rewinddb_data"
+RETHINKDB_ARGUMENTS: Final = "rewinddb.rethinkdb_arguments"
+"""The key in click's `meta` of the original arguments, if they were those of the `rethinkdb` command."""
 
 
 class DataDirPath(PathArgument):
@@ -45,6 +48,8 @@ class StartupOptions:
     Attributes:
         settings: values by dotted path.
         notices: lines to print at startup.
+        bound: the values of --bind or its variant, by section.
+        other_addresses: those besides the one in `settings`, by section.
         joined: the host names given with --join.
         has_secret: `cluster.secret_file` is set, which joining by host name requires.
     """
@@ -57,6 +62,9 @@ class StartupOptions:
     group: str = ""
     ports: dict[str, int] = field(default_factory=dict)
     port_offset: int = 0
+    bound: dict[str, list[str]] = field(default_factory=dict)
+    no_default_bind: bool = False
+    other_addresses: dict[str, list[ListenAddress]] = field(default_factory=dict)
     joined: list[str] = field(default_factory=list)
     has_secret: bool = False
 
@@ -111,15 +119,7 @@ def _port_offset(startup: StartupOptions, name: str, values: list[str]) -> None:
 
 def _bind(*sections: str) -> OptionHandler:
     def handle(startup: StartupOptions, name: str, values: list[str]) -> None:
-        others = [value for value in dict.fromkeys(values) if value not in ("127.0.0.1", "localhost", "::1")]
-        address = "0.0.0.0" if "all" in values else others[0] if others else "127.0.0.1"
-        if "all" not in values and len(others) > 1:
-            raise BadSetting(
-                f"{name} names {' and '.join(others)}; RewindDB listens on one address per port, or on all.",
-                f"Use {name} all behind a firewall, or one of them.",
-            )
-        for section in sections:
-            startup.settings[f"{section}.address"] = address
+        startup.bound |= dict.fromkeys(sections, values)
 
     return handle
 
@@ -243,7 +243,7 @@ _TABLE: Final = (
     RethinkdbOption("--direct-io", "", "the storage engine reads through the system's cache", _no_effect),
     RethinkdbOption("--no-direct-io", "", "the storage engine reads through the system's cache", _no_effect),
     RethinkdbOption("--no-update-check", "", "RewindDB never checks for updates", _no_effect),
-    RethinkdbOption("--no-default-bind", "", "a port listens on one address, or on all", _no_effect),
+    RethinkdbOption("--no-default-bind", "", "the same", _attribute("no_default_bind")),
     RethinkdbOption("--client-port", "PORT", "the system chooses it", _no_effect),
     RethinkdbOption("--join-delay", "SECONDS", "a new server votes once it has the data", _no_effect),
     RethinkdbOption(
@@ -255,12 +255,24 @@ _TABLE: Final = (
 OPTIONS: Final = {option.name: option for option in _TABLE}
 
 
-def translate_options(values: Mapping[str, list[str]], has_secret: bool = False) -> StartupOptions:
-    """Translates option values, keyed by long name; a flag has no values. Raises BadSetting."""
+def translate_options(
+    values: Mapping[str, list[str]], has_secret: bool = False, *, is_rethinkdb: bool = False, has_yaml: bool = False
+) -> StartupOptions:
+    """Translates option values, keyed by long name; a flag has no values. Raises BadSetting.
+
+    Args:
+        is_rethinkdb: the server was started with RethinkDB's command line or configuration file.
+        has_yaml: a YAML file decides the address of each port that no option binds.
+    """
     startup = StartupOptions(has_secret=has_secret)
     for option in _TABLE:  # in this order, --bind-driver and the like override --bind
         if option.name in values:
             option.handle(startup, option.name, values[option.name])
+    for section in _LISTENERS if is_rethinkdb and not has_yaml else startup.bound:
+        first, *others = bound_addresses(
+            startup.bound.get(section, []), is_rethinkdb=is_rethinkdb, has_default_bind=not startup.no_default_bind
+        )
+        startup.settings[f"{section}.address"], startup.other_addresses[section] = first.host, others
     for section in _LISTENERS if startup.port_offset else startup.ports:
         port = startup.ports.get(section, DEFAULT_PORTS[section])
         startup.settings[f"{section}.port"] = port + startup.port_offset if port else 0
@@ -318,6 +330,9 @@ def format_options_table() -> Iterator[str]:
         )
 
 
+_CREATE_OPTIONS: Final = frozenset(
+    {"--directory", "--server-name", "--machine-name", "--server-tag", "--runuser", "--rungroup", "--log-file"}
+)
 SERVE_OPTIONS: Final = frozenset({"--bind", "--driver-port", "--cluster-port", "--http-port", "--join"})
 """Options that `rewinddb serve` defines itself, with the same meaning."""
 
@@ -354,7 +369,11 @@ def translate_command_line(program: str, args: list[str]) -> list[str]:
         args = args[1:]
     elif program != "rethinkdb":
         return args
-    has_subcommand = bool(args) and (not args[0].startswith("-") or args[0] in ("-h", "--help", "-v", "--version"))
+    if args[:1] == ["-v"]:
+        return ["--version"]
+    if args[:1] == ["help"]:
+        return [*args[1:], "--help"]
+    has_subcommand = bool(args) and (not args[0].startswith("-") or args[0] in ("-h", "--help", "--version"))
     if not has_subcommand:
         args = ["serve", *args]
     names = {word.partition("=")[0] if word.startswith("--") else word[:2] for word in args}
@@ -380,19 +399,33 @@ def default_directory() -> str:
 
 
 @click.command(cls=SectionedCommand)
+@click.option("--config-file", type=PathArgument(path_type=Path), hidden=True)
 @rethinkdb_options
-def create(**flags: Any) -> None:
+def create(config_file: Path | None, **flags: Any) -> None:
     """Create a data directory without starting a server."""
+    from rewinddb.app.launch import Launch
+    from rewinddb.server.cluster.join import server_name
     from rewinddb.server.host.data_directory import DataDirectory
 
-    settings = translate_options(pop_options(flags)).settings
-    if "admin.initial_password" in settings:
+    options = pop_options(flags)
+    if "--initial-password" in options:
         raise BadSetting("`create` cannot store a password.", "Give --initial-password to `rewinddb serve`.")
-    directory = DataDirectory(Path(settings.get("server.data_dir", REWINDDB_DIRECTORY)))
-    is_new, path = directory.is_new, directory.path
-    directory.close()
-    if not is_new:
+    if config_file is not None:
+        options = read_conf(config_file) | options
+        options["--directory"] = options.get("--directory") or [default_directory()]
+    if "--initial-password" in options:
+        click.echo(f"`create` stores no password: start the server with {config_file} too.", err=True)
+    startup = translate_options({name: values for name, values in options.items() if name in _CREATE_OPTIONS})
+    settings, launch = load(None, startup.settings), Launch(user=startup.user, group=startup.group)
+    launch.switch_user(settings)
+    location, path = launch.locate(settings), Path(settings.server.data_dir).absolute()
+    if location.has_data:
         raise BadSetting(f"{path} is already a data directory.")
+    with closing(DataDirectory(path, launch.own_files(settings))) as directory:
+        if settings.server.name:
+            directory.rename_server(server_name(settings))
+    for line in (*startup.notices, *(f"Warning: {warning}" for warning in location.warnings)):
+        click.echo(line, err=True)
     click.echo(f"Created directory {path}")
 
 

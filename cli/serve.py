@@ -13,11 +13,12 @@ from typing import Any
 
 import click
 
+from rewinddb.cli.bind_options import with_other_addresses
 from rewinddb.cli.click_classes import PathArgument, SectionedCommand
 from rewinddb.cli.rethinkdb_options import (
     DEFAULT_PORTS,
+    RETHINKDB_ARGUMENTS,
     DataDirPath,
-    StartupOptions,
     default_directory,
     is_conf,
     pop_options,
@@ -25,7 +26,7 @@ from rewinddb.cli.rethinkdb_options import (
     rethinkdb_options,
     translate_options,
 )
-from rewinddb.conf.settings import Settings, load
+from rewinddb.conf.settings import load
 from rewinddb.fast_imports import gc_paused_for_imports
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import parse_duration_ms
@@ -176,15 +177,22 @@ def serve(
 ) -> None:
     """Run a server until SIGTERM or Ctrl-C."""
     config_name = config
+    rethinkdb_arguments = click.get_current_context().meta.get(RETHINKDB_ARGUMENTS)
+    is_rethinkdb = rethinkdb_arguments is not None
     options = pop_options(flags)
     options |= {name: list(values) for name, values in (("--bind", bind), ("--join", join)) if values}
     if config is not None and is_conf(config):
-        options, config = {**read_conf(config), **options}, None
+        options, config, is_rethinkdb = {**read_conf(config), **options}, None, True
         if "--directory" not in options and flags["server__data_dir"] is None:
             options["--directory"] = [default_directory()]
     if flags["cluster__advertise"] is not None:
         options["--canonical-address"] = [flags["cluster__advertise"]]
-    startup = translate_options(options, has_secret=flags["cluster__secret_file"] is not None)
+    startup = translate_options(
+        options,
+        has_secret=flags["cluster__secret_file"] is not None,
+        is_rethinkdb=is_rethinkdb,
+        has_yaml=config is not None,
+    )
     overrides = {name.replace("__", "."): value for name, value in flags.items()}
     for listener in DEFAULT_PORTS:
         if overrides[f"{listener}.port"]:
@@ -195,34 +203,36 @@ def serve(
     if not overrides.keys() & {"admin.initial_password", "admin.initial_password_file"}:
         overrides |= pop_password_variables(os.environ)
     os.environ.pop(PASSWORD_VARIABLE, None)  # also when a flag overrides it: child processes must not inherit it
-    settings = load(config, overrides)
+    settings = with_other_addresses(load(config, overrides), startup.other_addresses)
     if settings.sources:
         from rewinddb.migration.replication.configured_sources import configured_sources
 
         configured_sources(settings.sources)
+    with gc_paused_for_imports():
+        from rewinddb.app.daemonize import daemonize
+        from rewinddb.app.launch import Launch
+
+    launch = Launch(
+        pid_file=startup.pid_file,
+        user=startup.user,
+        group=startup.group,
+        is_daemon=startup.is_daemon,
+        is_rethinkdb=is_rethinkdb,
+        expects_directory=is_rethinkdb and (rethinkdb_arguments is None or rethinkdb_arguments[:1] == ["serve"]),
+    )
     if check_config:
         from rewinddb.app.check_settings import check_settings
 
-        check_settings(settings)
+        for warning in check_settings(settings, launch):
+            click.echo(f"Warning: {warning}", err=True)
         click.echo(f"{config_name or 'Settings'}: valid.")
         return
-    sys.exit(_run(settings, startup))
-
-
-def _run(settings: Settings, startup: StartupOptions) -> int:
     for notice in startup.notices:
         click.echo(notice, err=True)
-    directory = Path(settings.server.data_dir)
-    if startup.user or startup.group or startup.is_daemon or startup.pid_file:
-        from rewinddb.app.daemonize import daemonize, pid_file, switch_user
-
-        if startup.user or startup.group:
-            switch_user(startup.user, startup.group, directory)
-        if startup.is_daemon:
-            daemonize()
-        with pid_file(startup.pid_file):
-            return _run(settings, StartupOptions())
+    launch.switch_user(settings)
+    if launch.is_daemon:
+        daemonize()
     with gc_paused_for_imports():
         from rewinddb.app.daemon import run
 
-    return run(settings)
+    sys.exit(run(settings, launch))

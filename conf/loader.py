@@ -44,7 +44,7 @@ def _build_section(cls: type[Any], raw: Any, at: str, errors: list[str]) -> Any:
     if not isinstance(raw, Mapping):
         errors.append(f"{at.rstrip('.')}: found {describe_value(raw)}; allowed: a section of settings")
         return None
-    known = {field.name: field for field in fields(cls)}
+    known = {field.name: field for field in fields(cls) if not field.metadata.get("is_internal")}
     kinds = get_type_hints(cls)
     values: dict[str, Any] = {}
     for key, value in raw.items():

@@ -15,10 +15,13 @@ from typing import Any, Literal
 
 from rewinddb.conf.loader import build, override
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.listen_address import ListenAddress
 from rewinddb.model.user_paths import expand_home
 
 _IDENTITY = "identity.json"  # each data directory has one
 _SET_ASIDE = "outgoing"  # has the identity while a data directory is being set aside
+REWINDDB_DIRECTORY = "rewinddb_data"
+RETHINKDB_DIRECTORY = "rethinkdb_data"
 CONVERTED_DIR = "rewinddb"  # the subdirectory into which a data directory of RethinkDB is converted
 _HOST = re.compile(r"(\*\.)?[^\s:/*?#@,\[\]]+")
 _PEER = re.compile(r"([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(:\d{1,5})?|[0-9A-Fa-f:.]+")
@@ -63,7 +66,7 @@ class Tls:
 @dataclass(frozen=True, slots=True)
 class Server:
     name: str = ""
-    data_dir: str = file_name("rewinddb_data")
+    data_dir: str = file_name(REWINDDB_DIRECTORY)
     expect_data: bool = False
     shutdown_timeout_ms: int = integer(10_000, 0, 600_000)
     readers: int | Literal["auto"] = field(default="auto", metadata={"low": 0, "high": 256})
@@ -76,17 +79,27 @@ class Upstream:
 
 
 @dataclass(frozen=True, slots=True)
-class Driver:
+class Listener:
+    """The addresses of a port. `other_addresses` is not a setting: only `--bind` and its variants give several."""
+
     address: str = text("127.0.0.1")
+    other_addresses: tuple[ListenAddress, ...] = field(default=(), metadata={"is_internal": True})
+
+    @property
+    def addresses(self) -> tuple[ListenAddress, ...]:
+        return ListenAddress(self.address), *self.other_addresses
+
+
+@dataclass(frozen=True, slots=True)
+class Driver(Listener):
     port: int = port(28015)
     tls: Tls = Tls()
     upstream: Upstream = Upstream()
 
 
 @dataclass(frozen=True, slots=True)
-class Cluster:
+class Cluster(Listener):
     enabled: bool = True
-    address: str = text("127.0.0.1")
     port: int = port(29015)
     advertise: str = ""
     aliases: tuple[str, ...] = ()
@@ -100,9 +113,8 @@ class Cluster:
 
 
 @dataclass(frozen=True, slots=True)
-class Http:
+class Http(Listener):
     enabled: bool = True
-    address: str = text("127.0.0.1")
     port: int = port(8080)
     hosts: tuple[str, ...] = ()
     path: str = ""

@@ -297,6 +297,10 @@ class LogStore:
         """Seals the open segment, so that all of it can be archived."""
         self._writer.roll()
 
+    def recreate_open_segment(self) -> None:
+        """Saves the entries of the open segment after its file was deleted."""
+        self._writer.recreate_open_segment()
+
     def close(self) -> None:
         """Writes all appended data and stops the writer. Blocks until done."""
         if self._writer.failed is None and self._hard_state is not self._written_state:

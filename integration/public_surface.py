@@ -66,7 +66,10 @@ def commands(command, words="rewinddb"):
 
 
 def settings(section, prefix=""):
+    internal = {field.name for field in dataclasses.fields(section) if field.metadata.get("is_internal")}
     for name, kind in typing.get_type_hints(section).items():
+        if name in internal:
+            continue
         yield f"setting {prefix}{name}"
         for inner in (kind, *typing.get_args(kind)):
             if dataclasses.is_dataclass(inner):

@@ -19,10 +19,10 @@ from typing import Any, Final
 
 from rewinddb.open_files import DESCRIPTORS
 from rewinddb.proxy.connection import refusal_text
+from rewinddb.proxy.sockets import BACKLOG
 
 log = logging.getLogger("rewinddb.proxy")
 
-BACKLOG: Final = 1024
 MAX_ACCEPTS_PER_EVENT: Final = 32
 ACCEPT_RETRY_S: Final = 1.0  # pause after a failed accept, such as for too many open files
 STALL_CHECK_INTERVAL_S: Final = 1.0

@@ -1,4 +1,4 @@
-"""Listens for driver connections, on asyncio sockets or on Twisted endpoints (TLS, other reactors).
+"""Listens for driver connections, on asyncio sockets or on Twisted ports (TLS, other reactors).
 
 On an asyncio reactor (with uvloop) the event loop calls the Connection directly, which halves the cost of a small
 query. For TLS and other reactors, a Twisted protocol adapts its transport to asyncio's interface.
@@ -16,12 +16,14 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from OpenSSL import SSL
-from twisted.internet import defer, endpoints, protocol, ssl
+from twisted.internet import defer, protocol, ssl
 from twisted.protocols.tls import TLSMemoryBIOFactory, TLSMemoryBIOProtocol
 
+from rewinddb.model.listen_address import ListenAddress
 from rewinddb.open_files import DESCRIPTORS
-from rewinddb.proxy.acceptor import BACKLOG, Acceptor
+from rewinddb.proxy.acceptor import Acceptor
 from rewinddb.proxy.connection import Connection
+from rewinddb.proxy.sockets import TwistedPort, open_sockets
 from rewinddb.proxy.tunnel import Tunnel, open_tunnel
 
 log = logging.getLogger("rewinddb.proxy")
@@ -30,33 +32,14 @@ HandOffSocket = Callable[[socket.socket], bool]
 """Sends a new connection to another process; False if it is to be served here."""
 
 
-async def open_sockets(loop: asyncio.AbstractEventLoop, address: str, port: int) -> list[socket.socket]:
-    """Opens listening sockets for a `DriverListener` in any process. Raises OSError."""
-    server = await loop.create_server(asyncio.Protocol, address or None, port, start_serving=False)
-    opened: list[socket.socket] = []
-    try:
-        for server_socket in server.sockets:
-            _enable_keepalive(server_socket)
-            opened.append(socket.socket(fileno=socket.dup(server_socket.fileno())))
-            opened[-1].setblocking(False)
-            opened[-1].listen(BACKLOG)
-    except OSError:
-        for listening in opened:
-            listening.close()
-        raise
-    finally:
-        server.close()  # the loop would accept every connection unconditionally
-    return opened
-
-
 class DriverListener:
-    """One address that drivers connect to."""
+    """A port that drivers connect to."""
 
     def __init__(
         self,
         make: Callable[[], Connection],
         reactor: Any,
-        address: str,
+        addresses: Sequence[ListenAddress],
         port: int,
         *,
         tls: ssl.CertificateOptions | None = None,
@@ -67,15 +50,14 @@ class DriverListener:
 
         Args:
             make: Creates a connection for each client.
-            address: A host name or IP address; "" for all interfaces.
             port: 0 for any free port.
             tls: The server's certificate.
             hand_off: Passes connections on, if the port is shared with other processes.
-            sockets: Sockets from `open_sockets`, used instead of address and port.
+            sockets: Sockets from `open_sockets`, used instead of addresses and port.
         """
         self._make = make
         self._reactor = reactor
-        self._address = address
+        self._addresses = addresses
         self._requested_port = port
         self._tls = tls
         self._hand_off = hand_off
@@ -88,10 +70,10 @@ class DriverListener:
 
     def start(self) -> defer.Deferred[None]:
         """Starts listening. The Deferred fires once `port` is set, or fails with OSError."""
-        loop = getattr(self._reactor, "_asyncioEventloop", None)
-        if loop is not None and (self._tls is None or self._hand_off is not None or self._inherited_sockets):
-            return defer.Deferred.fromFuture(asyncio.ensure_future(self._start_native(loop), loop=loop))
-        return self._start_twisted()
+        has_loop = hasattr(self._reactor, "_asyncioEventloop")
+        if has_loop and (self._tls is None or self._hand_off is not None or self._inherited_sockets):
+            return defer.execute(self._start_native)
+        return defer.execute(self._start_twisted)
 
     @defer.inlineCallbacks
     def stop(self) -> Any:
@@ -154,30 +136,16 @@ class DriverListener:
         if error is not None:
             log.info("connection closed before it could be served: %s", error)
 
-    async def _start_native(self, loop: asyncio.AbstractEventLoop) -> None:
-        opened = self._inherited_sockets or await open_sockets(loop, self._address, self._requested_port)
+    def _start_native(self) -> None:
+        opened = self._inherited_sockets or open_sockets(self._addresses, self._requested_port)
         for listening in opened:
             self.accept_from(listening)
         self.port = opened[0].getsockname()[1]
 
-    @defer.inlineCallbacks
-    def _start_twisted(self) -> Any:
-        options = {"interface": self._address, "backlog": BACKLOG}
-        if self._tls is None:
-            make: Any = endpoints.TCP4ServerEndpoint
-            endpoint = make(self._reactor, self._requested_port, **options)
-        else:
-            make = endpoints.SSL4ServerEndpoint
-            endpoint = make(self._reactor, self._requested_port, self._tls, **options)
+    def _start_twisted(self) -> None:
         factory = _Factory.forProtocol(lambda: TwistedAdapter(self._make()))
-        self._twisted_port = yield endpoint.listen(factory)
-        self.port = self._twisted_port.getHost().port
-
-
-def _enable_keepalive(listening: Any) -> None:
-    """Turns on keep-alive, so that the loss of a peer is noticed. Accepted sockets inherit it."""
-    with socket.socket(fileno=socket.dup(listening.fileno())) as duplicate:
-        duplicate.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        self._twisted_port = TwistedPort(self._reactor, self._addresses, self._requested_port, factory, self._tls)
+        self.port = self._twisted_port.number
 
 
 class _Factory(protocol.Factory):

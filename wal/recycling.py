@@ -1,11 +1,13 @@
 """Disposes of WAL segments that are no longer needed for crash recovery.
 
-Each is offered to a retention callback, and otherwise recycled under a new name or deleted.
+Each is offered to a retention callback, and otherwise recycled under a new name or deleted. These files are not
+needed, so it is no error if somebody else has deleted one.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from rewinddb.wal.files import Files
@@ -41,22 +43,25 @@ class SegmentRecycler:
 
     def trim(self) -> None:
         while len(self._spares) > self._max_spares:
-            self._files.remove(self._spares.pop())
+            with suppress(FileNotFoundError):
+                self._files.remove(self._spares.pop())
 
     def reuse(self, path: Path) -> bool:
         """Renames a spare file to `path`. Returns False if there is none."""
-        if not self._spares:
-            return False
-        self._files.rename(self._spares.pop(), path)
-        return True
+        while self._spares:
+            with suppress(FileNotFoundError):
+                self._files.rename(self._spares.pop(), path)
+                return True
+        return False
 
     def add(self, segment: Segment, has_usual_size: bool) -> None:
         """Hands over, recycles or deletes the file of a released segment. The caller syncs the directory."""
         if self._take(segment):
             return
-        if len(self._spares) < self._max_spares and has_usual_size:
-            spare = self._directory / spare_name(segment.number)
-            self._files.rename(segment.path, spare)
-            self._spares.append(spare)
-        else:
-            self._files.remove(segment.path)
+        with suppress(FileNotFoundError):
+            if len(self._spares) < self._max_spares and has_usual_size:
+                spare = self._directory / spare_name(segment.number)
+                self._files.rename(segment.path, spare)
+                self._spares.append(spare)
+            else:
+                self._files.remove(segment.path)

@@ -27,6 +27,7 @@ from typing import Final
 
 from rewinddb.model.errors import RewindError, SyncFailed
 from rewinddb.wal.async_sync import AsyncSyncer, SyncTimer
+from rewinddb.wal.deleted_segments import recreate_segment
 from rewinddb.wal.disk_full import DiskFullRetry
 from rewinddb.wal.files import Files, OsFiles, fatal_error, write_all, write_zeros
 from rewinddb.wal.log_state import EntryMap
@@ -61,6 +62,10 @@ class Roll:
     """Begin a new segment."""
 
 
+class Recreate:
+    """Write the deleted file of the open segment again, and begin a new segment."""
+
+
 class Release:
     """Entries before `index` are no longer needed."""
 
@@ -84,7 +89,7 @@ class WrittenGroup:
     callbacks: list[Done]
 
 
-QueueItem = tuple[Sequence[Record], Done | None] | Roll | Release | Close | WrittenGroup
+QueueItem = tuple[Sequence[Record], Done | None] | Roll | Recreate | Release | Close | WrittenGroup
 """Records to append with their callback, or a command."""
 
 
@@ -202,6 +207,10 @@ class LogWriter:
     def roll(self) -> None:
         """Seals the open segment after what is queued and begins a new one."""
         self._submit(Roll())
+
+    def recreate_open_segment(self) -> None:
+        """Saves the records of the open segment after its file was deleted."""
+        self._submit(Recreate())
 
     def close(self, wait: bool = True) -> None:
         """Writes the queued records and stops the thread, without sealing the segment."""
@@ -358,6 +367,8 @@ class LogWriter:
             self._release(command.index)
         elif isinstance(command, Roll):
             self._roll()
+        elif isinstance(command, Recreate):
+            self._recreate()
         else:
             self._mark_end()
             return False
@@ -476,6 +487,14 @@ class LogWriter:
             self._open_last()
         if self._segments[-1].end > self._header_end:
             self._begin_segment()
+
+    def _recreate(self) -> None:
+        """Later records go into a new segment, which the processes that have the deleted file open will find."""
+        try:
+            recreate_segment(self._files, self._handle, self._segments[-1])
+        except OSError as error:  # not fatal, since that would keep the rows from being flushed
+            _log.error("the deleted file %s cannot be written again: %s", self._segments[-1].path, error)
+        self._begin_segment()
 
     def _open_last(self) -> None:
         if not self._segments:

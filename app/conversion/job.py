@@ -1,5 +1,8 @@
 """The process that converts the RethinkDB data directory in its argument. It prints a `Message` per line.
 
+The first line of its standard input has the `bootstrap` settings. A vault with backups is restored in place of the
+conversion, because RethinkDB's files lack every write since the first one.
+
 It is the leader of its own process group, which it ends when its parent closes its standard input.
 """
 
@@ -10,12 +13,14 @@ import signal
 import sys
 import threading
 import time
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
-from rewinddb.conf.settings import CONVERTED_DIR
+from rewinddb.conf.settings import CONVERTED_DIR, Bootstrap
+from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import FolderInUse, RewindError
 
 LOCK_TIMEOUT_S: Final = 5.0  # for the job of a killed server to notice that, and end
@@ -36,6 +41,36 @@ def _send(message: Message) -> None:
 def _exit_with_parent() -> None:
     os.read(0, 1)
     os.killpg(0, signal.SIGKILL)  # includes the worker processes
+
+
+def _restore(directory: Path, settings: Bootstrap) -> bool:
+    """Returns False if the vault is empty. Retries until it is that, or restored."""
+    from rewinddb.app.new_cluster.bootstrap import INITIAL_BACKOFF_S, MAX_BACKOFF_S, bootstrap_vault_access
+    from rewinddb.app.new_cluster.bootstrap_job import restore_newest
+    from rewinddb.migration.directories.conversion_record import write_record
+    from rewinddb.server.host.data_directory import DataDirectory
+
+    access, backoff = bootstrap_vault_access(settings), Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
+    destination = directory / CONVERTED_DIR
+    while True:
+        _say(f"Checking for backups in {access.url} ...")
+        try:
+            made = restore_newest(access, settings.cluster, destination, _say, if_empty="the files are converted")
+            break
+        except RewindError as error:
+            delay_s = backoff.next_delay_s()
+            _say(" ".join(str(error).split()))
+            _say(
+                f"Not ready: the restore from bootstrap.vault failed, and is tried again in {delay_s:.0f} s. To "
+                "convert RethinkDB's files instead, which may be older, remove the setting"
+            )
+            time.sleep(delay_s)
+    if made is not None:
+        with closing(DataDirectory(destination)) as restored:
+            restored.confirm()
+        write_record(directory, destination, time.time_ns() // 1_000_000)
+        _say(f"RethinkDB's files in {directory} were not used, and are unchanged")
+    return made is not None
 
 
 def _convert(directory: Path) -> None:
@@ -61,9 +96,11 @@ def _printable(text: str) -> str:
 
 
 def main() -> int:
+    directory, bootstrap = Path(sys.argv[1]), msgspec.json.decode(sys.stdin.buffer.readline(), type=Bootstrap)
     threading.Thread(target=_exit_with_parent, daemon=True).start()
     try:
-        _convert(Path(sys.argv[1]))
+        if not (bootstrap.vault and _restore(directory, bootstrap)):
+            _convert(directory)
     except RewindError as error:
         _send(Message(_printable(error.message), _printable(error.hint), is_error=True))
         return 1

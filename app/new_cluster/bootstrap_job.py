@@ -59,6 +59,7 @@ def restore_newest(
     *,
     now_s: WallClock = wall_seconds,
     sleep: Callable[[float], None] = time.sleep,
+    if_empty: str = "the cluster starts without data",
 ) -> NewCluster | None:
     """Restores into `staging` a successor of the vault's cluster. Returns None if the vault is empty.
 
@@ -80,7 +81,7 @@ def restore_newest(
     archive = current_archive(archives, access.url, cluster)
     if archive is None:
         _check_empty(open_at(base_url(access.url)))
-        say(f"The vault {access.url} is empty, so the cluster starts without data")
+        say(f"The vault {access.url} is empty, so {if_empty}")
         say(f"Warning: nothing is backed up until you run `rewinddb vault add NAME {shlex.quote(access.url)}`")
         return None
     if not archive.is_restorable:

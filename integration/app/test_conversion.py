@@ -4,6 +4,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 import signal
 import subprocess
 import urllib.error
@@ -227,3 +228,39 @@ def test_new_cluster_is_restored(start, tmp_path):
     run_cli("restore", *(tmp_path / "old" / name for name in "abc"), "-c", f"127.0.0.1:{server.port}")
     with server.connect() as conn:
         assert without_ids(answers_of(conn)["tables"]) == without_ids(answers["tables"])
+
+
+@pytest.mark.extended
+def test_vault_wins_over_rethinkdb_files_unless_it_is_empty(start, tmp_path):
+    recording, vault = Recording("killed", tmp_path), tmp_path / "vault"
+    before, flags = digests(recording.path), (*ALONE, "--bootstrap-vault", str(vault))
+    arguments = [*COMMAND, "serve", "--data-dir", recording.path, *FREE_PORTS, *flags]
+    with subprocess.Popen(arguments, stdout=subprocess.PIPE, text=True) as waiting:
+        line = next(line for line in waiting.stdout if "ready" in line)
+        waiting.terminate()
+    assert line.startswith("Not ready") and not list(recording.path.glob("rewinddb*"))
+    vault.mkdir()
+    server = start(*flags, data_dir=recording.path)
+    (tmp_path / "password").write_text(PASSWORDS["admin"])
+    login = ("-c", f"127.0.0.1:{server.port}", "--password-file", tmp_path / "password")
+    run_cli("vault", "add", "main", f"file://{vault}", *login)
+    run_cli("backup", *login)
+    with admin(server) as conn:
+        r.table("rows").insert({"id": "later"}).run(conn)
+    server.stop()
+    shutil.rmtree(recording.path / "rewinddb")
+    server = start(*flags, data_dir=recording.path)
+    with admin(server) as conn:
+        assert r.table("rows").count().run(conn) == len(recording.rows("test.rows")) + 1
+    assert "were not used" in server.output and digests(recording.path) == before
+
+
+def test_empty_server_beside_rethinkdb_has_an_issue_until_it_has_a_table(start, tmp_path):
+    old = Recording("killed", tmp_path).path.rename(tmp_path / "rethinkdb_data")
+    server = start(*ALONE, data_dir=tmp_path / "rewinddb_data")
+    assert f"`rewinddb serve --data-dir {old}`" in server.output
+    issues = r.db("rethinkdb").table("current_issues").filter({"type": "unused_rethinkdb_data"})["info"]["directory"]
+    with server.connect() as conn:
+        wait_until(lambda: list(issues.run(conn)) == [str(old)], "the issue")
+        r.table_create("first").run(conn)
+        wait_until(lambda: not list(issues.run(conn)), "the end of the issue")

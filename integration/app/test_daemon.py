@@ -3,13 +3,16 @@
 import os
 import socket
 import subprocess
+import tempfile
 from contextlib import suppress
+from pathlib import Path
 
 import psutil
 import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S
+from integration.kit.cli import run_cli
 from integration.kit.clusters import free_port
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND, FREE_PORTS
@@ -89,3 +92,34 @@ def test_server_answers_and_stops_while_its_output_is_not_read(tmp_path):
             assert server.wait(DEADLINE_S) == 0
         finally:
             server.kill()
+
+
+def test_rethinkdb_daemon_keeps_its_name_log_and_addresses(tmp_path):
+    data, port = tmp_path / "data", free_port()
+    (tmp_path / "a.conf").write_text(f"directory={data}\npid-file={data}/pid\nbind=127.0.0.2\nbind=127.0.0.3\n")
+    conf = ("--config-file", tmp_path / "a.conf")
+    run_cli("rethinkdb", "create", *conf, "-n", "first")
+    (data / "log_file").write_text("earlier\n")
+    flags = (*FREE_PORTS, "--driver-port", str(port), "--readers", "1", "--daemon")
+    subprocess.run([*COMMAND, "rethinkdb", "serve", *conf, *flags], check=True, timeout=DEADLINE_S)
+    server = psutil.Process(int((data / "pid").read_text()))
+    try:
+        local = {one.address for addresses in psutil.net_if_addrs().values() for one in addresses}
+        hosts = {"127.0.0.1", "127.0.0.2", "127.0.0.3"} | (local & {"::1"})
+        bound = {tuple(one.laddr) for one in server.net_connections() if one.status == psutil.CONN_LISTEN}
+        assert {host for host, _ in bound} == hosts and len(bound) == 3 * len(hosts)
+        for host in hosts:
+            with r.connect(host, port) as conn:
+                assert conn.server()["name"] == "first"
+    finally:
+        server.terminate()
+    wait_until(lambda: "stopped" in (data / "log_file").read_text(), "the last line")
+    text = (data / "log_file").read_text()
+    assert text.startswith("earlier\n") and "Server ready" in text and "SIGTERM" in text and "Traceback" not in text
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_create_gives_the_directory_to_the_user():
+    with tempfile.TemporaryDirectory() as name:
+        subprocess.run([*COMMAND, "rethinkdb", "create", "-d", name, "--runuser", "nobody"], check=True)
+        assert {path.owner() for path in (Path(name), Path(name, "identity.json"), Path(name, "log"))} == {"nobody"}

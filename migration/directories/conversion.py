@@ -20,12 +20,10 @@ from itertools import count, pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 
-import msgspec
-
 from rewinddb.backup.images.image_loading import max_worker_count
 from rewinddb.backup.recovery.restore.index_build import build_indexes
 from rewinddb.migration.directories.block_file import BlockFile
-from rewinddb.migration.directories.conversion_record import RECORD, ConversionRecord, read_commits
+from rewinddb.migration.directories.conversion_record import write_record
 from rewinddb.migration.directories.findings import Damaged, Finding, summarize
 from rewinddb.migration.directories.hash_shard import HashShard, Row, ShardReport
 from rewinddb.migration.directories.inspection import inspect_table, zero_sector_notices
@@ -36,7 +34,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import CreateDatabase, SetWriteHook
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError
-from rewinddb.model.formatting import format_size, format_time, plural
+from rewinddb.model.formatting import format_size, plural
 from rewinddb.model.rethinkdb.tree_keys import END, START
 from rewinddb.model.table_definition import IndexDefinition, TableDefinition
 from rewinddb.model.users import USERS
@@ -89,7 +87,6 @@ def convert(directory: Path, destination: Path, say: Say, now_ms: int, part_byte
     began_s = time.monotonic()
     with open_source([directory]) as source:
         check_convertible(source)
-        record = ConversionRecord(format_time(now_ms), read_commits(directory))
         _remove_unfinished_move(destination)
         with (
             publish_directory(destination, STAGING_SUFFIX, is_private=True, last=_IDENTITY) as staging,
@@ -107,7 +104,7 @@ def convert(directory: Path, destination: Path, say: Say, now_ms: int, part_byte
             indexes = build_indexes(converted.rows, lambda _, done, total: progress("Indexed", done, total))
             effects = _adopt_server_config(source.directories[0], converted, catalog)
             create_log(converted.log, FIRST_LOG_INDEX, FIRST_RAFT_TERM, effects, now_ms)
-            (staging / RECORD).write_bytes(msgspec.json.encode(record))
+            write_record(directory, staging, now_ms)
     say(
         f"Converted {plural(sum(load.counts.values()), 'row')}, {plural(indexes, 'index', 'indexes')} and "
         f"{plural(len(source.users), 'user')} in {time.monotonic() - began_s:.1f} s. RethinkDB's files are unchanged"

@@ -1,22 +1,21 @@
 """Records the state of RethinkDB's files at a conversion, so that a server notices when RethinkDB has run since.
 
-The record is the file RECORD in the converted directory. It has the counter and checksum of each file's last commit.
+The record is a file in the converted directory. It has the counter and checksum of each file's last commit.
 """
 
 from __future__ import annotations
 
 import shlex
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
 from rewinddb.migration.directories.block_file import CommittedFile
 from rewinddb.migration.directories.findings import Damaged, UnsupportedFormat
 from rewinddb.model.errors import Corrupt, RewindError
-from rewinddb.server.host.rethinkdb_files import rethinkdb_files
-
-RECORD: Final = "converted.json"
+from rewinddb.model.formatting import format_time
+from rewinddb.os_calls import write_atomically
+from rewinddb.server.host.rethinkdb_files import CONVERSION_RECORD, rethinkdb_files
 
 Commits = dict[str, tuple[int, int] | None]
 """By file name. None stands for a file without a readable commit."""
@@ -45,18 +44,25 @@ def read_commits(directory: Path) -> Commits:
     return commits
 
 
+def write_record(directory: Path, converted: Path, now_ms: int) -> None:
+    """Records that `converted` continues the data of `directory`, where RethinkDB must not be running."""
+    record = ConversionRecord(format_time(now_ms), read_commits(directory))
+    write_atomically(converted / CONVERSION_RECORD, msgspec.json.encode(record), mode=0o600)
+
+
 def check_unchanged(directory: Path, converted: Path) -> None:
     """Raises Diverged if RethinkDB has written since the conversion. Its files may have been deleted.
 
-    A directory without a record was not made by a conversion, but for example by a restore.
+    A directory without a record was not made by a conversion, but for example by `restore --data-dir`.
     """
     try:
-        record = msgspec.json.decode((converted / RECORD).read_bytes(), type=ConversionRecord)
+        record = msgspec.json.decode((converted / CONVERSION_RECORD).read_bytes(), type=ConversionRecord)
     except FileNotFoundError:
         return
     except (OSError, msgspec.MsgspecError) as error:
         raise Corrupt(
-            f"{converted / RECORD} cannot be read: {error}.", "Delete it if RethinkDB has not run since the conversion."
+            f"{converted / CONVERSION_RECORD} cannot be read: {error}.",
+            "Delete it if RethinkDB has not run since the conversion.",
         ) from error
     if any(record.commits.get(name) != commit for name, commit in read_commits(directory).items()):
         ours, aside = shlex.quote(str(converted)), shlex.quote(f"{converted}.old")
@@ -64,6 +70,6 @@ def check_unchanged(directory: Path, converted: Path) -> None:
             f"RethinkDB's files in {directory} have changed since they were converted at {record.converted}, so each "
             "side may have writes that the other lacks.",
             f"\nTo continue with RethinkDB's data, run `mv -T {ours} {aside}`; the next start converts them again.\n"
-            f"To continue with RewindDB's data, run `rm {shlex.quote(str(converted / RECORD))}`, or start with "
-            f"`--data-dir {ours}`.",
+            f"To continue with RewindDB's data, run `rm {shlex.quote(str(converted / CONVERSION_RECORD))}`, or "
+            f"start with `--data-dir {ours}`.",
         )

@@ -22,7 +22,7 @@ from __future__ import annotations
 import logging
 import socket
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 from http import HTTPStatus
 from io import BytesIO
@@ -30,16 +30,18 @@ from typing import Any, Final
 
 import msgspec
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
-from twisted.internet import defer, endpoints, ssl, threads
+from twisted.internet import defer, ssl, threads
 from twisted.protocols import policies
 from twisted.python.failure import Failure
 from twisted.web import resource, server
 
 from rewinddb.model.errors import ReqlError
+from rewinddb.model.listen_address import ListenAddress
 from rewinddb.open_files import DESCRIPTORS
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.frames import is_noreply
 from rewinddb.proxy.server_state import ServerState
+from rewinddb.proxy.sockets import TwistedPort
 from rewinddb.proxy.web.http_reql import HttpConnections, not_open_frame, split_request
 from rewinddb.proxy.web.http_responses import as_http_error, error_response, fail_request, finish_request
 from rewinddb.proxy.web.http_session import SESSION_PATH, TOKEN_HEADER, SessionResource, session_key
@@ -378,7 +380,6 @@ class HttpListener:
     """Listens on the HTTP port.
 
     Args:
-        address: A host name or IP address; "" for all interfaces.
         port: 0 for any free port.
         tls: The server's certificate.
         hosts: Additional host names of the server, such as those of a reverse proxy.
@@ -390,34 +391,29 @@ class HttpListener:
         clients: Clients,
         pages: HttpContent,
         reactor: Any,
-        address: str,
+        addresses: Sequence[ListenAddress],
         port: int,
         *,
         tls: ssl.CertificateOptions | None = None,
         hosts: Iterable[str] = (),
         path: str = "",
     ) -> None:
-        names = frozenset(name.lower() for name in (socket.gethostname(), address) if name)
-        login = WebLogin(clients, names, not is_loopback(address), frozenset(name.lower() for name in hosts))
+        bound = [address.host for address in addresses]
+        names = frozenset(name.lower() for name in (socket.gethostname(), *bound) if name)
+        login = WebLogin(clients, names, not all(map(is_loopback, bound)), frozenset(name.lower() for name in hosts))
         make_site: Any = _Site
         root = Root(clients, login, pages, path)
         site = make_site(root, requestFactory=partial(_Request, root), timeout=_REQUEST_TIMEOUT_S, reactor=reactor)
         site.displayTracebacks = False
         make_factory: Any = _ConnectionLimitingFactory
-        self._factory = make_factory(site)
-        if tls is None:
-            make: Any = endpoints.TCP4ServerEndpoint
-            self._endpoint = make(reactor, port, interface=address)
-        else:
-            make = endpoints.SSL4ServerEndpoint
-            self._endpoint = make(reactor, port, tls, interface=address)
+        self._open = partial(TwistedPort, reactor, addresses, port, make_factory(site), tls)
         self._listening: Any = None
         self.port = 0
 
     async def start(self) -> None:
-        """Starts listening and sets `port`. Raises Twisted's CannotListenError."""
-        self._listening = await self._endpoint.listen(self._factory)
-        self.port = self._listening.getHost().port
+        """Starts listening and sets `port`. Raises OSError."""
+        self._listening = self._open()
+        self.port = self._listening.number
 
     async def stop(self) -> None:
         """Stops listening. `Clients.drain` closes the open connections."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from twisted.internet.ssl import CertificateOptions
@@ -14,7 +14,9 @@ from rewinddb.consensus.messages import Kind, Message
 from rewinddb.consensus.node import Node
 from rewinddb.consensus.peers import PeerLinks, _IncomingFactory, is_catching_up
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.listen_address import ListenAddress
 from rewinddb.proxy.forward import Forwarder
+from rewinddb.proxy.sockets import TwistedPort
 from rewinddb.server.cluster.listener import ClusterPortFactory, DiscoveryEndpoint, JoinResponder
 from rewinddb.server.host.tls import load_certificate
 from rewinddb.storage.machine import Machine
@@ -29,15 +31,17 @@ class ClusterLinks(PeerLinks):
     """`PeerLinks` whose port also accepts joining servers."""
 
     def listen_on_cluster_port(
-        self, address: str, port: int, answer: JoinResponder, reactor: Any, peers: DiscoveryEndpoint | None
+        self,
+        addresses: Sequence[ListenAddress],
+        port: int,
+        answer: JoinResponder,
+        reactor: Any,
+        peers: DiscoveryEndpoint | None,
     ) -> int:
-        """Accepts connections of members and of servers that join; returns the port. Raises CannotListenError."""
+        """Accepts connections of members and of servers that join; returns the port. Raises OSError."""
         factory = ClusterPortFactory(_IncomingFactory(self), answer, reactor, self.log_refusal, peers)
-        if self._tls is None:
-            self._port = reactor.listenTCP(port, factory, interface=address)
-        else:
-            self._port = reactor.listenSSL(port, factory, self._tls, interface=address)
-        return int(self._port.getHost().port)
+        self._port = opened = TwistedPort(reactor, addresses, port, factory, self._tls)
+        return opened.number
 
     def is_linked(self, member: int) -> bool:
         """Whether the outgoing connection to a member is up."""

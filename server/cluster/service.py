@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any, Final
 
 from twisted.internet.defer import Deferred
-from twisted.internet.error import CannotListenError
 
 from rewinddb.conf.settings import Cluster as ClusterSettings
 from rewinddb.conf.settings import Settings
@@ -309,13 +308,10 @@ class ClusterService:
             )
         try:
             self.port = self.links.listen_on_cluster_port(
-                cluster.address, cluster.port, join_handler.answer, self._reactor, peers
+                cluster.addresses, cluster.port, join_handler.answer, self._reactor, peers
             )
-        except CannotListenError as error:
-            reason = error.socketError
-            raise cannot_listen("other servers", "cluster", cluster.address, cluster.port, reason) from error
-        except ValueError as error:
-            raise BadSetting(f"cluster.address: found {cluster.address!r}; allowed: an address: {error}") from error
+        except OSError as error:
+            raise cannot_listen("other servers", "cluster", cluster.address, cluster.port, error) from error
 
     def start(self) -> None:
         """Connects to the other members, and starts the periodic work."""
@@ -523,5 +519,5 @@ def server_details(server_info: ServerInfo) -> dict[str, Any]:
 
 
 def _free_bytes(directory: Path) -> int:
-    disk = os.statvfs(directory)
+    disk = os.statvfs(directory if directory.exists() else directory.parent)  # see `DeletedLogMonitor`
     return disk.f_bavail * disk.f_frsize

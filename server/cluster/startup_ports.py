@@ -8,10 +8,10 @@ from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from twisted.internet.defer import Deferred, ensureDeferred, maybeDeferred
-from twisted.internet.error import CannotListenError
 from twisted.internet.protocol import Factory
 
 from rewinddb.conf.settings import Cluster, Driver, Http, Settings
+from rewinddb.proxy.sockets import TwistedPort
 from rewinddb.server.cluster.links import cluster_certificate
 from rewinddb.server.host.ports import cannot_listen
 from rewinddb.server.host.start_notice import notify_started
@@ -61,7 +61,7 @@ class StartupPorts:
                 tls = load_certificate(driver.tls.certificate_file, driver.tls.key_file, driver.tls.ca_file)
                 ports.append(self._listen("drivers", "driver", driver, tls, driver_factory))
                 if announce:
-                    self.say(f"Refusing client driver connections on port {ports[-1].getHost().port}")
+                    self.say(f"Refusing client driver connections on port {ports[-1].number}")
             if http.enabled:
                 from rewinddb.proxy.web.probes import ProbesOnly, probes_site  # Twisted's web server is slow to import
 
@@ -70,7 +70,7 @@ class StartupPorts:
                 site = probes_site((pages or ProbesOnly)(path), self.reactor)
                 ports.append(self._listen("HTTP", "http", http, tls, site))
                 if announce and pages is not None:
-                    self.say(f"Serving health probes and metrics on port {ports[-1].getHost().port}")
+                    self.say(f"Serving health probes and metrics on port {ports[-1].number}")
             if announce and (cluster_factory is not None or driver_factory is not None):
                 notify_started()  # it waits for other servers or an operator
             return self._until_done(work)
@@ -103,15 +103,10 @@ class StartupPorts:
 
     def _listen(
         self, description: str, section: str, section_settings: Cluster | Driver | Http, tls: Any, factory: Factory
-    ) -> Any:
+    ) -> TwistedPort:
         try:
-            if tls is None:
-                port = self.reactor.listenTCP(section_settings.port, factory, interface=section_settings.address)
-            else:
-                port = self.reactor.listenSSL(section_settings.port, factory, tls, interface=section_settings.address)
-        except CannotListenError as error:
-            raise cannot_listen(
-                description, section, section_settings.address, section_settings.port, error.socketError
-            ) from error
-        self.numbers[section] = port.getHost().port
+            port = TwistedPort(self.reactor, section_settings.addresses, section_settings.port, factory, tls)
+        except OSError as error:
+            raise cannot_listen(description, section, section_settings.address, section_settings.port, error) from error
+        self.numbers[section] = port.number
         return port

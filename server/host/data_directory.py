@@ -5,6 +5,7 @@ The lock is held for the lifetime of the process, and the kernel releases it eve
     lock            locked with flock; contains the process ID
     identity.json   format, server and cluster IDs, creation time, secrets; readable only by the owner
     converted.json  only after a conversion: the state of RethinkDB's files (migration/directories)
+    log_file        the server log of a daemon that has no other destination
     log/            the write-ahead log (wal)
     rows/           applied rows and indexes (storage), until a snapshot from another server replaces them
     rows.current    after that, the name of the current rows directory
@@ -21,7 +22,7 @@ import json
 import os
 import shutil
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
@@ -32,7 +33,7 @@ from uuid import uuid4
 from rewinddb.model.errors import Corrupt, DiskFull, FolderGone, FolderInUse
 from rewinddb.os_calls import sync_path, write_atomically
 from rewinddb.publishing import LOST_AND_FOUND
-from rewinddb.server.host.rethinkdb_files import is_rethinkdb_directory
+from rewinddb.server.host.rethinkdb_files import LOG_FILE, is_rethinkdb_directory
 
 FORMAT = 1
 FIRST_MEMBER = 1
@@ -89,14 +90,18 @@ class Identity:
 
 
 class DataDirectory:
-    """An open and locked data directory. `is_new` says whether it was just initialized."""
+    """An open and locked data directory. `is_new` says whether it was just initialized.
 
-    def __init__(self, path: Path) -> None:
+    `own_files` are the server's log and PID files, which may be in it without being data.
+    """
+
+    def __init__(self, path: Path, own_files: Collection[Path] = ()) -> None:
         self.path = path.absolute()
+        self._not_data = _names_without_data(path, own_files)
         with self._reporting_os_errors():
             self.path.mkdir(parents=True, exist_ok=True, mode=0o700)
             if not (self.path / "identity.json").exists():
-                _refuse_foreign_files(self.path)  # before creating any file there
+                refuse_foreign_files(self.path, own_files)  # before creating any file there
             self._lock = self._take_lock()
         self._open()
 
@@ -157,7 +162,7 @@ class DataDirectory:
             sync_path(self.path)
             for superseded in list(outgoing.iterdir()):
                 for entry in list(self.path.iterdir()):
-                    if entry.name not in ("lock", _OUTGOING, LOST_AND_FOUND) and not entry.name.startswith(_SUPERSEDED):
+                    if entry.name not in (_OUTGOING, *self._not_data) and not entry.name.startswith(_SUPERSEDED):
                         entry.rename(superseded / entry.name)
                 sync_path(superseded)
                 superseded.rename(self.path / superseded.name)
@@ -367,7 +372,7 @@ def _has_exited(process: str) -> bool:
     return False
 
 
-def check_data_directory(path: Path) -> None:
+def check_data_directory(path: Path, own_files: Collection[Path] = ()) -> None:
     """Raises what `DataDirectory` would raise for this path, and changes nothing."""
     path = path.absolute()
     ancestor = next(ancestor for ancestor in (path, *path.parents) if ancestor.exists())
@@ -376,7 +381,7 @@ def check_data_directory(path: Path) -> None:
     if ancestor != path:
         return
     if not (path / "identity.json").exists():
-        _refuse_foreign_files(path)
+        refuse_foreign_files(path, own_files)
     if (path / "lock").exists():
         lock = os.open(path / "lock", os.O_RDWR | os.O_CLOEXEC)
         try:
@@ -386,8 +391,15 @@ def check_data_directory(path: Path) -> None:
             os.close(lock)
 
 
-def _refuse_foreign_files(path: Path) -> None:
-    known = {"lock", "log", "rows", "identity.json.new", "identity.json", LOST_AND_FOUND}
+def _names_without_data(path: Path, own_files: Collection[Path]) -> set[str]:
+    root, files = path.resolve(), [file.parent.resolve() / file.name for file in own_files]
+    inside = {file.relative_to(root).parts[0] for file in files if root in file.parents}
+    return {"lock", LOST_AND_FOUND, LOG_FILE, *inside} - {"log", _ROWS}
+
+
+def refuse_foreign_files(path: Path, own_files: Collection[Path]) -> None:
+    """Raises Corrupt unless a directory without an identity may be initialized, or OSError."""
+    known = {"log", _ROWS, "identity.json.new", "identity.json", *_names_without_data(path, own_files)}
     if (path / _OUTGOING).is_dir() and (path / "lock").exists():
         return
     foreign = sorted(

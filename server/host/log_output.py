@@ -8,11 +8,13 @@ from __future__ import annotations
 import atexit
 import json
 import logging
+import os
 import re
 import sys
 import threading
 from contextlib import suppress
 from functools import cache, partial
+from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, TextIO
 
@@ -26,6 +28,7 @@ from rewinddb.server.host.log_writer import BackgroundHandler
 EXIT_TIMEOUT_S: Final = 2.0
 
 _log: Final = logging.getLogger("rewinddb.server")
+_copies_of_output: Final[list[logging.Handler]] = []
 _STANDARD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
 
@@ -162,6 +165,17 @@ def print_line(line: str) -> None:
     """Prints a line to standard output without blocking. A write error does not stop the server."""
     if sys.stdout is not None:
         _printer(sys.stdout).handle(logging.makeLogRecord({"msg": escape_line(line)}))
+    for handler in _copies_of_output:
+        level = logging.WARNING if line.startswith("Warning: ") else logging.INFO
+        handler.handle(logging.LogRecord(_log.name, level, "", 0, line.removeprefix("Warning: "), None, None))
+
+
+def copy_output_to_log(file: str) -> None:
+    """Makes `print_line` also write to the log file, whatever the level. Call right after `set_up`."""
+    with suppress(OSError):  # standard output is closed
+        if os.path.samestat(os.fstat(1), Path(file).stat()):
+            return
+    _copies_of_output[:] = logging.getLogger("rewinddb").handlers
 
 
 @cache

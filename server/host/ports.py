@@ -8,8 +8,9 @@ from typing import Final
 
 import psutil
 
-from rewinddb.conf.settings import Settings
+from rewinddb.conf.settings import Cluster, Driver, Http, Settings
 from rewinddb.model.errors import RewindError
+from rewinddb.proxy.sockets import bind_sockets
 
 _WILDCARDS: Final = frozenset({"", "0.0.0.0", "::", "all"})
 _LOOPBACK: Final = "127.0.0.1"
@@ -27,7 +28,7 @@ def cannot_listen(clients: str, section: str, address: str, port: int, error: OS
     is_name = isinstance(error, socket.gaierror)
     reason = os.strerror(error.errno).lower() if error.errno and not is_name else (error.strerror or str(error)).lower()
     return RewindError(
-        f"Cannot listen for {clients} on {address} port {port}: {reason}.",
+        f"Cannot listen for {clients} on {error.filename or address} port {port}: {reason}.",
         f"Choose another {section}.port or {section}.address,{advice} or stop what uses this one.",
     )
 
@@ -35,24 +36,19 @@ def cannot_listen(clients: str, section: str, address: str, port: int, error: OS
 def check_ports_free(settings: Settings) -> None:
     """Raises RewindError if one of the server's ports cannot be bound. Call before creating the data directory."""
     driver, cluster, http = settings.driver, settings.cluster, settings.http
-    _check_port_free("drivers", "driver", driver.address, driver.port)
+    _check_port_free("drivers", "driver", driver)
     if cluster.enabled:
-        _check_port_free("other servers", "cluster", cluster.address, cluster.port)
+        _check_port_free("other servers", "cluster", cluster)
     if http.enabled:
-        _check_port_free("HTTP", "http", http.address, http.port)
+        _check_port_free("HTTP", "http", http)
 
 
-def _check_port_free(clients: str, section: str, address: str, port: int) -> None:
-    if not port:
-        return
+def _check_port_free(clients: str, section: str, listener: Driver | Cluster | Http) -> None:
     try:
-        found = socket.getaddrinfo(address, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-        family, kind, protocol, _, socket_address = found[0]
-        with socket.socket(family, kind, protocol) as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # as the listener does
-            probe.bind(socket_address)
+        for bound in bind_sockets(listener.addresses, listener.port).sockets:
+            bound.close()
     except OSError as error:
-        raise cannot_listen(clients, section, address, port, error) from error
+        raise cannot_listen(clients, section, listener.address, listener.port, error) from error
 
 
 def reachable_addresses(address: str) -> tuple[str, ...]:

@@ -18,7 +18,8 @@ from rewinddb.model.errors import FolderInUse, ToolFailed
 
 FILE_MAGIC: Final = b"RethinkDB\0"
 METADATA: Final = "metadata"
-_LOG: Final = "log_file"
+LOG_FILE: Final = "log_file"
+CONVERSION_RECORD: Final = "converted.json"  # in the converted directory
 _TABLE_FILE: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _NO_LOCKS: Final = (errno.ENOLCK, errno.ENOTSUP, errno.ENOSYS)  # RethinkDB does not start on such a file system
 
@@ -34,12 +35,17 @@ def rethinkdb_files(directory: Path) -> list[Path]:
 
 def is_rethinkdb_directory(directory: Path) -> bool:
     files = rethinkdb_files(directory) if os.access(directory, os.R_OK | os.X_OK) and directory.is_dir() else []
-    if directory / METADATA in files and (len(files) > 1 or (directory / _LOG).exists()):
+    if directory / METADATA in files and (len(files) > 1 or (directory / LOG_FILE).exists()):
         return True
-    for path in files:
-        with suppress(OSError), path.open("rb") as file:
-            if file.read(len(FILE_MAGIC)) == FILE_MAGIC:
-                return True
+    return any(map(is_rethinkdb_file, files))
+
+
+def is_rethinkdb_file(path: Path) -> bool:
+    """Whether it begins like the metadata or a table. A pipe is not read."""
+    with suppress(OSError):
+        if path.is_file():
+            with path.open("rb") as file:
+                return file.read(len(FILE_MAGIC)) == FILE_MAGIC
     return False
 
 

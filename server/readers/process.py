@@ -21,7 +21,6 @@ import sys
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from rewinddb.conf.loader import build
 from rewinddb.conf.settings import Settings
 from rewinddb.server.host import log_output
 from rewinddb.server.host.event_loop import GC_THRESHOLDS, GIL_SWITCH_INTERVAL_S, RECURSION_LIMIT, install_reactor
@@ -85,7 +84,7 @@ class ReaderProcess:
         from rewinddb.server.readers.reader import LogForwarder, Reader
 
         setup = msgspec.convert(body, ReaderSetup, strict=False)
-        settings = build(Settings, setup.settings)
+        settings = msgspec.convert(setup.settings, Settings)
         options = settings.logging
         log_output.set_up(options.level, options.format, options.file, options.config_file)
         log_output.capture_python_errors()

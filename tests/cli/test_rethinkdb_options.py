@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from rewinddb.app.initial_data import check_password
+from rewinddb.app.server_process import FREE_PORTS
 from rewinddb.cli.main import main
 from rewinddb.cli.rethinkdb_options import (
     OPTIONS,
@@ -92,9 +94,6 @@ def test_conf_is_distinguished_from_yaml(tmp_path, text, expected):
 def test_options_with_different_meaning_are_rejected():
     with pytest.raises(BadSetting, match=r"'db1:29015'.*--secret-file.*rewinddb member invite -c db1`"):
         translate_options({"--join": ["db1:29015"]})
-    with pytest.raises(BadSetting, match=r"10\.0\.0\.1 and 10\.0\.0\.2"):
-        translate_options({"--bind": ["10.0.0.1", "10.0.0.2"]})
-    assert translate_options({"--bind": ["127.0.0.1", "10.0.0.2"]}).settings["http.address"] == "10.0.0.2"
     assert translate_options({"--join": ["rdb1.abc"]}).settings == {"cluster.join": "rdb1.abc"}
 
 
@@ -175,7 +174,7 @@ def settings_of(tmp_path, monkeypatch):
 
     def run(*words):
         started = []
-        monkeypatch.setattr("rewinddb.app.daemon.run", lambda settings: started.append(settings) or 0)
+        monkeypatch.setattr("rewinddb.app.daemon.run", lambda settings, launch: started.append(settings) or 0)
         return CliRunner().invoke(main, words), next(iter(started), None)
 
     return run
@@ -240,3 +239,42 @@ def test_every_join_option_is_used(settings_of, own):
 def test_token_with_another_join_is_rejected(settings_of, other):
     result, settings = settings_of("serve", "--join", other, "--join", "rdb1.abc")
     assert (result.exit_code, settings) == (2, None)
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("rethinkdb", "127.0.0.1 ::1?"),
+        ("rethinkdb --bind ::1", "127.0.0.1 ::1"),
+        ("rethinkdb --bind 127.0.0.2 --bind 127.0.0.3", "127.0.0.2 127.0.0.3 127.0.0.1? ::1?"),
+        ("rethinkdb --bind 127.0.0.2 --no-default-bind", "127.0.0.2"),
+        ("rethinkdb --bind ::1 --no-default-bind", "::1"),
+        ("rethinkdb --bind 127.0.0.2 --bind all", "0.0.0.0 ::?"),
+        ("rethinkdb --bind ::", "0.0.0.0 ::?"),
+        ("rethinkdb --bind all --bind-driver 127.0.0.2", "127.0.0.2 127.0.0.1? ::1?"),
+        ("rethinkdb --config a.yaml", "127.0.0.5"),
+        ("serve --config a.conf", "127.0.0.4 127.0.0.1 ::1?"),
+        ("serve", "127.0.0.1"),
+        ("serve --bind all --bind 127.0.0.2", "0.0.0.0"),
+        ("serve --bind 127.0.0.2", "127.0.0.2"),
+        ("serve --bind localhost --bind 127.0.0.2", "127.0.0.2 127.0.0.1"),
+    ],
+)
+def test_addresses_of_the_driver_port(settings_of, line, expected):
+    """A question mark follows an implied address."""
+    Path("a.yaml").write_text("driver: {address: 127.0.0.5}")
+    Path("a.conf").write_text("bind=127.0.0.1\nbind=127.0.0.4\n")
+    addresses = settings_of(*line.split())[1].driver.addresses
+    assert [one.host + "?" * one.is_implied for one in addresses] == expected.split()
+
+
+def test_required_password_considers_every_address(settings_of):
+    _, settings = settings_of("rethinkdb", "--require-password", "--bind", "127.0.0.2", "--bind", "db1.invalid")
+    with pytest.raises(BadSetting, match=r"db1\.invalid"):
+        check_password(settings, has_password=False)
+
+
+@pytest.mark.parametrize(("line", "warns"), [("rethinkdb serve", True), ("rethinkdb", False), ("serve", False)])
+def test_form_that_never_created_a_directory_warns(settings_of, line, warns):
+    result, _ = settings_of(*line.split(), *FREE_PORTS, "--check-config")
+    assert (result.exit_code, "--expect-data" in result.output) == (0, warns)

@@ -20,7 +20,7 @@ def names(cls, at=""):
         value = getattr(cls, field.name, None) if not is_dataclass(field.default) else field.default
         if is_dataclass(value):
             yield from names(type(value), f"{at}{field.name}.")
-        else:
+        elif not field.metadata.get("is_internal"):
             yield at + field.name
 
 

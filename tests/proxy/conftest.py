@@ -13,6 +13,7 @@ import pytest_twisted
 from twisted.internet import defer
 
 from rewinddb.model.errors import ReqlUserError
+from rewinddb.model.listen_address import ListenAddress
 from rewinddb.proxy.auth import UserDirectory, make_credential, passwordless_admin
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection
@@ -114,7 +115,9 @@ class Server:
         self.clients = Clients(
             self.evaluator, login, self.fibers, reactor, "an id", "a_name", limits, other_servers=other_servers
         )
-        self.listener = DriverListener(lambda: Connection(self.clients), reactor, "127.0.0.1", 0, tls=tls)
+        self.listener = DriverListener(
+            lambda: Connection(self.clients), reactor, [ListenAddress("127.0.0.1")], 0, tls=tls
+        )
 
     @property
     def port(self):

@@ -17,6 +17,7 @@ from twisted.internet import defer, threads
 from twisted.internet import ssl as twisted_ssl
 from twisted.internet.task import deferLater
 
+from rewinddb.model.listen_address import ListenAddress
 from rewinddb.proxy.clients import ClientLimits
 from rewinddb.proxy.connection import Connection
 from rewinddb.proxy.handshake import MAGIC_V0_3, MAGIC_V0_4, MAGIC_V1_0, WIRE_JSON
@@ -424,7 +425,7 @@ async def test_address_in_use_is_an_error(serving):
 
     from rewinddb.proxy.listener import DriverListener
 
-    second = DriverListener(lambda: Connection(server.clients), reactor, "127.0.0.1", server.port)
+    second = DriverListener(lambda: Connection(server.clients), reactor, [ListenAddress("127.0.0.1")], server.port)
     with pytest.raises(OSError):
         await second.start()
     assert isinstance(second.stop(), defer.Deferred)

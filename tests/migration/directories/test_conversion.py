@@ -7,6 +7,7 @@ from contextlib import nullcontext
 import click
 import pytest
 
+from rewinddb.app.conversion import location
 from rewinddb.app.conversion.location import located_data, preview_location
 from rewinddb.cli.click_classes import ExistingDataDir
 from rewinddb.cli.main import main
@@ -14,7 +15,7 @@ from rewinddb.conf.settings import load, resolve_data_dir
 from rewinddb.migration.directories import conversion
 from rewinddb.migration.directories.block_file import BlockFile
 from rewinddb.migration.directories.conversion import ConversionRefused, convert
-from rewinddb.migration.directories.conversion_record import Diverged
+from rewinddb.migration.directories.conversion_record import Diverged, read_commits
 from rewinddb.model.errors import BadSetting, DiskFull
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.migration.directories.kit import Recording, blocks_of, canonical, overwritten, replaced
@@ -113,7 +114,8 @@ def settings_for(directory, **overrides):
 
 
 def locate(directory):
-    with located_data(settings_for(directory), pytest.fail) as settings:
+    given = settings_for(directory)
+    with located_data(given, location.locate(given), pytest.fail) as settings:
         return settings.server.data_dir
 
 
@@ -124,7 +126,7 @@ def test_start_after_a_commit_of_rethinkdb_is_refused_until_a_side_is_chosen(tmp
     with BlockFile(table) as file:
         slot = table.read_bytes().index(file.commit.record)
     with overwritten(table, slot, bytes(4096)):
-        earlier = conversion.read_commits(recording.path)
+        earlier = read_commits(recording.path)
     run(recording, converted)
     assert locate(recording.path) == str(converted)
     record = json.loads((converted / "converted.json").read_text())
@@ -149,7 +151,8 @@ def test_start_after_a_commit_of_rethinkdb_is_refused_until_a_side_is_chosen(tmp
 )
 def test_preview_changes_nothing_and_refuses_a_cluster(clean, overrides, outcome):
     with outcome:
-        settings = preview_location(settings_for(clean.path, **overrides))
+        given = settings_for(clean.path, **overrides)
+        settings = preview_location(given, location.locate(given))
         assert not settings.admin.require_password and not settings.server.expect_data
     assert not (clean.path / "rewinddb").exists()
 

@@ -18,6 +18,7 @@ from rewinddb.migration.upstream.relayed_connection import (
 )
 from rewinddb.migration.upstream.servers import UpstreamServers
 from rewinddb.migration.upstream.switch import UpstreamSwitch
+from rewinddb.model.listen_address import ListenAddress
 from rewinddb.proxy.handshake import MAGIC_V0_4, WIRE_JSON
 from rewinddb.proxy.listener import DriverListener
 from tests.proxy.test_delegated_login import FakeAuthServers
@@ -118,7 +119,7 @@ def world(serving):
 
         there = yield serving()
         made = World(there, (yield serving(other_servers=FakeAuthServers(there.port))))
-        listener = DriverListener(made.accept, reactor, "127.0.0.1", 0)
+        listener = DriverListener(made.accept, reactor, [ListenAddress("127.0.0.1")], 0)
         yield listener.start()
         listeners.append(listener)
         made.port = listener.port

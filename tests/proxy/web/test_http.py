@@ -15,6 +15,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from twisted.internet import defer, threads
 from twisted.internet.task import Clock, deferLater
 
+from rewinddb.model.listen_address import ListenAddress
 from rewinddb.proxy.auth import UserDirectory, make_credential, passwordless_admin
 from rewinddb.proxy.clients import ClientLimits, Clients
 from rewinddb.proxy.fibers import FiberPool
@@ -49,7 +50,9 @@ def web(serving):
         may_read = lambda user, database, table: table == "open"  # noqa: E731
         pages = HttpContent("A <server>", registry, may_read, "staging", lambda: server.state)
         address = "0.0.0.0" if is_public else "127.0.0.1"
-        port = HttpListener(server.clients, pages, reactor, address, 0, hosts=["Db.Example"], path=path)
+        port = HttpListener(
+            server.clients, pages, reactor, [ListenAddress(address)], 0, hosts=["Db.Example"], path=path
+        )
         await port.start()
         ports.append(port)
         server.url = f"http://127.0.0.1:{port.port}"

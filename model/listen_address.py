@@ -1,0 +1,13 @@
+"""An address on which a port listens."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class ListenAddress:
+    """`host` is a name or an IP address. An implied one was not named by the operator, and may be unavailable."""
+
+    host: str
+    is_implied: bool = False
