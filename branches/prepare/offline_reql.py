@@ -152,6 +152,9 @@ class OfflineWorld:
     def traffic(self, table_id: int) -> TableCounters:
         return self._traffic
 
+    def noted_time_s(self, env: Env) -> float:
+        return self.now_s()  # no client receives it
+
     def pause(self, env: Env, seconds: float) -> None:
         while self._machine.build_step():  # a query can only be waiting for an index
             pass

@@ -15,10 +15,8 @@ SYSTEM = r.db("rethinkdb")
 
 
 def moment(conn):
-    """Returns the server's time as text. Later writes are at least a millisecond later."""
-    then = r.now().to_iso8601().run(conn)
-    wait_until(lambda: (r.now() > r.iso8601(then) + 0.002).run(conn))
-    return then
+    """Returns the server's time as text."""
+    return r.now().to_iso8601().run(conn)
 
 
 def add_vault(conn, url, name="main", **fields):

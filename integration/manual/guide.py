@@ -109,8 +109,7 @@ class Guide:
     def ten_minutes_pass(self):
         """From now on, "ten minutes ago" in the examples is the present time, which is returned."""
         conn = self.names["conn"]
-        time = r.now().to_epoch_time().run(conn) + 0.005  # shares its timestamp with no earlier or later write
-        wait_until(lambda: r.now().to_epoch_time().run(conn) > time + 0.005, "a later timestamp")
+        time = r.now().to_epoch_time().run(conn)
         target = r.epoch_time(time).to_iso8601().run(conn)
         self.replace("-10m", target)
         self.replace("r.now() - 600", f"r.epoch_time({time})")

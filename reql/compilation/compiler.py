@@ -58,7 +58,7 @@ COMPILED_TERMS_PER_COLLECTION: Final = 32 * COMPILED_TERMS_PER_YIELD  # of a lar
 WIDE_ARGUMENTS: Final = 10_000  # with more, the compiler yields between its passes over them
 EVALUATED_TERMS_PER_YIELD: Final = 1000  # while a large query runs
 
-_NAMING_TERMS: Final = frozenset({Term.TABLE, Term.DB})
+_NOTED_TERMS: Final = frozenset({Term.TABLE, Term.NOW, Term.DB})
 _NOT_LIVE: Final = (
     (WRITES_ROWS | ADMINISTERS | NEEDS_LEADER, "it would be executed again for each result"),
     (VOLATILE, "its value changes without a write.  Compute the value in the client"),
@@ -103,6 +103,7 @@ class Compiler:
         self.table_count = 0  # of `table` terms
         self.may_wait_forever = False  # for changes, or for the state of a table or index
         self.names_system_db = False
+        self.has_now = False
         self.global_optargs: dict[str, Node] = {}
         self.large_tree: LargeTree | None = None
         self._maybe_yield = maybe_yield
@@ -165,8 +166,8 @@ class Compiler:
         if spec is None:
             self._reject_unknown(number, path)
         self._check_placement(spec, path)
-        if number in _NAMING_TERMS:
-            self._note_name(number, raw)
+        if number in _NOTED_TERMS:
+            self._note_term(number, raw)
         elif spec.traits & MAY_WAIT_FOREVER:
             self.may_wait_forever = True
         node: Node = self.compile_call(spec, raw, path) if spec.compile is None else spec.compile(self, raw, path)
@@ -175,9 +176,11 @@ class Compiler:
             node.consumers = consumers
         return node
 
-    def _note_name(self, term: int, raw: list[Any]) -> None:
+    def _note_term(self, term: int, raw: list[Any]) -> None:
         if term == Term.TABLE:
             self.table_count += 1
+        elif term == Term.NOW:
+            self.has_now = True
         else:
             self.names_system_db |= raw[1:2] == [[SYSTEM_DB]]
 

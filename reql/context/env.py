@@ -308,6 +308,9 @@ class World(Protocol):
         """Returns a table's read and write counters."""
 
     def now_s(self) -> WallSeconds: ...
+    def noted_time_s(self, env: Env) -> float:
+        """Returns a time after all writes before the call, and before all writes after it. May suspend the query."""
+
     def seconds(self) -> MonotonicSeconds:
         """Reads a monotonic clock for durations, at a tenth of the cost of `now_s`."""
 
@@ -438,6 +441,10 @@ class Env:
         if self._now is None:
             self._now = self.world.now_s()
         return self._now
+
+    def note_time(self) -> None:
+        """Gives the query a timestamp that is exact as a recovery target."""
+        self._now = self.world.noted_time_s(self)
 
     def maybe_yield(self) -> None:
         self.fibers.maybe_yield()

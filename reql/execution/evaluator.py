@@ -167,6 +167,7 @@ class CompiledQuery:
         ends_with_write: Its root is its only write, so no work follows the last commit, and no second attempt.
         follows_noreply: It is a write that waits for its connection's `noreply` writes. A write to a system table does
             not, so that it can cancel one.
+        notes_time: It has `r.now()` and no table, so its time is one that no write shares.
         reads_applied_rows: Unlike a write by key, it does not see pending writes.
     """
 
@@ -181,6 +182,7 @@ class CompiledQuery:
         "large_tree",
         "may_be_slow_per_row",
         "may_wait_forever",
+        "notes_time",
         "options",
         "point_get",
         "reads_applied_rows",
@@ -227,7 +229,9 @@ class CompiledQuery:
         self.reads_applied_rows = not (is_by_key and compiler.table_count == 1 and "non_atomic" not in root.optargs)
         is_simple = self.ends_with_write and not self.options and compiler.function_count < 2
         self.write = root.run_inline if is_simple else None
-        self.short_reads = None if has_options or self.is_profiled or is_large else tables_if_short(root)
+        self.notes_time = compiler.has_now and not compiler.table_count
+        needs_fiber = has_options or self.is_profiled or is_large or self.notes_time
+        self.short_reads = None if needs_fiber else tables_if_short(root)
 
 
 class ReqlEvaluator:
@@ -476,6 +480,8 @@ class ReqlEvaluator:
             env.query = WritingQuery(*context.client, shape.texts.of(parameters))
         if parts is not None:
             env.divide(parts)
+        if shape.notes_time:
+            env.note_time()
         env.checks_text_size = shape.has_functions
         env.may_be_slow_per_row = shape.may_be_slow_per_row
         CHECK_JSON_SIZE.set(shape.has_functions)

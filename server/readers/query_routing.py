@@ -21,12 +21,14 @@ def needs_server(raw: Any, optargs: dict[str, Any]) -> bool:
     """Whether the server must run a query with the term tree `raw` and the global options `optargs`."""
     if not SERVER_OPTIONS.isdisjoint(optargs) or optargs.get("read_mode") == "majority":
         return True
+    kinds = set()
     for term in iter_terms([0, [raw], optargs]):
+        kinds.add(term[0])
         if has_trait(term[0], BEYOND_READS) or term[:2] == _SYSTEM:
             return True
         if len(term) > 2 and term[2].__class__ is dict and ("resume_after" in term[2] or is_live(term[2])):
             return True
-    return False
+    return Term.NOW in kinds and Term.TABLE not in kinds  # a noted time needs the clock that dates the writes
 
 
 def root_needs_server(body: bytes) -> bool:

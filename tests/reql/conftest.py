@@ -173,6 +173,9 @@ class SmallWorld:
         self._uuids += 1
         return f"00000000-0000-4000-8000-{self._uuids:012}"
 
+    def noted_time_s(self, env: Any) -> float:
+        return self.now_s()
+
     def pause(self, env: Any, seconds: float) -> None:
         while self.machine.build_step():
             pass

@@ -34,7 +34,7 @@ SHORT = {
     ],
     "texts": lambda n: r.expr(f"a,{n}").split(",")[1].upcase() + "!",
     "times": lambda n: r.epoch_time(n).to_iso8601(),
-    "the time": lambda n: r.now().to_epoch_time() + n,
+    "the time": lambda n: r.expr([r.now().to_epoch_time(), T.get(n)]),
 }
 OTHERS = {
     "an error": lambda n: T.get(n)["missing"],

@@ -27,7 +27,7 @@ def is_routed_to_server(query, **optargs):
         TABLE.get(1).changes(),
         TABLE.order_by(index="id").limit(3).changes(),
         r.expr({"rethinkdb": "majority"}),
-        r.now(),
+        TABLE.filter(r.row["due"] < r.now()),
     ],
 )
 def test_reads_run_in_the_reader(query):
@@ -47,6 +47,7 @@ def test_reads_run_in_the_reader(query):
         TABLE.map(lambda row: r.db("rethinkdb").table("jobs").count()),
         r.http("http://127.0.0.1:1/"),
         r.js("1"),
+        r.now().to_iso8601(),
         TABLE.index_status(),
         TABLE.config(),
         TABLE.sync(),
