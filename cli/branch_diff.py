@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from rewinddb.cli.admin_client import AdminClient, Row
-from rewinddb.cli.history import MAX_ROW_CHARACTERS, MAX_VALUE_CHARACTERS, format_changed_fields, format_field_path
-from rewinddb.cli.output import truncate
+from rewinddb.cli.history import MAX_ROW_CHARACTERS, format_change, format_changed_fields, format_field_path
 from rewinddb.model.formatting import plural
+from rewinddb.model.shortening import truncate
 
 MAX_LISTED_FIELDS: Final = 20
 INDENT: Final = " " * 4
@@ -67,8 +67,8 @@ def _format_details(table: Row) -> Iterator[str]:
         change = "created" if hook["before"] is None else "dropped" if hook["after"] is None else "changed"
         yield f"write hook {change}: {_format_query(_name(hook))}"
     for setting in table["settings"]:
-        before, after = (_format_value(setting[side], MAX_VALUE_CHARACTERS) for side in ("before", "after"))
-        yield f"setting {setting['setting']}: {before} -> {after}"
+        before, after = (json.dumps(setting[side], ensure_ascii=False) for side in ("before", "after"))
+        yield f"setting {setting['setting']}: {format_change(before, after)}"
     for field in table["fields"][:MAX_LISTED_FIELDS]:
         counts = ", ".join(f"{change} in {plural(field[change], 'row')}" for change in FIELD_CHANGES if field[change])
         yield f"field {format_field_path(field['field'])}: {counts}"

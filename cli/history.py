@@ -13,12 +13,13 @@ from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines
 from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import ExistingDataDir, SectionedCommand
 from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connection_params
-from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, Output, parse_key, string_key_hint, truncate
+from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, Output, parse_key, string_key_hint
 from rewinddb.cli.vault_arguments import OpenedVault, VaultArguments, now_ms, parse_target_in_vault, vault_options
 from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import plural
 from rewinddb.model.selection import parse_name
+from rewinddb.model.shortening import shorten_compared, truncate
 from rewinddb.server.jobs.pipe import NullPipe
 
 MAX_ROW_CHARACTERS: Final = 200
@@ -100,6 +101,10 @@ def format_field_path(path: Sequence[str]) -> str:
     return json.dumps(".".join(path), ensure_ascii=False)[1:-1]
 
 
+def format_change(old: str, new: str) -> str:
+    return " -> ".join(shorten_compared([old, new], MAX_VALUE_CHARACTERS))
+
+
 def format_changed_fields(old: Row, new: Row) -> list[str]:
     from rewinddb.backup.recovery.queries.diff import changed_fields
 
@@ -108,10 +113,12 @@ def format_changed_fields(old: Row, new: Row) -> list[str]:
             if name not in row:
                 return "(missing)"
             row = row[name]
-        return truncate(json.dumps(row, ensure_ascii=False), MAX_VALUE_CHARACTERS)
+        return json.dumps(row, ensure_ascii=False)
 
     paths = list(changed_fields(old, new))
-    lines = [f"{format_field_path(path)}: {value(old, path)} -> {value(new, path)}" for path in paths[:MAX_FIELDS]]
+    lines = [
+        f"{format_field_path(path)}: {format_change(value(old, path), value(new, path))}" for path in paths[:MAX_FIELDS]
+    ]
     if len(paths) > MAX_FIELDS:
         lines.append(f"and {plural(len(paths) - MAX_FIELDS, 'more field')}")
     return lines

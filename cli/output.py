@@ -142,13 +142,14 @@ def terminal_width() -> int | None:
     return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
 
 
-def truncate(text: str, max_characters: int) -> str:
-    return text if len(text) <= max_characters else f"{text[: max_characters - 3]}..."
-
-
 def format_timestamp(iso_time: str) -> str:
     """Shortens an ISO 8601 time in UTC to `2026-03-01 12:00:00`."""
     return iso_time[:19].replace("T", " ")
+
+
+def format_end_time(start: str, end: str) -> str:
+    """Like `format_timestamp`, but without the date if the period began on the same day."""
+    return format_timestamp(end).removeprefix(f"{start[:10]} ")
 
 
 def format_rate(rows: int, seconds: float) -> str:

@@ -14,13 +14,14 @@ from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connectio
 from rewinddb.cli.output import (
     EXIT_CODES,
     Output,
+    format_end_time,
     format_table,
     format_timestamp,
     parse_key,
     string_key_hint,
     terminal_width,
-    truncate,
 )
+from rewinddb.cli.wrapping import INDENT, fits_width, wrap_hanging, wrap_indented
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.model.catalog_changes import DATABASE, INDEX, TABLE, WRITE_HOOK
 from rewinddb.model.errors import BadSetting, ToolFailed
@@ -33,7 +34,7 @@ COLUMNS: Final = ("QUERY", "TIME (UTC)", "WHO", "ROWS", "WHAT")
 DROP_COLUMNS: Final = ("DROP", "TIME (UTC)", "WHO", "RESTORE WITH")
 EPOCH: Final = "1970-01-01T00:00:00Z"
 SCHEMA_OBJECTS: Final = (DATABASE, TABLE, INDEX, WRITE_HOOK, SCHEMA)  # the most important first
-MIN_QUERY_CHARACTERS: Final = 40  # shown however narrow the terminal is
+NO_FOLDING: Final = "has no field `fold`"  # in the error of a server before version 0.6
 
 
 @click.command("writes", cls=SectionedCommand, epilog=EXIT_CODES)
@@ -43,7 +44,7 @@ MIN_QUERY_CHARACTERS: Final = 40  # shown however narrow the terminal is
 @click.option("--by", metavar="NAME", help="Only queries of this user.")
 @click.option("--address", metavar="ADDRESS", help="Only queries from this client address.")
 @click.option("--key", metavar="KEY", help="Only writes to this document of the table.")
-@click.option("--each", is_flag=True, help="Do not group queries of the same form within a minute.")
+@click.option("--each", is_flag=True, help="List each query on a line of its own.")
 @click.option("--largest", is_flag=True, help="Sort by the number of rows written. [newest first]")
 @click.option(
     "--limit", type=click.IntRange(1, 1000), default=DEFAULT_LIMIT, help=f"Queries to list. [{DEFAULT_LIMIT}]"
@@ -51,6 +52,8 @@ MIN_QUERY_CHARACTERS: Final = 40  # shown however narrow the terminal is
 @client_options
 def writes(names: tuple[str, ...], since: str, until: str, key: str | None, **flags: Any) -> None:
     """List recent write queries, with their ID, time, user, address, row counts and text.
+
+    A query that a user repeats has one line and one ID, even if it comes from several addresses.
 
     Drops of tables, databases and indexes are listed with the command that restores them. `admin` also sees changes to
     users, permissions, vaults and other configuration.
@@ -63,9 +66,19 @@ def writes(names: tuple[str, ...], since: str, until: str, key: str | None, **fl
             if len(names) != 1 or parse_name(names[0]).table is None:
                 raise BadSetting("--key needs exactly one table: name it as DB.TABLE.")
             request["key"] = parse_key(key)
-        result = _read_writes(client, since, until, request)
+        is_folded = not (flags["each"] or flags["largest"] or output.as_json)
+        result = (_read_folded if is_folded else _read_writes)(client, since, until, request)
         hint = [] if key is None or result["writes"] else string_key_hint(key)
         output.done(format_writes(result, terminal_width()) + hint, result)
+
+
+def _read_folded(client: AdminClient, since: str, until: str, request: Row) -> Row:
+    try:
+        return _read_writes(client, since, until, {**request, "fold": True})
+    except ToolFailed as error:
+        if NO_FOLDING not in error.message:
+            raise
+    return _read_writes(client, since, until, request)
 
 
 def _read_writes(client: AdminClient, since: str, until: str, request: Row) -> Row:
@@ -112,20 +125,26 @@ def list_drops(output: Output, server: ConnectionParams, name: TableName) -> NoR
 
 
 def format_writes(result: Row, width: int | None) -> list[str]:
-    """Formats a row of the system table `writes`. Query texts are truncated to `width`, unless it is None."""
+    """Formats a row of the system table `writes`. Unless all query texts fit into `width`, they get their own lines."""
     queries = result["writes"]
     notes = [] if result["since"] is None else [f"Writes before {result['since']} may be missing."]
     if unknown := result.get("unknown_origin"):
         notes.append(f"Not shown: {plural(unknown, 'write')} of unknown origin. Omit the user and address to see all.")
     if not queries:
         return ["No write is known to match." if unknown else "Nothing was written.", *notes]
-    header, *rows = format_table(COLUMNS, map(_query_cells, queries))
-    if width is not None:
-        rows = [truncate(row, max(width, header.index(COLUMNS[-1]) + MIN_QUERY_CHARACTERS)) for row in rows]
-    indent = " " * header.index(COLUMNS[1])
-    lines = [header]
-    for query, row in zip(queries, rows, strict=True):
-        lines.append(row)
+    cells = list(map(_query_cells, queries))
+    header, *rows = format_table(COLUMNS, cells)
+    is_wrapped = width is not None and not fits_width(rows, width)
+    if is_wrapped:
+        header, *rows = format_table(COLUMNS[:-1], (line[:-1] for line in cells))
+    indent = INDENT if is_wrapped else " " * header.index(COLUMNS[1])
+    lines = wrap_hanging(header, width)
+    for query, row, (*_, text) in zip(queries, rows, cells, strict=True):
+        lines += [*wrap_hanging(row, width), *wrap_indented(text, width)] if is_wrapped else [row]
+        if "addresses" in query:
+            lines.append(f"{indent}until {format_end_time(query['time'], query['until'])}")
+        if largest := query.get("largest"):
+            lines.append(f"{indent}largest query: {largest['query']} ({largest['rows']:,} rows)")
         for change in _restorable_drops(query):
             lines.append(f"{indent}restore with: {_restore_command(change['bring_back'])}")
             if "bring_back_python" in change:
@@ -143,6 +162,8 @@ def _query_cells(query: Row) -> tuple[str, ...]:
 
 
 def _format_origin(query: Row) -> str:
+    if query.get("addresses", 1) > 1:
+        return f"{query['user']}, {query['addresses']:,} addresses"
     return "@".join(filter(None, (query["user"], query["address"]))) or "unknown"
 
 

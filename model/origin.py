@@ -46,7 +46,7 @@ _DELETE_SYSTEM: Final = int(Kind.DELETE_SYSTEM)
 _UNMARKED_ITEMS: Final = {PUT_ROW: 4, DELETE_ROW: 3}
 _MARK_ITEMS: Final = 5
 _QUERY_ID: Final = re.compile(
-    r"(\d{1,18})(?:\.(\d{1,9}))?(?:\.\.(\d{1,18}))?"
+    r"(\d{1,18})(?:\.(\d{1,9}))?(?:\.\.(\d{1,18})(:all)?)?"
     r"(?::t(\d{1,18}(?:\+\d{1,18})*))?(?::k([0-9a-f]{12}))?(?::e(\d{1,18})-(\d{1,18}))?",
     re.ASCII,
 )
@@ -60,6 +60,11 @@ class Origin(NamedTuple):
     user: str = ""
     address: str = ""
     text: str = ""
+
+    @property
+    def shape(self) -> tuple[str, str]:
+        """What the queries of an application have in common on all of its hosts."""
+        return self.user, self.text
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +118,7 @@ class QueryId(NamedTuple):
         tables: Limits it to writes to these table IDs.
         key: Limits it to the row with this `key_digest`.
         entries: Limits it to an inclusive range of log indexes.
+        has_all_addresses: Extends a range to the queries with the same user and text from any address.
     """
 
     entry: int
@@ -121,30 +127,32 @@ class QueryId(NamedTuple):
     tables: tuple[int, ...] = ()
     key: str = ""
     entries: tuple[int, ...] = ()
+    has_all_addresses: bool = False
 
     @classmethod
     def parse(cls, text: str) -> QueryId:
-        """Parses 48210, 48210.3 or 48210..51733, optionally followed by :t4+7, :kHEX and :e48300-48400.
+        """Parses 48210, 48210.3 or 48210..51733[:all], optionally followed by :t4+7, :kHEX and :e48300-48400.
 
         Raises BadSetting.
         """
         found = _QUERY_ID.fullmatch(text.strip())
         if found is None:
             raise BadSetting(
-                f"{text!r} is not a query ID: they look like 48210, 48210.3, 48210..51733 or 48210..51733:t4.",
+                f"{text!r} is not a query ID: they look like 48210, 48210.3, 48210..51733 or 48210..51733:all.",
                 "`rewinddb writes` lists them.",
             )
         entry, position, last = (int(number or 0) for number in found.groups()[:3])
-        tables = tuple(map(int, found[4].split("+"))) if found[4] else ()
-        entries = (int(found[6]), int(found[7])) if found[6] else ()
+        tables = tuple(map(int, found[5].split("+"))) if found[5] else ()
+        entries = (int(found[7]), int(found[8])) if found[7] else ()
         if (found[3] is not None and last < entry) or (entries and entries[1] < entries[0]):
             raise BadSetting(f"{text!r} ends before it begins.")
-        return cls(entry, position, last, tables, found[5] or "", entries)
+        return cls(entry, position, last, tables, found[6] or "", entries, bool(found[4]))
 
     def __str__(self) -> str:
         parts = (
             f".{self.position}" if self.position else "",
             f"..{self.last}" if self.last else "",
+            ":all" if self.has_all_addresses else "",
             f":t{'+'.join(map(str, self.tables))}" if self.tables else "",
             f":k{self.key}" if self.key else "",
             f":e{self.entries[0]}-{self.entries[1]}" if self.entries else "",

@@ -355,8 +355,8 @@ class _RowUndo:
         return {
             path: position
             for path in paths
-            if not whole.isdisjoint(_prefixes(path[:-1]))
-            and (position := self._reverted_at(self._run, path)) > self._reverted_at(self._run, path[:-1])
+            for parent in whole.intersection(_prefixes(path[:-1]))
+            if (position := self._reverted_at(self._run, path)) > self._reverted_at(self._run, parent)
         }
 
     def _undos_that_count(self, parts: Mapping[Path, int]) -> _LaterWrites:
@@ -426,6 +426,8 @@ class _RowUndo:
             if is_plain_object(after) and is_plain_object(now) and self._is_selection_untouched(after, now, path):
                 return (path and self._object({}, after, now, path)) or self._revert(path, before)
             if path and before is MISSING and is_plain_object(after) and is_plain_object(now):
+                if now and not after:  # nothing is left of an empty object that others have filled
+                    self._reverted += self._records(path)
                 return self._object({}, after, now, path) or self._revert(path, MISSING)
             if self._is_counter(path) and (number := subtract_delta(before, after, now)) is not None:
                 return self._revert(path, number)

@@ -41,6 +41,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, TABLE
 from rewinddb.model.documents import Row, replace, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
+from rewinddb.model.features import UNDO_SELECTIONS
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import EXPIRY_USER, SERVER_USER
@@ -86,6 +87,7 @@ def history_tables(reader: HistoryReader) -> list[SystemTable]:
             writes_filter,
             readable=None if env.permissions is None else readable_uuids(catalog, env.user),
             table_uuids=frozenset(uuids_named(catalog, writes_filter.tables)),
+            folds=writes_filter.folds and _can_undo_shapes(env),
         )
         work = reader.run(
             FindWrites(filter=writes_filter, since=since, until=until), since or format_time(writes_filter.from_ms)
@@ -106,6 +108,15 @@ def history_tables(reader: HistoryReader) -> list[SystemTable]:
         computed_table("activity", activity),
         computed_table("writes", writes, is_open=True),
     ]
+
+
+def _can_undo_shapes(env: Env) -> bool:
+    """During a rolling upgrade the list is not folded, so that an undo accepts each of its IDs."""
+    try:
+        env.data.require_feature(UNDO_SELECTIONS)
+    except ReqlOpFailedError:
+        return False
+    return True
 
 
 def computed_table(name: str, compute: Callable[[Env, Any], object], is_open: bool = False) -> SystemTable:
@@ -209,10 +220,13 @@ def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:
         key=None if document is None else primary_key_bytes(document),
         is_each=fields.flag("each", False),
         largest=fields.flag("largest", False),
+        folds=fields.flag("fold", False),
         only_drops=fields.flag("drops", False),
         limit=fields.number("limit", MAX_WRITES, 1, MAX_WRITES),
     )
     fields.end()
+    if found.folds and (found.is_each or found.largest):
+        raise ReqlOpFailedError("`fold` cannot be combined with `each` or `largest`.")
     if document is not None and (len(found.tables) != 1 or found.tables[0].table is None):
         raise ReqlOpFailedError("`key` requires exactly one table in `tables`.")
     return found

@@ -22,9 +22,10 @@ from rethinkdb.net import Cursor
 from rewinddb.cli.admin_client import times_to_iso
 from rewinddb.cli.output import format_table, terminal_width
 from rewinddb.cli.querying.query_session import is_feed
-from rewinddb.cli.querying.terminal_output import fits_width, format_records, page
+from rewinddb.cli.querying.terminal_output import format_records, page
+from rewinddb.cli.wrapping import fits_width
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.escaping import escape_line
+from rewinddb.model.escaping import escape_invisible, escape_line
 from rewinddb.model.formatting import plural
 
 FORMATS: Final = ("table", "json", "ndjson", "csv")
@@ -59,13 +60,26 @@ def print_result(value: Any, form: str | None, *, for_spreadsheet: bool = False)
         chunks = _format_array(rows)
     else:
         chunks = (f"{_json(row)}\n" for row in rows)
-    if terminal_width() is None or is_feed(value):
+    if terminal_width() is None:
         for chunk in chunks:
             click.echo(chunk, nl=False)
+    elif is_feed(value):
+        for text in map(_for_terminal, chunks):
+            click.echo(text, nl=False)
     else:
-        page(chunk if isinstance(chunk, str) else chunk.decode() for chunk in chunks)
+        page(map(_for_terminal, chunks))
         if isinstance(value, Cursor):
             value.close()  # the user may have left the pager early
+
+
+def _for_terminal(chunk: str | bytes) -> str:
+    """Escapes control characters. Bytes are whole CSV records, whose line endings are those outside of quotes."""
+    if isinstance(chunk, str):
+        return escape_invisible(chunk)
+    return '"'.join(
+        escape_invisible(part) if at % 2 else "\r\n".join(map(escape_invisible, part.split("\r\n")))
+        for at, part in enumerate(chunk.decode().split('"'))
+    )
 
 
 def _format_table(rows: Iterator[Any], has_footer: bool) -> Iterator[str]:

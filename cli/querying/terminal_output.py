@@ -4,18 +4,13 @@ from __future__ import annotations
 
 import shutil
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import chain
 
 import click
 
+from rewinddb.cli.wrapping import wrap
 from rewinddb.model.escaping import escape_line
-
-
-def fits_width(lines: Iterable[str], width: int) -> bool:
-    from rich.cells import cell_len  # slow to import
-
-    return all(cell_len(line) <= width for line in lines)
 
 
 def format_records(records: list[dict[str, str]], width: int) -> list[str]:
@@ -29,30 +24,13 @@ def format_records(records: list[dict[str, str]], width: int) -> list[str]:
         for field, value in record.items():
             label = names[field]
             if cell_len(label) + 2 > indent:
-                lines += _wrap(label, width)
+                lines += wrap(label, width)
                 label = ""
-            for part in _wrap(escape_line(value), width - indent):
+            for part in wrap(escape_line(value), width - indent):
                 lines.append((label + " " * (indent - cell_len(label)) + part).rstrip())
                 label = ""
         lines += [""] if record else ["{}", ""]
     return lines[:-1]
-
-
-def _wrap(text: str, width: int) -> Iterator[str]:
-    """Yields parts of at most `width` cells, which end after a space where one is near."""
-    from rich.cells import cell_len
-
-    start = 0
-    while True:
-        part = text[start : start + max(width, 1)]
-        while len(part) > 1 and (excess := cell_len(part) - width) > 0:
-            part = part[: max(len(part) - (excess + 1) // 2, 1)]
-        if start + len(part) == len(text):
-            yield part
-            return
-        part = part[: part.rfind(" ", len(part) // 2) + 1] or part
-        yield part
-        start += len(part)
 
 
 def page(chunks: Iterator[str]) -> None:

@@ -47,9 +47,23 @@ def test_database_drop_has_one_restore_command():
     assert [line.strip() for line in lines[2:]] == ["restore with: rewinddb undrop shop"]
 
 
-def test_long_query_is_truncated_only_on_a_terminal():
-    lines = output({"text": "x" * 500}, width=110)
-    assert len(lines[1]) == 110 and lines[1].endswith("x...")
+def test_folded_line_has_its_addresses_end_and_largest_query():
+    folded = {
+        "address": "",
+        "addresses": 4,
+        "until": "2026-12-22T08:00:01.000Z",
+        "largest": {"query": "60", "rows": 25},
+    }
+    _, line, *details = output(folded)
+    assert "anna, 4 addresses" in line
+    assert [one.strip() for one in details] == ["until 08:00:01", "largest query: 60 (25 rows)"]
+
+
+def test_long_query_wraps_only_on_a_terminal():
+    for width in (50, 110):
+        lines = output({"text": "x" * 500}, width=width)
+        assert max(map(len, lines)) == width and "".join(lines).count("x") == 500
+        assert all(line.startswith("    ") for line in lines[2:])
     assert output({"text": "x" * 500}, width=None)[1].endswith("x" * 500)
 
 

@@ -7,13 +7,14 @@ undo by user or address counts them.
 from __future__ import annotations
 
 import mmap
+import sys
 from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.queries.table_lineage import TableLineage
@@ -49,6 +50,7 @@ from rewinddb.server.jobs.messages import Event
 FILTER_SLOTS: Final = 1 << 24  # slots in the `TouchedKeys` filter; a million rows fill 6 % of them
 ENTRY_ROWS: Final = 1 << 24  # more than an entry can write
 MAX_SUMMARIES: Final = 1000  # origins that are summarized
+MAX_ADDRESSES: Final = 10_000  # that are counted for a listed ID
 MAX_LISTED: Final = 20  # queries that are described one by one
 
 
@@ -63,6 +65,7 @@ class UndoFilter:
     """Selects the writes to undo: by query ID, or by user and/or address between two times.
 
     Attributes:
+        address, from_ms, to_ms: these also narrow the IDs in `names`.
         tables, keys: only writes to these tables or databases, and to these rows.
         table_uuids: the tables that have one of those names now, and those that they replaced.
         owner: the queries must belong to this user.
@@ -73,7 +76,7 @@ class UndoFilter:
     user: str | None = None
     address: str | None = None
     from_ms: int = 0
-    to_ms: int = 0
+    to_ms: int = sys.maxsize
     tables: frozenset[TableName] = frozenset()
     table_uuids: frozenset[str] = frozenset()
     keys: frozenset[bytes] = frozenset()
@@ -119,7 +122,7 @@ class WrittenTable(Struct, frozen=True):
 
 
 class UndoneQuery(Struct, frozen=True):
-    """A `QuerySummary` as the field `taken_back` of an undo shows it."""
+    """A `QuerySummary` as the field `taken_back` of an undo shows it. Several `addresses` leave `address` empty."""
 
     query: str
     time: str
@@ -129,6 +132,7 @@ class UndoneQuery(Struct, frozen=True):
     text: str
     queries: int
     rows: int
+    addresses: int | UnsetType = UNSET
 
 
 class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
@@ -170,10 +174,14 @@ class QuerySummary:
     last_ms: int = 0
     queries: int = 0
     rows: int = 0
+    addresses: set[str] = field(default_factory=set)
 
     def as_row(self) -> UndoneQuery:
         times = format_time(self.first_ms), format_time(self.last_ms)
-        return UndoneQuery(self.query, *times, *displayed(self.origin), self.queries, self.rows)
+        user, address, text = displayed(self.origin)
+        if len(self.addresses) > 1:
+            return UndoneQuery(self.query, *times, user, "", text, self.queries, self.rows, len(self.addresses))
+        return UndoneQuery(self.query, *times, user, address, text, self.queries, self.rows)
 
 
 class UndoTargets:
@@ -200,7 +208,11 @@ class UndoTargets:
             if not name.last:
                 self._singles.setdefault(QueryId(name.entry, name.position), []).append(name)
         self._ranges = [name for name in undo_filter.names if name.last]
-        self._origins: dict[QueryId, Origin | UnknownOrigin] = {}  # of the first query of each range
+        self._origins: dict[QueryId, Hashable] = {}  # the origin or shape of the first query of each range
+        self._is_narrowed = bool(undo_filter.names) and (
+            undo_filter.address is not None or undo_filter.from_ms > 0 or undo_filter.to_ms < sys.maxsize
+        )
+        self._period_entries = range(0)  # from the first to the latest entry in the period that an ID covers
         self._seen: set[Hashable] = set()  # IDs whose queries are in the log
         self._with_rows: set[Hashable] = set()  # IDs that wrote rows, whether or not the filter matches them
         self._packed: set[Hashable] = set()  # IDs that wrote packed rows
@@ -266,6 +278,9 @@ class UndoTargets:
                 self._seen.update(names)
                 if part.effects and PutRows.includes(part.effects[0]):
                     self._packed.update(names)
+            if names and self._is_narrowed and not self._is_within(part, entry, catalog):
+                self._with_rows.update(names if rows else ())
+                continue
             targeted: dict[int, SingleRowEffect] = {}
             for name in names:
                 found = self._matching_rows(name, rows, entry.log_index, catalog)
@@ -284,6 +299,21 @@ class UndoTargets:
             self._touch(targeted.values(), catalog, part.query)
             if targeted and attribute(part.origin, EXPIRY_USER) is Attribution.MATCH:
                 self._expired_tables.update(effect.table_id for effect in targeted.values())
+
+    def _is_within(self, part: QueryEffects, entry: ScannedEntry, catalog: Catalog) -> bool:
+        """Whether writes that an ID covers have the filter's address and period. Records divided queries."""
+        undo_filter, entries = self._filter, self._period_entries
+        is_within = undo_filter.from_ms <= entry.time_ms <= undo_filter.to_ms
+        attribution = attribute(part.origin, None, undo_filter.address)
+        if attribution is Attribution.UNKNOWN and is_within:
+            self._count_unknown(part, entry.log_index, catalog)
+        if attribution is not Attribution.MATCH:
+            return False
+        if is_within:
+            self._period_entries = entries = range(entries.start or entry.log_index, entry.log_index + 1)
+        if (part.query.entry in entries) != is_within and len(self._divided) < MAX_LISTED:
+            self._divided.add(part.query)
+        return is_within
 
     def _whole_unit(
         self, query: QueryId, rows: list[tuple[int, SingleRowEffect]], selected: int, catalog: Catalog
@@ -307,14 +337,22 @@ class UndoTargets:
         if undo_filter.names:
             names = self._singles.get(part.query, [])
             for name in self._ranges:
+                origin = (
+                    part.origin.shape if name.has_all_addresses and isinstance(part.origin, Origin) else part.origin
+                )
                 if part.query[:2] == name[:2]:
                     if isinstance(part.origin, UnknownOrigin) and part.origin.is_marked:
                         raise NotInLog(
                             f"The origin of query {part.query} is unknown, so the queries of {name} cannot be found.",
                             "`rewinddb writes` lists them one by one.",
                         )
-                    self._origins[name] = part.origin
-                if self._origins.get(name) == part.origin and name.covers(part.query):
+                    if name.entries and name not in self._origins and entry.log_index > name.entries[0]:
+                        raise NotInLog(
+                            f"Query {part.query} began before the available log, so {name} cannot be resolved.",
+                            "`rewinddb writes` with a later --since lists an ID without it.",
+                        )
+                    self._origins[name] = origin
+                if self._origins.get(name) == origin and name.covers(part.query):
                     names = [*names, name]
             return names
         if not undo_filter.from_ms <= entry.time_ms <= undo_filter.to_ms:
@@ -374,6 +412,8 @@ class UndoTargets:
         summary.newest = max(summary.newest, part.query)
         summary.queries += is_new
         summary.rows += rows
+        if len(summary.addresses) < MAX_ADDRESSES:
+            summary.addresses.add(displayed(part.origin).address)
 
     def _touch(self, rows: Iterable[SingleRowEffect], catalog: Catalog, query: QueryId) -> None:
         for effect in rows:

@@ -28,7 +28,7 @@ NO_QUERY: Final = QueryId(0)
 _QUERY: Final = attrgetter("query")
 
 
-class QueryShape(Enum):
+class QueryForm(Enum):
     """How a query begins. Only queries of the same form share a group."""
 
     ONE_ROW = auto()
@@ -50,7 +50,7 @@ class WriteGroup:
 
     query: QueryId
     origin: Origin
-    form: QueryShape
+    form: QueryForm
     first_ms: int
     first_index: int
     newest: QueryId
@@ -69,7 +69,10 @@ class WriteGroup:
 
     def query_id(self, key: bytes | None) -> QueryId:
         """Returns the group's query ID. `key` is the filter's key, if any."""
-        name = self.unlimited_id
+        return self.with_limits(self.unlimited_id, key)
+
+    def with_limits(self, name: QueryId, key: bytes | None) -> QueryId:
+        """Limits the ID of some of its queries to the writes that the group counts."""
         if self.is_filtered:
             tables = tuple(sorted(self.tables)) or (NO_TABLE,)
             name = name._replace(tables=tables, key="" if key is None else key_digest(key))
@@ -103,7 +106,22 @@ class WriteGrouper:
         self._forgotten_hidden = NO_QUERY  # the newest query evicted from `_newest_hidden`
         self._uncounted: dict[QueryId, None] = {}  # recent queries that began with a hidden write
 
-    def group_for(self, query: QueryId, origin: Origin, form: QueryShape, log_index: int, time_ms: int) -> WriteGroup:
+    def add(
+        self,
+        query: QueryId,
+        origin: Origin,
+        form: QueryForm,
+        log_index: int,
+        time_ms: int,
+        rows: Mapping[int, Sequence[int]],
+        changes: Sequence[CatalogChange],
+    ) -> WriteGroup:
+        """Counts what a query did in an entry, and returns the group that has its rows."""
+        group = self._group_for(query, origin, form, log_index, time_ms)
+        group.count(log_index, time_ms, rows, changes)
+        return group
+
+    def _group_for(self, query: QueryId, origin: Origin, form: QueryForm, log_index: int, time_ms: int) -> WriteGroup:
         """Returns the group that counts a write, creating it if necessary."""
         is_uncounted = self._uncounted.pop(query, True) is None
         group = self._covering(query, origin)
@@ -148,8 +166,10 @@ class WriteGrouper:
 
     def trim(self) -> None:
         """Drops groups if there are too many. To be called between entries."""
-        if self._count <= 2 * self._limit + MAX_ACTIVE:
-            return
+        if self._count > 2 * self._limit + MAX_ACTIVE:
+            self._drop_groups()
+
+    def _drop_groups(self) -> None:
         groups = list(chain(*self._by_origin.values()))
         active = sorted(groups, key=attrgetter("last_index"), reverse=True)[: MAX_ACTIVE // 2]
         kept = set(map(id, (*sorted(groups, key=self._rank, reverse=True)[: self._limit], *active)))
@@ -180,6 +200,6 @@ class WriteGrouper:
         self._count += 1
         if at == len(groups) - 1:
             self._open.pop(group.origin, None)
-            if group.form != QueryShape.ALONE and group.query.entry == group.first_index:
+            if group.form != QueryForm.ALONE and group.query.entry == group.first_index:
                 self._open[group.origin] = group
         return group

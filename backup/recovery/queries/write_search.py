@@ -10,10 +10,11 @@ from dataclasses import dataclass, replace
 from itertools import chain, islice
 from typing import Final
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Struct, UnsetType, structs
 
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.queries.write_groups import QueryShape, WriteGroup, WriteGrouper
+from rewinddb.backup.recovery.queries.write_folding import MIN_LARGEST_ROWS, FoldedGroup, FoldingGrouper
+from rewinddb.backup.recovery.queries.write_groups import QueryForm, WriteGroup, WriteGrouper
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
@@ -70,6 +71,7 @@ class WritesFilter:
         is_each: one group per query.
         largest: sort by rows instead of time.
         only_drops: list only drops of tables and databases.
+        folds: see `write_folding`.
     """
 
     from_ms: int
@@ -86,6 +88,7 @@ class WritesFilter:
     only_drops: bool = False
     after_index: int = 0
     last_index: int = sys.maxsize
+    folds: bool = False
 
     def has_table(self, name: TableName) -> bool:
         return not self.tables or name in self.tables or TableName(name.database) in self.tables
@@ -106,8 +109,13 @@ class ChangeRow(Struct, frozen=True):
     bring_back_python: str | UnsetType = UNSET
 
 
+class LargestQuery(Struct, frozen=True):
+    query: str
+    rows: int
+
+
 class WriteRow(Struct, frozen=True, kw_only=True):
-    """A `WriteGroup` as `rethinkdb.writes` shows it."""
+    """A `WriteGroup` as `rethinkdb.writes` shows it. Only a folded one has `addresses`, and perhaps `largest`."""
 
     query: str
     time: str
@@ -121,6 +129,8 @@ class WriteRow(Struct, frozen=True, kw_only=True):
     changed: int
     deleted: int
     changes: list[ChangeRow]
+    addresses: int | UnsetType = UNSET
+    largest: LargestQuery | UnsetType = UNSET
 
 
 class WritesReport(Struct, frozen=True):
@@ -176,7 +186,8 @@ class WriteSearch:
         self._filter = writes_filter
         self._corrections = corrections
         self._origins = OriginReader()
-        self._groups = WriteGrouper(writes_filter.limit, writes_filter.largest)
+        limit = writes_filter.limit
+        self._groups = FoldingGrouper(limit) if writes_filter.folds else WriteGrouper(limit, writes_filter.largest)
         self._since_index = 0  # the first entry in the requested time range
         self._complete_since_ms = 0  # the time since which the log has no gap
         self._names: dict[int, TableName] = {}  # each table's last name
@@ -228,7 +239,7 @@ class WriteSearch:
 
     def _row(self, group: WriteGroup) -> WriteRow:
         inserted, changed, deleted = total_rows(group.tables.values())
-        return WriteRow(
+        row = WriteRow(
             query=str(group.query_id(self._filter.key)),
             time=format_time(group.first_ms),
             until=format_time(group.last_ms),
@@ -244,6 +255,16 @@ class WriteSearch:
                 ChangeRow(change.change, change.what, change.name, log_index, change.definition)
                 for log_index, change in group.changes.values()
             ],
+        )
+        if not isinstance(group, FoldedGroup):
+            return row
+        totals = group.totals
+        largest = LargestQuery(str(group.with_limits(totals.largest, self._filter.key)), totals.largest_rows)
+        return structs.replace(
+            row,
+            address=min(totals.addresses) if len(totals.addresses) == 1 else "",
+            addresses=len(totals.addresses),
+            largest=largest if largest.rows >= MIN_LARGEST_ROWS else UNSET,
         )
 
     def renamed_tables(self) -> set[str]:
@@ -299,11 +320,11 @@ class WriteSearch:
         if is_within and not self._since_index:
             self._since_index = entry.log_index
         for part in entry.queries:
-            form = QueryShape.ONE_ROW if len(part.effects) == 1 else QueryShape.MANY_ROWS
+            form = QueryForm.ONE_ROW if len(part.effects) == 1 else QueryForm.MANY_ROWS
             if part.effects and (packed := PutRows.of(part.effects[0])):
                 query, origin = self._bulk.get(packed.table_id, (None, UNMARKED))
                 part = part._replace(query=query or part.query, origin=origin)
-                form = QueryShape.PACKED if query is None else QueryShape.ALONE
+                form = QueryForm.PACKED if query is None else QueryForm.ALONE
             elif entry.catalog_effects or not displayed(part.origin).user:
                 self._record_bulk_writer(part)
             if not is_within:
@@ -311,7 +332,7 @@ class WriteSearch:
             attribution = attribute(part.origin, self._filter.user, self._filter.address)
             if attribution is Attribution.MATCH:
                 is_alone = self._filter.is_each or entry.catalog_effects or isinstance(part.origin, UnknownOrigin)
-                self._count_query(part, entry, QueryShape.ALONE if is_alone else form)
+                self._count_query(part, entry, QueryForm.ALONE if is_alone else form)
             elif attribution is Attribution.UNKNOWN and not self._filter.only_drops:
                 self._unknown_origin += sum(map(sum, count_rows(part, self._has_table, self._filter.key).values()))
         self._groups.trim()
@@ -334,15 +355,14 @@ class WriteSearch:
         for table_id in written_tables(part.effects) if part.origin != UNMARKED else ():
             self._bulk[table_id] = None, part.origin
 
-    def _count_query(self, part: QueryEffects, entry: ScannedEntry, form: QueryShape) -> None:
+    def _count_query(self, part: QueryEffects, entry: ScannedEntry, form: QueryForm) -> None:
         """Counts what a query did in an entry."""
         writes_filter, log_index, time_ms = self._filter, entry.log_index, entry.time_ms
         counts = {} if writes_filter.only_drops else count_rows(part, self._has_table, writes_filter.key)
         origin = displayed(part.origin)
         listed = [change for change in entry.changes if self._is_listed(change, origin)]
         if counts or listed:
-            group = self._groups.group_for(part.query, origin, form, log_index, time_ms)
-            group.count(log_index, time_ms, counts, listed)
+            group = self._groups.add(part.query, origin, form, log_index, time_ms, counts, listed)
             group.is_truncated |= part.query.entry < self._since_index
         if writes_filter.tables or writes_filter.key is not None or writes_filter.readable is not None:
             rows = sum(map(SingleRowEffect.includes, part.effects))

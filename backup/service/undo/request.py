@@ -64,7 +64,7 @@ class FieldSample(Document, frozen=True, kw_only=True):
 
 
 class UndoJob(JobDocument, frozen=True, kw_only=True):
-    """A row of `rethinkdb.undos`. It selects either `queries`, or a `user` or `address` between two times.
+    """A row of `rethinkdb.undos`. It selects `queries` or a `user`, and an `address` and a period.
 
     Attributes:
         into: the table that receives the rows instead of the original.
@@ -132,7 +132,12 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     @property
     def has_gated_selection(self) -> bool:
         """Whether a member without UNDO_SELECTIONS would revert other writes if it resumed the job."""
-        return bool(self.only_fields or self.ignore_fields)
+        has_shape = any(QueryId.parse(name).has_all_addresses for name in self.queries)
+        return bool(self.only_fields or self.ignore_fields or has_shape or self.narrows_queries)
+
+    @property
+    def narrows_queries(self) -> bool:
+        return bool(self.queries and (self.address is not None or self.since or self.until))
 
     def describe_failure(self, reason: str) -> str:
         done = self.changed + self.inserted + self.deleted
@@ -189,16 +194,17 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
     user, address = fields.text("user"), fields.text("address")
     since, until = (_time(fields.any(name), name, now_ms) for name in ("since", "until"))
     if queries:
-        if user or address or since or until:
-            raise refuse("`queries` cannot be combined with `user`, `address`, `since` or `until`.")
+        if user:
+            raise refuse("`queries` cannot be combined with a user, because an ID already determines that.")
+        address = address or None
     elif not user and not address:
         raise refuse("An undo requires `queries`, a `user` or an `address`.")
     elif since is None:
         raise refuse("An undo by `user` or `address` requires `since`.")
     else:
         until = until or now_ms
-        if since > until:
-            raise refuse("`since` is later than `until`.")
+    if since is not None and until is not None and since > until:
+        raise refuse("`since` is later than `until`.")
     job = UndoJob(
         id=key,
         name=fields.text("name"),

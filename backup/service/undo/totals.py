@@ -19,14 +19,14 @@ from rewinddb.model import datum as d
 from rewinddb.model.documents import replace
 from rewinddb.model.field_changes import MISSING
 from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.shortening import ELLIPSIS, MAX_SAMPLE_CHARACTERS, shorten_compared
 from rewinddb.model.undo_rules import FieldConflict
 from rewinddb.reql.context.row_check import ConstraintViolation
 
 MAX_RETURNED: Final = 100  # values that a dry run lists; all are counted
 MAX_CONFLICTS: Final = 50  # conflicts listed; all are counted
 MAX_CONFLICTS_PER_FIELD: Final = 20  # conflicts listed per field
-MAX_FIELDS: Final = 100  # fields that are counted individually
-MAX_VALUE_CHARS: Final = 200  # characters of a value's JSON
+MAX_FIELDS: Final = 100  # fields that are counted individually; at most MAX_RETURNED
 OTHER_FIELDS: Final = "..."
 
 
@@ -55,15 +55,21 @@ class UndoTotals:
         """Records for a dry run each field of a row that would change; the field "" stands for the whole row."""
         row, next_row = (MISSING if text is None else d.loads(text) for text in (now, then))
         paths = [()] if MISSING in (row, next_row) else list(changed_fields(row, next_row))
+        has_room = len(self._returned) + len(paths) <= MAX_RETURNED
         for path in paths:
             field = ".".join(path)
-            self._fields[field if field in self._fields or len(self._fields) < MAX_FIELDS else OTHER_FIELDS] += 1
-        if len(self._returned) + len(paths) > MAX_RETURNED:
-            return
-        for path in paths:
-            old, new = _abbreviate(_value_at(row, path)), _abbreviate(_value_at(next_row, path))
-            sample = FieldSample(table=table, key=key_from_bytes(key), field=".".join(path), now=old, then=new)
-            self._returned.append(sample)
+            is_new = field not in self._fields and len(self._fields) < MAX_FIELDS
+            self._fields[field if is_new or field in self._fields else OTHER_FIELDS] += 1
+            if has_room or is_new:
+                old, new = _abbreviate(_value_at(row, path), _value_at(next_row, path))
+                self._add_returned(FieldSample(table=table, key=key_from_bytes(key), field=field, now=old, then=new))
+
+    def _add_returned(self, sample: FieldSample) -> None:
+        """Every counted field has a sample, if necessary in place of the last one of a field that has several."""
+        if len(self._returned) >= MAX_RETURNED:
+            counts = Counter(one.field for one in self._returned)
+            del self._returned[max(at for at, one in enumerate(self._returned) if counts[one.field] > 1)]
+        self._returned.append(sample)
 
     def record_conflict(self, conflict: FieldSample) -> None:
         """Counts a conflict, and keeps it as a sample."""
@@ -71,7 +77,7 @@ class UndoTotals:
         is_known = field in self._in_conflict or len(self._in_conflict) < MAX_FIELDS
         self._in_conflict[field if is_known else OTHER_FIELDS] += 1
         if len(self._conflicts) < MAX_CONFLICTS and self._in_conflict[field] <= MAX_CONFLICTS_PER_FIELD:
-            before, after, now = map(_abbreviate, (conflict.before, conflict.after, conflict.now))
+            before, after, now = _abbreviate(conflict.before, conflict.after, conflict.now)
             self._conflicts.append(replace(conflict, before=before, after=after, now=now))
 
     def applied_to(self, job: UndoJob) -> UndoJob:
@@ -107,9 +113,13 @@ def _value_at(row: Any, path: Sequence[str]) -> Any:
     return reduce(lambda value, name: value.get(name, MISSING), path, row)
 
 
-def _abbreviate(value: Any) -> Any:
-    """Returns a value, or the start of its JSON text if that is long. A missing value is UNSET."""
-    if value is MISSING or value is UNSET:
-        return UNSET
-    text = d.dumps(value).decode()
-    return value if len(text) <= MAX_VALUE_CHARS else f"{text[:MAX_VALUE_CHARS]}..."
+def _abbreviate(*values: Any) -> list[Any]:
+    """Replaces each long value with the part of its JSON text that differs from the others. A missing one is UNSET."""
+    texts = ["" if value is MISSING or value is UNSET else d.dumps(value).decode() for value in values]
+    # Clients compare them again, so beside a value that stays whole, the others must keep their beginning.
+    whole = max((len(text) for text in texts if len(text) <= MAX_SAMPLE_CHARACTERS), default=0)
+    shortened = shorten_compared(texts, max(MAX_SAMPLE_CHARACTERS + len(ELLIPSIS), whole * 8 // 5))
+    return [
+        UNSET if not text else value if short == text else short
+        for value, text, short in zip(values, texts, shortened, strict=True)
+    ]

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import secrets
 import shutil
+import sys
 from collections.abc import Iterator, Mapping
 from contextlib import closing
 from pathlib import Path
@@ -205,6 +206,11 @@ def _check_filter(row: UndoJob, found: TargetsFound, present: Mapping[str, int],
             raise BadSetting(f"There is no table or database {name} that the queries could have written to.")
     if not found.queries and not found.unknown_origin and row.user not in (None, EXPIRY_USER, *USERS.all(catalog)):
         raise BadSetting(f"There is no user {row.user}, and the log of that period does not mention one.")
+    if row.narrows_queries and not tables:
+        raise BadSetting(
+            "None of the queries' writes match the given period, address, tables and keys.",
+            "`rewinddb writes --each` lists the time and the address of each query.",
+        )
     if row.queries and not tables:
         raise BadSetting(
             "The queries wrote to none of the given tables and keys.",
@@ -230,7 +236,7 @@ def _unknown_origin_warning(count: int) -> str:
 
 
 def _divided_warning(name: str) -> str:
-    return f"This undo covers only a part of query {name}. To revert all of it, undo {name} without a table or key."
+    return f"This undo covers only a part of query {name}. To revert all of it, undo {name} without narrowing it."
 
 
 def _unattributed_warning(name: str) -> str:
@@ -256,7 +262,7 @@ def _worker_request(
         user=row.user,
         address=row.address,
         from_ms=_ms(row.since),
-        to_ms=_ms(row.until),
+        to_ms=sys.maxsize if row.until is None else _ms(row.until),
         tables=frozenset(tables),
         table_uuids=frozenset(uuids_named(catalog, tables)),
         keys=frozenset(map(primary_key_bytes, row.keys)),

@@ -423,6 +423,11 @@ export interface LargeWriteRow {
   deleted: number;
 }
 
+export interface LargestQuery {
+  query: string;
+  rows: number;
+}
+
 export interface LastComparison {
   rows: number;
   different: number;
@@ -981,6 +986,7 @@ export interface UndoneQuery {
   text: string;
   queries: number;
   rows: number;
+  addresses?: number;
 }
 
 export interface Unique {
@@ -1064,6 +1070,8 @@ export interface WriteRow {
   changed: number;
   deleted: number;
   changes: ChangeRow[];
+  addresses?: number;
+  largest?: LargestQuery;
 }
 
 export interface WritesReport {

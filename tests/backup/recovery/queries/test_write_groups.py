@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import random
+from collections import Counter
 
 import pytest
 
-from rewinddb.backup.recovery.queries import write_groups, write_search
+from rewinddb.backup.recovery.queries import write_folding, write_groups, write_search
 from rewinddb.backup.recovery.queries.undo_targets import UndoFilter, UndoTargets, write_position
 from rewinddb.backup.recovery.queries.write_search import WriteSearch, WritesFilter
 from rewinddb.backup.recovery.reading.history import vault_history
@@ -22,6 +23,7 @@ ENTRIES = 40
 def write_history(past: ScriptedHistory, rng: random.Random) -> dict[int, tuple[int, int, int, str]]:
     """Queries of two users that share entries, pause and resume. Returns position -> (time, table, row, user)."""
     writes, running = {}, []
+    addresses, texts = rng.choice([["::1"], ["::1", "::2", "::3"]]), rng.choice(["a", "aaab", "aaaaabcdefgh"])
     for _ in range(ENTRIES):
         past.later_ms += rng.choice([0] * 9 + [70_000])
         log_index, effects, found = past.last_index + 1, [], []
@@ -30,7 +32,7 @@ def write_history(past: ScriptedHistory, rng: random.Random) -> dict[int, tuple[
             if running and rng.random() < 0.3:
                 query = running.pop(rng.randrange(len(running)))
             else:
-                query = WritingQuery(rng.choice(["anna", "anna", "bob"]), "::1", "update")
+                query = WritingQuery(rng.choice(["anna", "anna", "bob"]), rng.choice(addresses), rng.choice(texts))
             rows = [(rng.randint(1, 2), rng.randint(1, 3)) for _ in range(1 if is_shared else 3)]
             mark = past.marks.mark(query, 0)
             query.began(log_index, len(effects))
@@ -43,11 +45,14 @@ def write_history(past: ScriptedHistory, rng: random.Random) -> dict[int, tuple[
     return writes
 
 
-@pytest.mark.parametrize("seed", range(6))
-def test_id_covers_exactly_the_writes_of_its_group(tmp_path, monkeypatch, seed):
+@pytest.mark.parametrize("folds", [False, True])
+@pytest.mark.parametrize("seed", range(10))
+def test_id_covers_exactly_the_writes_of_its_group(tmp_path, monkeypatch, seed, folds):
     rng, past = random.Random(seed), ScriptedHistory(tmp_path)
     monkeypatch.setattr(write_search, "LOOKAHEAD_ENTRIES", rng.choice([3, ENTRIES]))
     monkeypatch.setattr(write_groups, "MAX_ACTIVE", rng.choice([2, 1000]))
+    monkeypatch.setattr(write_folding, "MAX_ADDRESSES", rng.choice([1, 1000]))
+    monkeypatch.setattr(write_search, "MIN_LARGEST_ROWS", 1)
     past.image(1)
     writes = write_history(past, rng)
     past.ship()
@@ -59,7 +64,8 @@ def test_id_covers_exactly_the_writes_of_its_group(tmp_path, monkeypatch, seed):
             high,
             [TableName("shop", "orders")] if table else (),
             key=key and primary_key_bytes(key),
-            is_each=rng.random() < 0.2,
+            is_each=not folds and rng.random() < 0.2,
+            folds=folds,
             limit=rng.choice([3, 1000, 1000]),
         )
         listing = WriteSearch(selected)
@@ -71,6 +77,12 @@ def test_id_covers_exactly_the_writes_of_its_group(tmp_path, monkeypatch, seed):
             assert len(targets.positions) == line["changed"], line
             assert {writes[place][3] for place in targets.positions} == {line["user"]}
             targeted += targets.positions
+            if "largest" in line and not found["more"]:
+                largest = UndoTargets(UndoFilter((QueryId.parse(line["largest"]["query"]),)), ())
+                largest.read(spans, past.last_index, ignore_progress)
+                assert len(largest.positions) == line["largest"]["rows"] >= line["changed"] / line["queries"]
+        lines_by_shape = Counter((line["user"], line["text"]) for line in found["writes"])
+        assert not folds or max(lines_by_shape.values(), default=0) <= write_folding.MAX_GROUPS
         shown = [
             place
             for place, (time_ms, table_id, row, _) in writes.items()

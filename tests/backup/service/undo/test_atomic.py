@@ -165,3 +165,30 @@ def test_balances_match_the_ledger_after_any_undos(bank, seed):
             expected[row["source"]] -= row["amount"]
             expected[row["target"]] += row["amount"]
         assert books(bank)[0] == expected
+
+
+def test_selected_fields_are_one_unit_and_another_undo_reverts_the_rest(bank):
+    before = bank.rows("accounts")
+    query = written(bank, ACCOUNTS.update({"balance": 0, "note": "x"}), atomic=True)
+    later = written(bank, ACCOUNTS.get(0).update({"note": "y"}))
+    assert undo(bank, query, only_fields=["note"])["kept"] == [query]
+    assert undo(bank, query, only_fields=["balance"])["changed"] == 4
+    assert [(row["balance"], row["note"]) for row in bank.rows("accounts")] == [(100, "y")] + [(100, "x")] * 3
+    undo(bank, later)
+    assert (undo(bank, query)["kept"], bank.rows("accounts")) == ([], before)
+
+
+def test_fields_that_leave_out_whole_rows_need_no_atomic(bank):
+    query = transfer(bank, 0, 1)
+    for dry_run in (True, False):
+        assert "--no-atomic" in undo(bank, query, only_fields=["balance"], dry_run=dry_run)
+    assert books(bank) == ([90, 110, 100, 100], 1)
+    undo(bank, query, only_fields=["balance"], atomic=False)
+    assert books(bank) == ([100] * 4, 1)
+
+
+def test_names_that_match_nothing_get_a_warning(bank):
+    query = transfer(bank, 0, 1)
+    for names in ({"only_fields": ["balance", "balance.typo"]}, {"ignore_fields": ["amount", "balance", "typo"]}):
+        [warning] = undo(bank, query, **names, atomic=False, dry_run=True)["warnings"]
+        assert "typo`" in warning

@@ -59,7 +59,12 @@ def test_fields_and_defaults(row, fields, name):
     [
         ({"queries": list(range(1, MAX_QUERIES + 2))}, "up to 1000 query IDs"),
         ({"query": True}, "query IDs"),
-        ({"query": 5, "address": "10.0.0.7"}, "`queries`"),
+        ({"query": 5, "user": "ann"}, "`queries`"),
+        ({"query": 5, "since": "-1s", "until": "-2s"}, "`since`"),
+        ({"query": 5, "only_fields": []}, "`only_fields`"),
+        ({"query": 5, "only_fields": "*"}, "`only_fields`"),
+        ({"query": 5, "ignore_fields": [""]}, "`ignore_fields`"),
+        ({"query": 5, "only_fields": "a.b", "ignore_fields": "a"}, "both"),
         ({"query": 5, "overwrite": ["a", 5]}, "field names"),
         ({"query": 5, "overwrite": {"a": 1}}, "field names"),
         ({"query": 5, "delta": "*"}, "`delta`"),
@@ -91,3 +96,20 @@ def test_user_is_restricted_to_own_writes():
         assert restrict_to_user(replace(by_address, user=user), undos) == replace(by_address, user="ann")
     with pytest.raises(ReqlOpFailedError, match="Only `admin`"):
         restrict_to_user(replace(by_address, user="bob"), undos)
+
+
+@pytest.mark.parametrize(
+    "selection",
+    [
+        {"query": "5..9:all"},
+        {"since": "-1s"},
+        {"until": "-1s"},
+        {"address": "::1"},
+        {"only_fields": "a"},
+        {"ignore_fields": "a"},
+    ],
+)
+def test_selections_that_an_older_member_would_ignore_are_gated(selection):
+    assert parse({"query": "5..9", **selection}).has_gated_selection
+    assert not parse({"query": "5..9:t4"}).has_gated_selection
+    assert not parse({"address": "::1", "since": "-1s"}).has_gated_selection

@@ -6,7 +6,6 @@ from rewinddb.backup.service.undo.totals import (
     MAX_CONFLICTS_PER_FIELD,
     MAX_FIELDS,
     MAX_RETURNED,
-    MAX_VALUE_CHARS,
     OTHER_FIELDS,
     UndoTotals,
     conflict_sample,
@@ -15,6 +14,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.documents import to_datum
 from rewinddb.model.field_changes import MISSING
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.shortening import MAX_SAMPLE_CHARACTERS
 from rewinddb.model.undo_rules import FieldConflict
 from rewinddb.server.jobs.documents import Timestamp
 
@@ -68,7 +68,7 @@ def test_conflict_samples_cover_several_fields():
         0,
     ]
     first = fields["conflicts"][0]
-    assert (first["before"], "after" in first, first["now"]) == (0, False, f'"{"x" * (MAX_VALUE_CHARS - 1)}...')
+    assert (first["before"], "after" in first, first["now"]) == (0, False, f'"{"x" * (MAX_SAMPLE_CHARACTERS - 1)}...')
 
 
 def test_resumed_undo_continues_totals():

@@ -435,8 +435,7 @@ def test_undo_needs_read_and_write(shop, denied):
     [
         ({}, "`queries`"),
         ({"queries": ["5"], "user": "anna"}, "`queries`"),
-        ({"queries": ["5"], "since": "-1h"}, "`queries`"),
-        ({"queries": ["5"], "until": "-1h"}, "`queries`"),
+        ({"queries": ["5:all"]}, "not a query ID"),
         ({"user": "anna"}, "`since`"),
         ({"user": "anna", "since": "-1h", "until": "-2h"}, "`since` is later than `until`"),
         ({"user": "anna", "since": "index:5"}, "`since`"),

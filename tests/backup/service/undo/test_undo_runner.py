@@ -7,7 +7,7 @@ from rethinkdb import r
 
 from rewinddb.backup.recovery.queries.undo_targets import TargetsFound, UndoneQuery
 from rewinddb.backup.service.restore.history_reader import HistoryReader
-from rewinddb.cli.undo import format_undo
+from rewinddb.cli.undo_report import format_undo
 from rewinddb.model.documents import to_datum
 from rewinddb.model.effect import PUT_ROW
 from rewinddb.model.keys import primary_key_bytes

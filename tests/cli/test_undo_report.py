@@ -5,8 +5,12 @@ import re
 import pytest
 
 from rewinddb.backup.service.undo.request import UndoJob
-from rewinddb.cli.undo import format_undo
+from rewinddb.backup.service.undo.totals import UndoTotals, conflict_sample
+from rewinddb.cli.undo_report import format_undo
+from rewinddb.model import datum as d
 from rewinddb.model.documents import to_datum
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.undo_rules import FieldConflict
 from rewinddb.server.jobs.documents import Timestamp
 
 QUERY = {
@@ -79,3 +83,17 @@ def test_dropped_table_is_named():
 
 def test_no_matching_query_is_one_line():
     assert len(output(taken_back=[], undo=None)) == 1
+
+
+@pytest.mark.parametrize("prefix", [0, 20, 100, 140, 190, 195, 300, 10_000])
+def test_preview_shows_changes_before_conflicts_and_where_long_values_differ(prefix):
+    job = UndoJob(id="u", name="undo", requested=Timestamp.at(0), requested_by="admin", dry_run=True)
+    totals, (old, wrong, new) = UndoTotals(job), ("x" * prefix + end for end in ("old", "wrong" + "y" * 400, "newer"))
+    for key in map(primary_key_bytes, range(150)):
+        totals.record_preview("a.b", key, d.dumps({"total": 0}), d.dumps({"total": 7}))
+        totals.record_conflict(conflict_sample("a.b", key, FieldConflict(("note",), old, wrong, new)))
+    totals.record_preview("a.b", key, d.dumps({"rare": wrong}), d.dumps({"rare": old}))
+    text = "\n".join(output(**{**to_datum(totals.applied_to(job)), "taken_back": [QUERY]}))
+    assert re.search(r"total +150 +a.b 0 +0 +7\nrare +1 +a.b 149 .*wrong.*old.*\n\nConflicts", text), text
+    assert len(re.findall("old.*wrong.*newer", text)) == 3, text
+    assert "--ignore note" in text

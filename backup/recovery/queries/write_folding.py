@@ -1,0 +1,165 @@
+"""Folds the groups of a repeated shape (user and query text) into one, so that a new shape stands out in the list.
+
+A shape has ordinary groups until it would get more than MAX_GROUPS. They are then merged, and its later writes are
+counted directly. So folding needs no further pass, and a folded group has all row writes of its shape in its range, as
+its ID requires.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from heapq import nlargest
+from operator import attrgetter, itemgetter
+from typing import Final
+
+from rewinddb.backup.recovery.queries.write_groups import NO_QUERY, QueryForm, WriteGroup, WriteGrouper
+from rewinddb.model.catalog_changes import CatalogChange
+from rewinddb.model.origin import Origin, QueryId
+
+MAX_GROUPS: Final = 3
+MIN_LARGEST_ROWS: Final = 20  # a folded group names its largest query from this size on
+MAX_RECENT_QUERIES: Final = 20_000  # whose row counts are kept, in case they write again
+MAX_ADDRESSES: Final = 100_000  # that are counted, in all shapes together
+ANY_ADDRESS: Final = "*"  # in the origin of a folded group
+
+_FOLDABLE: Final = (QueryForm.ONE_ROW, QueryForm.MANY_ROWS)
+
+
+@dataclass(slots=True)
+class ShapeTotals:
+    """The addresses of a shape, and the query that wrote the most rows."""
+
+    addresses: set[str] = field(default_factory=set)
+    largest: QueryId = NO_QUERY
+    largest_rows: int = 0
+
+
+@dataclass(slots=True)
+class FoldedGroup(WriteGroup):
+    totals: ShapeTotals = field(default_factory=ShapeTotals)
+
+    @property
+    def unlimited_id(self) -> QueryId:
+        return self.query._replace(last=self.newest.entry, has_all_addresses=len(self.totals.addresses) > 1)
+
+
+@dataclass(slots=True)
+class _Shape:
+    """`groups` are those that may still be folded, by their first query; None if that has happened or never will."""
+
+    groups: dict[QueryId, WriteGroup] | None = field(default_factory=dict)
+    folded: FoldedGroup | None = None
+    totals: ShapeTotals = field(default_factory=ShapeTotals)
+
+
+class FoldingGrouper(WriteGrouper):
+    """Ranks by time. Catalog changes, packed rows and unknown origins keep their own groups."""
+
+    def __init__(self, limit: int) -> None:
+        super().__init__(limit, largest=False)
+        self._shapes: dict[tuple[str, str], _Shape] = {}
+        self._recent_rows: dict[QueryId, int] = {}
+        self._forgotten_index = 0  # queries that began up to this entry may be missing from `_recent_rows`
+        self._addresses = 0
+
+    def add(
+        self,
+        query: QueryId,
+        origin: Origin,
+        form: QueryForm,
+        log_index: int,
+        time_ms: int,
+        rows: Mapping[int, Sequence[int]],
+        changes: Sequence[CatalogChange],
+    ) -> WriteGroup:
+        shape = self._shapes.get(origin.shape) or self._shapes.setdefault(origin.shape, _Shape())
+        folded, earlier_rows = shape.folded, self._recent_rows.get(query, 0)
+        if folded is None:
+            group = super().add(query, origin, form, log_index, time_ms, rows, changes)
+            if shape.groups is None or form not in _FOLDABLE or not origin.user or not origin.text:
+                shape.groups = None
+                return group
+            self._record_query(shape.totals, query, origin, log_index, earlier_rows + sum(map(sum, rows.values())))
+            shape.groups[group.query] = group
+            return self._fold(shape) if len(shape.groups) > MAX_GROUPS else group
+        if changes:
+            group = super().add(query, origin, QueryForm.ALONE, log_index, time_ms, {}, changes)
+            group.is_filtered = True  # any rows of its query are in the folded group
+            if not rows:
+                return group
+        if query > folded.newest:
+            folded.newest = query
+            folded.queries += 1
+        elif query < folded.query:
+            folded.query = query
+            folded.queries += 1
+            folded.is_truncated |= bool(self._dropped)  # its earlier writes may be on a dropped group
+        elif not earlier_rows and query.entry > self._forgotten_index:
+            folded.queries += 1
+        counted = folded.rows
+        folded.count(log_index, time_ms, rows, ())
+        self._record_query(shape.totals, query, origin, log_index, earlier_rows + folded.rows - counted)
+        return folded
+
+    def truncate(self, query: QueryId, origin: Origin) -> None:
+        super().truncate(query, origin)
+        super().truncate(query, origin._replace(address=ANY_ADDRESS))
+
+    def ranked(self) -> tuple[list[WriteGroup], int]:
+        groups, more = super().ranked()
+        hidden = {origin.shape: query for origin, query in sorted(self._newest_hidden.items(), key=itemgetter(1))}
+        for group in groups:
+            if isinstance(group, FoldedGroup):
+                group.is_filtered |= (
+                    max(hidden.get(group.origin.shape, NO_QUERY), self._forgotten_hidden) >= group.query
+                )
+        return groups, more
+
+    def _record_query(self, totals: ShapeTotals, query: QueryId, origin: Origin, log_index: int, rows: int) -> None:
+        """`rows` are all that the query has written so far."""
+        if len(self._recent_rows) >= MAX_RECENT_QUERIES:
+            self._recent_rows = dict(nlargest(MAX_RECENT_QUERIES // 20, self._recent_rows.items(), key=itemgetter(1)))
+            self._forgotten_index = log_index
+        self._recent_rows[query] = rows
+        if rows > totals.largest_rows:
+            totals.largest, totals.largest_rows = query, rows
+        if origin.address not in totals.addresses and (self._addresses < MAX_ADDRESSES or len(totals.addresses) < 2):
+            totals.addresses.add(origin.address)
+            self._addresses += 1
+
+    def _fold(self, shape: _Shape) -> FoldedGroup:
+        assert shape.groups is not None
+        groups = sorted(shape.groups.values(), key=attrgetter("last_index"))
+        first = min(groups, key=attrgetter("first_index"))
+        folded = FoldedGroup(
+            min(shape.groups),
+            first.origin._replace(address=ANY_ADDRESS),
+            QueryForm.ALONE,
+            first.first_ms,
+            first.first_index,
+            newest=max(group.newest for group in groups),
+            queries=sum(group.queries for group in groups),
+            is_truncated=any(group.is_truncated for group in groups),
+            totals=shape.totals,
+        )
+        for group in groups:
+            folded.count(group.last_index, group.last_ms, group.tables, ())
+            self._by_origin.pop(group.origin, None)
+            self._open.pop(group.origin, None)
+        self._count -= len(groups)
+        self._begin(folded)
+        shape.groups, shape.folded = None, folded
+        return folded
+
+    def _drop_groups(self) -> None:
+        """Folds early, because a shape that has lost one of its groups could no longer get an exact ID."""
+        for shape in self._shapes.values():
+            if shape.groups is not None and len(shape.groups) > 1:
+                self._fold(shape)
+        super()._drop_groups()
+        self._shapes = {origin.shape: self._shapes[origin.shape] for origin in self._by_origin}
+        for shape in self._shapes.values():
+            if shape.folded is not None and shape.folded.origin not in self._by_origin:
+                shape.folded = None  # only its catalog changes are left
+        self._addresses = sum(len(shape.totals.addresses) for shape in self._shapes.values())

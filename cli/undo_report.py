@@ -1,0 +1,177 @@
+"""Describes an undo or its preview: the queries, the fields that would change, and then the conflicts."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Any, Final
+
+from rewinddb.cli.admin_client import Row
+from rewinddb.cli.options import same_server
+from rewinddb.cli.output import format_end_time, format_table, format_timestamp
+from rewinddb.cli.wrapping import wrap_indented
+from rewinddb.model.formatting import plural
+from rewinddb.model.shortening import is_shortened_sample, shorten_compared, truncate
+
+MAX_LISTED_QUERIES: Final = 10
+MAX_LISTED_CONFLICTS: Final = 20
+MAX_CONFLICTS_PER_FIELD: Final = 3
+MAX_VALUE_CHARACTERS: Final = 30
+MAX_KEY_CHARACTERS: Final = 40  # enough for a UUID
+CHANGE_COLUMNS: Final = ("FIELD", "ROWS", "EXAMPLE", "NOW", "AFTER UNDO")
+LABELS: Final = {"": "(the row)", "...": "(other fields)"}
+CONFLICT_COLUMNS: Final = ("FIELD", "ROWS", "ROW", "BEFORE", "QUERY", "NOW")
+UNIQUE_FIELD: Final = "(unique index "  # the start of the field of a conflict with a unique index
+SIDES: Final = ("before", "after", "now")  # a conflicting value before the query, after it, and at present
+OUTCOMES: Final = {"changed": "reverted", "inserted": "restored", "deleted": "deleted"}  # by counter
+
+_count = partial(plural, grouped=True)
+
+
+def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
+    """Describes a finished row of the system table `undos`."""
+    queries = row["taken_back"]
+    if not queries:
+        if row.get("unknown_origin"):
+            yield "No write is known to match, so nothing was undone."
+        else:
+            yield "No matching writes were found, so there is nothing to undo."
+        return
+    for query in queries[:MAX_LISTED_QUERIES]:
+        yield _format_origin(query)
+        yield from wrap_indented(query["text"], width)
+    if omitted := row["more_queries"] + sum(query["queries"] for query in queries[MAX_LISTED_QUERIES:]):
+        yield f"and {_count(omitted, 'more query', 'more queries')}"
+    yield from ("", _format_counts(row))
+    for table, rows in row["left_out"].items():
+        yield f"{_count(rows, 'row')} skipped because {table} was dropped. `rewinddb undrop` restores it."
+    if kept := row.get("kept"):
+        yield _format_kept(kept, row["more_kept"])
+    for field, rows in row.get("counters", {}).items():
+        yield f"{_count(rows, 'row')} not reverted in `{field}`, because later writes returned it to its old value."
+        yield f"If it is a counter, `--delta {shlex.quote(field)}` subtracts the query's change."
+    if row["fields"]:
+        yield ""
+        yield from format_table(CHANGE_COLUMNS, _sample_cells(row["fields"], row["returned"], ("now", "then"), 1))
+    duplicates = {field: rows for field, rows in row["in_conflict"].items() if field.startswith(UNIQUE_FIELD)}
+    if changed := {field: rows for field, rows in row["in_conflict"].items() if field not in duplicates}:
+        yield from ("", "Conflicts (changed by later writes, and not reverted):", "")
+        yield from format_table(
+            CONFLICT_COLUMNS, _sample_cells(changed, row["conflicts"], SIDES, _max_examples(changed))
+        )
+        yield ""
+        yield from _conflict_hints({**row, "in_conflict": changed})
+    if row["dry_run"] and (hint := _selection_hint(row)):
+        yield from [hint] if changed else ["", hint]
+    if duplicates:
+        yield from _format_duplicates(duplicates, row["conflicts"])
+    if row["into"] and not row["dry_run"]:
+        yield from ("", f"{row['into']} has the reverted rows. Nothing else was changed.", *row["opened"])
+    elif row["undo"] and any(row[counter] for counter in OUTCOMES):
+        yield from ("", f"To reverse this: {same_server('undo', row['undo'])}")
+
+
+def _format_duplicates(counts: dict[str, int], conflicts: list[Row]) -> Iterator[str]:
+    for field, rows in counts.items():
+        yield from ("", f"{_count(rows, 'row')} not reverted, because another row has the same key {field}:")
+        for one in [conflict for conflict in conflicts if conflict["field"] == field][:MAX_LISTED_QUERIES]:
+            yield f"    {one['table']} {_format_key(one['key'])} conflicts with {_format_key(one['holder'])}"
+    yield "Change or delete those rows, and run the undo again. If they belong to the same undo, use --atomic."
+
+
+def _format_kept(kept: list[str], more: int) -> str:
+    total = len(kept) + more
+    names = ", ".join(kept[:MAX_LISTED_QUERIES]) + (", ..." if total > MAX_LISTED_QUERIES else "")
+    return f"{_count(total, 'atomic query', 'atomic queries')} kept whole, because a part cannot be reverted: {names}."
+
+
+def _format_origin(query: Row) -> str:
+    origin = " from ".join(filter(None, (query["user"], query["address"]))) or "An unknown user"
+    label = f"query {query['query']}" if query["queries"] == 1 else f"{query['queries']:,} queries"
+    if "addresses" in query:
+        label += f", {query['addresses']:,} addresses"
+    start, end = format_timestamp(query["time"]), format_end_time(query["time"], query["until"])
+    period = f"at {start}" if query["queries"] == 1 else f"from {start} to {end}"
+    return f"{origin} wrote {_count(query['rows'], 'row')} {period} UTC ({label})"
+
+
+def _format_counts(row: Row) -> str:
+    auxiliary = "would be " if row["dry_run"] or row["into"] else ""
+    counts = [(row[counter], outcome) for counter, outcome in OUTCOMES.items() if row[counter]]
+    if not counts:
+        return f"No row {auxiliary or 'was '}changed."
+    (rows, outcome), *others = counts
+    if row["unchanged"]:
+        others.append((row["unchanged"], "unchanged"))
+    return ", ".join([f"{_count(rows, 'row')} {auxiliary}{outcome}", *(f"{n:,} {word}" for n, word in others)]) + "."
+
+
+def _max_examples(conflicts: dict[str, int]) -> int:
+    return min(max(MAX_LISTED_CONFLICTS // len(conflicts), 1), MAX_CONFLICTS_PER_FIELD)
+
+
+def _by_rows(counts: dict[str, int]) -> list[str]:
+    return sorted(counts, key=lambda field: (-counts[field], field))
+
+
+def _sample_cells(
+    counts: dict[str, int], samples: list[Row], sides: Sequence[str], max_examples: int
+) -> Iterator[tuple[str, ...]]:
+    """Yields the number of rows and examples for each field."""
+    for field in _by_rows(counts):
+        examples = [sample for sample in samples if sample["field"] == field][:max_examples]
+        heading = (LABELS.get(field, field), f"{counts[field]:,}")
+        if not examples:
+            yield heading
+        for sample in examples:
+            values = shorten_compared([_format_side(sample, side) for side in sides], MAX_VALUE_CHARACTERS)
+            yield (*heading, f"{sample['table']} {_format_key(sample['key'])}", *values)
+            heading = ("", "")
+
+
+def _format_side(sample: Row, side: str) -> str:
+    if side not in sample:
+        return "-"
+    if not sample["field"]:
+        return "a row"
+    value = sample[side]
+    return str(value) if is_shortened_sample(value) else json.dumps(value, ensure_ascii=False, separators=(",", ":"))
+
+
+def _format_key(key: Any) -> str:
+    return truncate(json.dumps(key, ensure_ascii=False), MAX_KEY_CHARACTERS)
+
+
+def _selection_hint(row: Row) -> str:
+    """Returns "" if there is nothing to choose, or the user has chosen."""
+    if row.get("only_fields") or row.get("ignore_fields"):
+        return ""
+    conflicting = [name for name in _by_rows(row["in_conflict"]) if name not in LABELS and not name.startswith("(")]
+    ignored = shlex.quote(conflicting[0]) if conflicting else "NAME"
+    if len({*row["fields"], *conflicting}) > 1 or (row.get("kept") and conflicting):
+        return f"`--field NAME` reverts only that field. `--ignore {ignored}` leaves it out."
+    if any(not one["field"] and "before" not in one for one in row["conflicts"]):
+        return "With `--ignore NAME`, later changes to that field do not keep an inserted row."
+    return ""
+
+
+def _conflict_hints(row: Row) -> Iterator[str]:
+    conflicts = row["conflicts"]
+    refused = {name for name in row["in_conflict"] if name.startswith("(") and name.endswith(")")}
+    if refused:
+        yield "A constraint, shown in parentheses, refuses the old row. `--into` writes such rows to a new table."
+        if refused == row["in_conflict"].keys():
+            return
+    if any(one["field"] not in ("", *refused) and one.get("after") == one.get("now") for one in conflicts):
+        yield "Where NOW equals QUERY, later writes changed the value and changed it back."
+    field = next((name for name in row["in_conflict"] if name not in ("", "...", *refused)), "*")
+    yield f"`--overwrite {shlex.quote(field)}` reverts it anyway."
+    for conflict in conflicts:
+        if all(type(conflict.get(side)) in (int, float) for side in SIDES):
+            if conflict["field"] not in row.get("delta", ()):
+                yield f"If it is a counter, `--delta {shlex.quote(conflict['field'])}` subtracts the query's change."
+            break
+    if max(row["in_conflict"].values()) > _max_examples(row["in_conflict"]) and not row.get("keep_conflicts"):
+        yield "`--conflicts FILE` exports all conflicts."

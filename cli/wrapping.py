@@ -1,0 +1,45 @@
+"""Fits lines to the width of a terminal."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from rewinddb.model.escaping import escape_line
+
+INDENT: Final = " " * 4
+
+
+def fits_width(lines: Iterable[str], width: int) -> bool:
+    from rich.cells import cell_len  # slow to import
+
+    return all(cell_len(line) <= width for line in lines)
+
+
+def wrap(text: str, width: int) -> Iterator[str]:
+    """Yields parts of at most `width` cells, which end after a space where one is near."""
+    from rich.cells import cell_len
+
+    start = 0
+    while True:
+        part = text[start : start + max(width, 1)]
+        while len(part) > 1 and (excess := cell_len(part) - width) > 0:
+            part = part[: max(len(part) - (excess + 1) // 2, 1)]
+        if start + len(part) == len(text):
+            yield part
+            return
+        part = part[: part.rfind(" ", len(part) // 2) + 1] or part
+        yield part
+        start += len(part)
+
+
+def wrap_indented(text: str, width: int | None) -> list[str]:
+    """Returns a text as indented lines; as a single one if `width` is None."""
+    parts = [text] if width is None else wrap(escape_line(text), width - len(INDENT))
+    return [INDENT + part.strip() for part in parts if part.strip()]
+
+
+def wrap_hanging(line: str, width: int | None) -> list[str]:
+    """Continues an escaped line on indented ones where it does not fit."""
+    first = line if width is None else next(wrap(line, width))
+    return [first.rstrip(), *wrap_indented(line[len(first) :], width)]
