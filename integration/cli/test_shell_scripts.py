@@ -2,12 +2,18 @@
 
 import json
 from collections import Counter
+from contextlib import closing
+from textwrap import indent
 
 import pytest
 from rethinkdb import r
 
 from integration.kit.cli import run_cli
 from integration.kit.random_scripts import PYTHON, ROWS, RandomScript
+from rewinddb.cli.querying.query_session import QuerySession
+from rewinddb.cli.querying.scripts.runner import Script
+from rewinddb.dump.driver_client import ConnectionParams
+from rewinddb.model.errors import BadSetting
 
 DUPLICATE = 't.insert({"id": 0})'
 
@@ -89,7 +95,6 @@ STOPPED = {
     "def same(q):\n    return q\ndef wipe():\n    return t.delete()\nsame(wipe())": "Line 6: This call returns a write",
     "def same(q):\n    return q\n[same(t.delete()) for _ in [1]]": "This call returns a write",
     '{"a": t.delete()}.get("a")': "This call returns a write",
-    "def wipe():\n    print('would wipe')\n    return t.delete()\nif True:\n    wipe()": "This call returns a write",
     "def wipe():\n    if True:\n        return t.delete()\n    t.skip(0).delete().run()\nwipe()": "This call returns",
     f"{DRY_RUN}result = apply(t.delete())\nresult": "decides whether it runs",
     "w = t.delete()\nresult = w if True else w.run()\nresult": "decides whether it runs",
@@ -112,6 +117,41 @@ def test_mistakes_stop_the_script_before_its_next_write(server, conn, table):
     for text, message in STOPPED.items():
         assert message in run_text(server, f"{text}\nt.delete()", expect=1).stderr, text
         assert table.order_by("id").run(conn) == ROWS, text
+
+
+def test_mistakes_in_a_branch_are_refused_when_they_are_reached(server, conn, table):
+    for text, message in STOPPED.items():
+        if any(words in message for words in ("truth value", "would test", "source text")):
+            assert message in run_text(server, f"if True:\n{indent(text, '  ')}\nt.delete()", expect=1).stderr, text
+    assert table.order_by("id").run(conn) == ROWS
+
+
+def test_refusal_says_how_many_writes_have_run(server, conn, table):
+    start = "t.get(0).delete()\nt.count()\nt.get(3).delete().run()\n"
+    assert "Nothing was run" in run_text(server, f"{start}t.get(0) is None", expect=1).stderr
+    assert table.count().run(conn) == 4
+    assert "already run 2 writes" in run_text(server, f"{start}row = t.get(0)\nrow is None", expect=1).stderr
+    assert table.count().run(conn) == 2
+
+
+def test_cached_write_does_not_run_twice(server, conn, table):
+    add = 'import functools\n@functools.cache\ndef add():\n    return t.get(0).update({"n": r.row["n"] + 1})\n'
+    assert "Add .run()" in run_text(server, f"{add}for _ in range(2):\n    add()", expect=1).stderr
+    assert table.get(0)["n"].run(conn) == 1
+
+
+def test_inputs_of_a_prompt_share_functions_and_source_texts(server, conn, table):
+    with closing(QuerySession(ConnectionParams(host="127.0.0.1", port=server.port), "test", {})) as session:
+
+        def enter(text):
+            Script(session, lambda value: None, is_shell=True).run(text)
+
+        enter('def remove(key):\n    return [r.table("t").get(key).delete()]')
+        enter('count = r.table("t").count()\nkey = f"n{count}"')
+        enter("remove(0)")
+        with pytest.raises(BadSetting, match="source text"):
+            enter('r.table("t").insert({"id": key})')
+    assert table.order_by("id").run(conn) == ROWS[1:]
 
 
 ACCEPTED = {

@@ -2,7 +2,8 @@
 
 Each has two texts. `typed` is what a user enters. `reference` is the same program for the official driver: it runs
 every query, and passes each result that it does not handle to `checked`, which raises on a failed write. Where `typed`
-has a mistake that must be refused, `reference` calls `refused`. Both use the variable `t`, a table with `ROWS`.
+has a mistake that must be refused, `reference` calls `refused`, and does so first if the text proves it.
+Both use the variable `t`, a table with `ROWS`.
 """
 
 from dataclasses import dataclass
@@ -27,6 +28,7 @@ class Language:
     loops: list[str]
     jumps: list[str]
     mistakes: list[str]
+    is_prechecked: bool = False  # a mistake at the top level is refused before anything runs
 
 
 PYTHON = Language(
@@ -77,6 +79,7 @@ PYTHON = Language(
         "if t.is_empty(): t.delete()",
         "(lambda write: write)(WRITE)",
     ],
+    is_prechecked=True,
 )
 
 JAVASCRIPT = Language(
@@ -151,6 +154,8 @@ class RandomScript:
         self._language, self._rng, self._names = language, Random(seed), 0
         self._mistake_rate = 0.1 if seed % 4 == 0 else 0
         lines = [(language.start, language.start), *self._block(0, [], is_loop=False)]
+        if language.is_prechecked and any(reference == language.refused for _, reference in lines):
+            lines.insert(0, ("", language.refused))
         self.typed, self.reference = ("\n".join(side) + "\n" for side in zip(*lines, strict=True))
 
     def _block(self, depth, counters, is_loop):

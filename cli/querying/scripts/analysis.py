@@ -3,20 +3,13 @@
 from __future__ import annotations
 
 import ast
-import linecache
-from collections import defaultdict
 from collections.abc import Iterator
-from functools import lru_cache
-from types import CodeType
-from typing import Final, Literal, TypeGuard
-
-from rewinddb.cli.querying.scripts.terms import WRITES
-
-Role = Literal["runs", "stores", "builds", "builds and acts"]
-"""What a function does with the write that it returns. One that acts, as with `print(...)`, may be a dry run."""
+from itertools import pairwise
+from typing import Final, TypeGuard
 
 FUNCTIONS: Final = (ast.FunctionDef, ast.Lambda)
-_WRITE_METHODS: Final = {kind.statement for kind in WRITES} | {"do", "branch", "expr", "pluck", "without"}
+_CONVERSIONS: Final = ("str", "format", "isinstance", "type", "hasattr")
+_CONSTANTS: Final = {"null": None, "true": True, "false": False}
 
 
 def result_parts(value: ast.AST) -> Iterator[ast.Call | ast.IfExp]:
@@ -31,129 +24,6 @@ def result_parts(value: ast.AST) -> Iterator[ast.Call | ast.IfExp]:
         case ast.List() | ast.Tuple() | ast.Dict() | ast.BoolOp() | ast.IfExp() | ast.Starred():
             yield from [value] if isinstance(value, ast.IfExp) else []
             yield from (inner for part in ast.iter_child_nodes(value) for inner in result_parts(part))
-
-
-def skipped_branches(choice: ast.IfExp, functions: list[ast.FunctionDef | ast.Lambda]) -> Iterator[ast.expr]:
-    """Yields the branch that is a query which only the other branch runs, as in `q if dry_run else q.run()`."""
-    for branch, other in ((choice.body, choice.orelse), (choice.orelse, choice.body)):
-        for node in ast.walk(other):
-            match node:
-                case ast.Call(ast.Attribute(query, "run")):
-                    pass
-                case ast.Call(ast.Name(name), [query, *_]) if any(_is_runner(one, name) for one in functions):
-                    pass
-                case _:
-                    continue
-            if ast.dump(query) == ast.dump(branch):
-                yield branch
-
-
-def stored_in_place_of_result(module: ast.Module) -> Iterator[ast.expr]:
-    """Yields each query that goes where its result goes otherwise, as in `result = q if dry_run else q.run()`."""
-    stored: dict[object, list[ast.expr]] = defaultdict(list)
-    for node in ast.walk(module):
-        match node:
-            case ast.Assign([target], value) | ast.Call(ast.Attribute(target, "append"), [value]):
-                stored[ast.unparse(target)].append(value)
-            case ast.IfExp(_, first, second):
-                stored[node] += first, second
-    for values in stored.values():
-        called = (value.func for value in values if isinstance(value, ast.Call))
-        run = {ast.dump(one.value) for one in called if isinstance(one, ast.Attribute) and one.attr == "run"}
-        yield from (value for value in values if run and ast.dump(value) in run)
-
-
-def _is_runner(function: ast.FunctionDef | ast.Lambda, name: str) -> bool:
-    is_named = getattr(function, "name", "") == name
-    return is_named and any(isinstance(node, ast.Attribute) and node.attr == "run" for node in ast.walk(function))
-
-
-def return_roles(module: ast.Module) -> Iterator[tuple[ast.FunctionDef | ast.Lambda, ast.expr, Role]]:
-    """Yields the results of each function that only builds a write, or that runs or stores the one that it returns."""
-    builders: set[str] = set()
-    for function in (node for node in ast.walk(module) if isinstance(node, FUNCTIONS)):
-        nodes = list(ast.walk(function))
-        results = list(_results(function))
-        chained = {node.value for node in nodes if isinstance(node, ast.Attribute) and node.attr != "run"}
-        passed = {node.id for node in nodes if _is_load(node) and node not in chained and node not in results}
-        own = {node.id for node in nodes if isinstance(node, ast.Name) and not _is_load(node)} - passed
-        kept = {ast.dump(query): role for node in nodes for query, role in _kept(node, node in results)}
-        roles = {result: kept[ast.dump(result)] for result in results if ast.dump(result) in kept}
-        is_builder = all(_is_written_as_write(result, own, builders) for result in results)
-        if results and not roles and is_builder and _always_returns(function.body):
-            builders.add(getattr(function, "name", ""))
-            roles = dict.fromkeys(results, "builds and acts" if _acts(function) else "builds")
-        yield from ((function, result, role) for result, role in roles.items())
-
-
-def _acts(function: ast.FunctionDef | ast.Lambda) -> bool:
-    """A dry run does not pause or query unconditionally, so such statements do not count."""
-    return any(
-        isinstance(node, ast.Expr)
-        and isinstance(node.value, ast.Call)
-        and not (_called_name(node) in (*_WRITE_METHODS, "run", "sleep") and node in ast.iter_child_nodes(function))
-        for node in ast.walk(function)
-    )
-
-
-def _called_name(statement: ast.AST) -> str:
-    match statement:
-        case ast.Expr(ast.Call(ast.Name(name) | ast.Attribute(_, name))):
-            return name
-    return ""
-
-
-def _results(node: ast.AST) -> Iterator[ast.expr]:
-    """Yields the expressions that a function can return, except after a guard such as `if done: return`."""
-    match node:
-        case ast.IfExp(_, first, second):
-            yield from (*_results(first), *_results(second))
-        case ast.Lambda(_, value) | ast.Return(value):
-            yield from _results(value or ast.Constant(None))
-        case ast.expr():
-            yield node
-        case ast.If(_, [*before, ast.Return(None | ast.Constant())], []) if {*map(_called_name, before)} <= {"print"}:
-            pass
-        case _:
-            for child in ast.iter_child_nodes(node):
-                yield from () if isinstance(child, ast.expr | ast.FunctionDef) else _results(child)
-
-
-def _always_returns(body: list[ast.stmt] | ast.expr) -> bool:
-    match body:
-        case [*_, ast.If(_, then, otherwise)]:
-            return _always_returns(then) and _always_returns(otherwise)
-        case [*_, ast.With(_, inner) | ast.Try(inner)]:
-            return _always_returns(inner)
-    return not isinstance(body, list) or any(isinstance(last, ast.Return | ast.Raise) for last in body[-1:])
-
-
-def _is_written_as_write(result: ast.expr, own: set[str], builders: set[str]) -> bool:
-    match result:
-        case ast.Subscript(ast.Call(ast.Attribute(_, method))) | ast.Call(ast.Attribute(_, method)):
-            return method in _WRITE_METHODS
-        case ast.Call(ast.Name(name)):
-            return name in builders
-    return _is_load(result) and result.id in own
-
-
-def _kept(node: ast.AST, is_result: bool) -> Iterator[tuple[ast.expr, Role]]:
-    match node:
-        case ast.Attribute(query, "run"):
-            yield query, "runs"
-        case ast.Call(ast.Attribute(_, "append"), [ast.Name() as query]):
-            yield query, "stores"
-        case ast.Call(_, [ast.Name() as query, *_]) if is_result:  # `return q if dry_run else execute(q)`
-            yield query, "runs"
-
-
-@lru_cache(maxsize=64)
-def imported_role(code: CodeType, path: str) -> Role | None:
-    """Returns the role of a function in another file, if it has a line to itself and its text is available."""
-    module = ast.parse("".join(linecache.getlines(path)))
-    functions = (node for node in ast.walk(module) if isinstance(node, FUNCTIONS))
-    found = [one for one in functions if [*getattr(one, "decorator_list", ()), one][0].lineno == code.co_firstlineno]
-    return next((role for function, _, role in return_roles(module) if found == [function]), None)
 
 
 def unread_values(module: ast.Module) -> Iterator[ast.expr]:
@@ -197,12 +67,69 @@ def tests_for_none(module: ast.Module) -> Iterator[ast.expr]:
             case ast.BoolOp(ast.Or(), [ast.Name(name) as first, _]) if name in parameters:  # `since or r.now()`
                 tested.append(first)
     tested = [test.operand if isinstance(test, ast.UnaryOp) else test for test in tested]
-    return (test for test in tested if _is_load(test) and test.id in optional)
+    return (test for test in tested if is_load(test) and test.id in optional)
 
 
-def _is_load(node: ast.AST) -> TypeGuard[ast.Name]:
+def python_operation(node: ast.AST) -> tuple[str, list[ast.expr]]:
+    """Returns an operation that would apply to a term and not to its result, and its operands."""
+    match node:
+        case ast.Compare(left, operators, others) if any(isinstance(one, ast.Is | ast.IsNot) for one in operators):
+            return "is", [left, *others]
+        case ast.Call(ast.Name(name), [first, *_]) if name in _CONVERSIONS:
+            return name, [first]
+        case ast.Call(ast.Attribute(_, "format"), arguments, keywords):
+            return "format", [*arguments, *(keyword.value for keyword in keywords)]
+        case ast.BinOp(ast.Constant(str()), ast.Mod(), right):
+            return "format", right.elts if isinstance(right, ast.Tuple) else [right]
+        case ast.FormattedValue(value, conversion) if conversion != ord("r"):
+            return "format", [value]
+    return "", []
+
+
+def identity_tests(module: ast.Module) -> Iterator[tuple[ast.expr, bool | None, bool]]:
+    """Yields each operand that `is` compares with a constant, the constant, and whether Python branches on it."""
+    conditions: set[ast.AST | None] = set()
+    for node in ast.walk(module):
+        match node:
+            case ast.If(test) | ast.IfExp(test) | ast.While(test) | ast.Assert(test) | ast.match_case(_, test):
+                conditions.add(test)
+            case ast.comprehension():
+                conditions.update(node.ifs)
+            case ast.expr() if node in conditions and not isinstance(getattr(node, "func", None), ast.Attribute):
+                conditions.update(ast.iter_child_nodes(node))  # the arguments of a method may be those of a query
+        if isinstance(node, ast.Compare):
+            for operator, pair in zip(node.ops, pairwise([node.left, *node.comparators]), strict=True):
+                for operand, other in (pair, pair[::-1]) if isinstance(operator, ast.Is | ast.IsNot) else ():
+                    match other:
+                        case ast.Constant(None | bool() as constant):
+                            yield operand, constant, node in conditions
+                        case ast.Name(name) if name in _CONSTANTS:
+                            yield operand, _CONSTANTS[name], node in conditions
+
+
+def chain(node: ast.expr) -> Iterator[ast.expr]:
+    """Yields an expression and those that it extends: `t.get(1)["n"]`, `t.get(1)` and `t`."""
+    while True:
+        yield node
+        match node:
+            case ast.Call(ast.Attribute(inner)) | ast.Attribute(inner) | ast.Subscript(inner):
+                node = inner
+            case ast.BinOp(inner) | ast.Compare(inner) | ast.UnaryOp(_, inner):
+                node = inner
+            case _:
+                return
+
+
+def called_name(node: ast.AST) -> str:
+    match node:
+        case ast.Call(ast.Name(name) | ast.Attribute(_, name)):
+            return name
+    return ""
+
+
+def is_load(node: ast.AST) -> TypeGuard[ast.Name]:
     return isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)
 
 
 def _loads(*roots: ast.AST) -> set[str]:
-    return {node.id for root in roots for node in ast.walk(root) if _is_load(node)}
+    return {node.id for root in roots for node in ast.walk(root) if is_load(node)}

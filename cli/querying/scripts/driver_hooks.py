@@ -8,80 +8,36 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass, field
 from functools import partialmethod
+from traceback import walk_stack
 from typing import Any, Final
 
-from rethinkdb.ast import RqlQuery, Var
-from rethinkdb.errors import ReqlRuntimeError
+from rethinkdb.ast import Func, MakeObj, RqlQuery, Var
 
-from rewinddb.cli.querying.scripts.parser import current_line
-from rewinddb.cli.querying.scripts.terms import WRITES, contains, depends_on_row, is_always_true, walk
-from rewinddb.model.errors import BadSetting, RewindError, ToolFailed
-from rewinddb.model.formatting import plural
+from rewinddb.cli.querying.scripts.failures import Failures, raise_failures, unused_failures
+from rewinddb.cli.querying.scripts.origins import record_origin
+from rewinddb.cli.querying.scripts.refusals import NO_TRUTH_VALUE, current_line, refuse
+from rewinddb.cli.querying.scripts.source_texts import SourceTexts
+from rewinddb.cli.querying.scripts.terms import WRITES, contains, depends_on_row, is_always_true
 
 _RUN: Final = RqlQuery.run
 _STR: Final = RqlQuery.__str__
-
-
-@dataclass
-class ScriptStopped(BaseException):
-    """Ends a script. It reports a mistake in the script, so an `except Exception` there must not catch it."""
-
-    error: RewindError
-    line: int
-
-
-def refuse(message: str, hint: str) -> ScriptStopped:
-    return ScriptStopped(BadSetting(message, hint), current_line())
-
-
-class FailedWrite(dict[str, Any]):
-    """The result of a write with errors. A script that reads it is responsible for them."""
-
-    def __init__(self, result: dict[str, Any]) -> None:
-        super().__init__(result)
-        self.line = current_line()
-        self.message = f"{plural(result['errors'], 'write')} failed. The first error: {result['first_error']}"
-        self.is_used = False
-
-    def _read(self, method: Callable[..., Any], *arguments: Any) -> Any:
-        self.is_used = True
-        return method(self, *arguments)
-
-
-for _name in ("__getitem__", "__contains__", "__iter__", "__repr__", "get", "pop", "items", "values"):
-    setattr(FailedWrite, _name, partialmethod(FailedWrite._read, getattr(dict, _name)))
-
-
-def _mark_failures(result: Any) -> Any:
-    if not isinstance(result, dict):
-        return list(map(_mark_failures, result)) if isinstance(result, list) else result
-    if not result.keys() >= {"errors", "inserted"}:
-        return {name: _mark_failures(item) for name, item in result.items()}
-    return FailedWrite(result) if result["errors"] and "first_error" in result else result
-
-
-def unused_failures(value: object) -> list[FailedWrite]:
-    return [item for item in walk(value) if isinstance(item, FailedWrite) and not item.is_used]
+_REPR: Final = RqlQuery.__repr__
+_FUNC_INIT: Final = Func.__init__
 
 
 @dataclass(slots=True)
 class Writes:
-    """The line and name of each write that has not been sent, and the failures under names that are not read."""
+    """The line and name of each write that has not been sent, the number of queries that wrote, and their failures."""
 
     unsent: dict[object, tuple[int, str]] = field(default_factory=dict)
-    unread: list[FailedWrite] = field(default_factory=list)
-
-    def check_unread(self) -> None:
-        if failures := unused_failures(self.unread):
-            raise ScriptStopped(ToolFailed(failures[0].message), failures[0].line)
-        self.unread.clear()
+    sent: int = 0
+    failures: Failures = field(default_factory=Failures)
 
 
-@contextmanager
-def driver_hooks(writes: Writes) -> Iterator[None]:
+def driver_hooks(writes: Writes, texts: SourceTexts) -> AbstractContextManager[None]:
     def init(write: RqlQuery, *args: Any, **options: Any) -> None:
         RqlQuery.__init__(write, *args, **options)
         write._token = object()  # copies of the term share it
@@ -93,22 +49,48 @@ def driver_hooks(writes: Writes) -> Iterator[None]:
 
     def run(query: RqlQuery, c: Any = None, **options: Any) -> Any:
         if not contains(query, WRITES):
+            texts.mark_as_run(query)
             return _RUN(query, c, **options)
-        writes.check_unread()
+        writes.failures.check_before_write()
+        texts.check(query)
+        texts.mark_as_run(query)
         is_noreply = options.pop("noreply", False)  # only the reply shows a failure
-        result = _mark_failures(_RUN(query, c, **options))
-        if is_noreply and (failures := unused_failures(result)):
-            raise ReqlRuntimeError(failures[0].message)
+        writes.sent += 1
+        result = writes.failures.watch(_RUN(query, c, **options))
+        if is_noreply:
+            raise_failures(unused_failures(result))
         return None if is_noreply else result
 
+    return _patched(
+        (RqlQuery, "__bool__", _to_bool),
+        (RqlQuery, "__str__", partialmethod(_to_str, texts)),
+        (RqlQuery, "__repr__", partialmethod(_to_repr, texts)),
+        (RqlQuery, "run", run),
+        # Functions and objects get their arguments after the constructor of the base class.
+        *((kind, "__init__", _recording_origin(kind.__init__)) for kind in (RqlQuery, Func, MakeObj)),
+        *((kind, "__init__", init) for kind in WRITES),
+        *((kind, "build", build) for kind in WRITES),
+    )
+
+
+def is_building_function() -> bool:
+    """Whether the caller runs inside a Python function that the driver is converting to ReQL."""
+    return any(frame.f_code is _FUNC_INIT.__code__ for frame, _ in walk_stack(sys._getframe()))
+
+
+def _recording_origin(constructor: Callable[..., None]) -> Callable[..., None]:
+    def init(term: RqlQuery, /, *args: Any, **options: Any) -> None:
+        constructor(term, *args, **options)
+        if args:
+            record_origin(term)
+
+    return init
+
+
+@contextmanager
+def _patched(*methods: tuple[type, str, object]) -> Iterator[None]:
     with ExitStack() as stack:
-        for kind, name, method in (
-            (RqlQuery, "__bool__", _to_bool),
-            (RqlQuery, "__str__", _to_str),
-            (RqlQuery, "run", run),
-            *((kind, "__init__", init) for kind in WRITES),
-            *((kind, "build", build) for kind in WRITES),
-        ):
+        for kind, name, method in methods:
             if name in vars(kind):
                 stack.callback(setattr, kind, name, vars(kind)[name])
             else:
@@ -121,14 +103,18 @@ def _to_bool(term: RqlQuery) -> bool:
     is_slice_bound = sys._getframe(1).f_code is RqlQuery.__getitem__.__code__  # the driver tests those
     if vars(term).pop("_is_optional", False) or is_slice_bound or is_always_true(term):
         return True
-    raise refuse(
-        "A ReQL term has no truth value, so `if`, `and`, `or`, `not`, `in` and `a < b < c` cannot be applied to it.",
-        "In a query, use r.branch, &, |, ~ and r.expr([...]).contains(...). To test a result, call .run() first. "
-        "To test whether a variable is set, use `is None`.",
-    )
+    raise refuse(*NO_TRUTH_VALUE)
 
 
-def _to_str(term: RqlQuery) -> str:
+def _to_str(term: RqlQuery, texts: SourceTexts) -> str:
     if depends_on_row(term, Var):
         raise refuse("Python cannot convert a field of a row to text.", 'Use .coerce_to("string") and +.')
-    return str(_STR(term))
+    text = str(_STR(term))
+    if sys._getframe(1).f_code is not _REPR.__code__:
+        texts.record(term, text)
+    return text
+
+
+def _to_repr(term: RqlQuery, texts: SourceTexts) -> str:
+    texts.allow(text := str(_REPR(term)))
+    return text

@@ -3,50 +3,50 @@
 from __future__ import annotations
 
 import ast
-import sys
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from copy import deepcopy
-from traceback import walk_stack
 from types import CodeType
 from typing import Any, Final
 
 from rewinddb.cli.querying.scripts.analysis import (
     FUNCTIONS,
+    identity_tests,
+    python_operation,
     result_parts,
-    return_roles,
-    skipped_branches,
-    stored_in_place_of_result,
     tests_for_none,
     unread_values,
 )
+from rewinddb.cli.querying.scripts.control_flow import end_of
+from rewinddb.cli.querying.scripts.origins import register_source
+from rewinddb.cli.querying.scripts.precheck import precheck
+from rewinddb.cli.querying.scripts.refusals import SOURCE_NAME, ScriptStopped
+from rewinddb.cli.querying.scripts.roles import return_roles, skipped_branches, stored_in_place_of_result
 from rewinddb.model.errors import BadSetting
 
-SOURCE_NAME: Final = "<query>"
 HOOKS: Final = "__rewinddb__"  # the global name of the runner's hooks
 SYNTAX_HINT: Final = """Queries have the Python driver's syntax, such as r.table("t").get_all(1, index="a")."""
 _CALLEE: Final = "__callee__"
-_CONVERSIONS: Final = ("str", "format", "isinstance", "type", "hasattr")
 
 
-def current_line() -> int:
-    """Returns the line of the script that is being executed, or 0."""
-    return next((line for frame, line in walk_stack(sys._getframe()) if frame.f_code.co_filename == SOURCE_NAME), 0)
-
-
-def compile_script(text: str, first_line: int, *, is_shell: bool) -> CodeType:
-    """Raises BadSetting. The shell shows the value of each line, and `query` only that of the last statement."""
+def compile_script(text: str, first_line: int, variables: Mapping[str, object], *, is_shell: bool) -> CodeType:
+    """Raises BadSetting or ToolFailed. The shell shows the value of each line, and `query` only the last one."""
     offset = first_line - 1
+    hint = f"Nothing was run from line {first_line} on." if first_line > 1 else "Nothing was run."
     try:
         module, offset = ast.increment_lineno(ast.parse(text, SOURCE_NAME), offset), 0
+        precheck(module, variables)
         _add_hooks(module, is_shell)
-        return compile(ast.fix_missing_locations(module), SOURCE_NAME, "exec", dont_inherit=True)
+        code = compile(ast.fix_missing_locations(module), SOURCE_NAME, "exec", dont_inherit=True)
+    except ScriptStopped as stop:
+        raise type(stop.error)(f"Line {stop.line}: {stop.error.message}", f"{stop.error.hint} {hint}") from stop
     except SyntaxError as error:
-        hint = f"Nothing was run from line {first_line} on." if first_line > 1 else "Nothing was run."
         message = f"Line {offset + (error.lineno or 1)} is not valid Python: {error.msg.rstrip('.')}."
         raise BadSetting(message, hint if isinstance(error, IndentationError) else f"{hint} {SYNTAX_HINT}") from error
     except (ValueError, RecursionError) as error:
-        raise BadSetting(f"The query is not valid Python: {error}.", "Nothing was run.") from error
+        raise BadSetting(f"The query is not valid Python: {error}.", hint) from error
+    register_source(code, text, first_line)
+    return code
 
 
 def _add_hooks(module: ast.Module, is_shell: bool) -> None:
@@ -87,28 +87,13 @@ def _hooks(module: ast.Module, is_shell: bool) -> Iterator[tuple[Any, ...]]:
             skipped = {branch for choice in choices for branch in skipped_branches(choice, functions)}
             yield from ((branch, "skipped") for branch in skipped)
             calls = (part for part in parts if isinstance(part, ast.Call) and part not in skipped)
-            yield from ((call, "called", node in shown) for call in calls)
+            yield from ((call, "called", node in shown, end_of(call)) for call in calls)
             yield node.value, "statement", node in shown, node in shown or (is_shell and node not in nested)
-        operation, operands = _python_operation(node)
+        operation, operands = python_operation(node)
         for operand in operands:
             if not isinstance(operand, ast.Constant | ast.Starred):
                 yield operand, "operand", operation, _inline_test(operand)
-
-
-def _python_operation(node: ast.AST) -> tuple[str, list[ast.expr]]:
-    """Returns an operation that would apply to a term and not to its result, and its operands."""
-    match node:
-        case ast.Compare(left, operators, others) if any(isinstance(one, ast.Is | ast.IsNot) for one in operators):
-            return "is", [left, *others]
-        case ast.Call(ast.Name(name), [first, *_]) if name in _CONVERSIONS:
-            return name, [first]
-        case ast.Call(ast.Attribute(_, "format"), arguments, keywords):
-            return "format", [*arguments, *(keyword.value for keyword in keywords)]
-        case ast.BinOp(ast.Constant(str()), ast.Mod(), right):
-            return "format", right.elts if isinstance(right, ast.Tuple) else [right]
-        case ast.FormattedValue(value, conversion) if conversion != ord("r"):
-            return "format", [value]
-    return "", []
+    yield from ((operand, "identity", *test) for operand, *test in identity_tests(module))
 
 
 def _inline_test(operand: ast.expr) -> ast.expr | bool:

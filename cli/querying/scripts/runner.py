@@ -6,20 +6,23 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import partial
-from traceback import walk_stack, walk_tb
-from types import CodeType, CoroutineType, GeneratorType
-from typing import Any, Final
+from traceback import walk_tb
+from types import CoroutineType, GeneratorType
+from typing import Any
 
 from rethinkdb import r
-from rethinkdb.ast import DB, Func, RqlQuery, Table
-from rethinkdb.errors import ReqlError, ReqlRuntimeError
+from rethinkdb.ast import DB, RqlQuery, Table
+from rethinkdb.errors import ReqlError
 from rethinkdb.net import Cursor
 
 from rewinddb.cli.querying.query_session import QuerySession, is_feed
-from rewinddb.cli.querying.scripts.analysis import Role, imported_role
-from rewinddb.cli.querying.scripts.driver_hooks import ScriptStopped, Writes, driver_hooks, refuse, unused_failures
-from rewinddb.cli.querying.scripts.parser import HOOKS, SOURCE_NAME, SYNTAX_HINT, compile_script
+from rewinddb.cli.querying.scripts.conditions import check_identity, check_truth
+from rewinddb.cli.querying.scripts.driver_hooks import Writes, driver_hooks, is_building_function
+from rewinddb.cli.querying.scripts.failures import raise_failures, unused_failures
+from rewinddb.cli.querying.scripts.origins import take_own_writes
+from rewinddb.cli.querying.scripts.parser import HOOKS, SYNTAX_HINT, compile_script
+from rewinddb.cli.querying.scripts.refusals import FOREIGN_WRITE, SOURCE_NAME, ScriptStopped, refuse, refuse_operation
+from rewinddb.cli.querying.scripts.roles import Role, assign_role, is_kept, judge_call
 from rewinddb.cli.querying.scripts.terms import (
     WRITES,
     contains,
@@ -30,9 +33,7 @@ from rewinddb.cli.querying.scripts.terms import (
 )
 from rewinddb.dump.driver_client import RAW_FORMATS
 from rewinddb.model.errors import BadSetting, RewindError, ToolFailed
-
-_CONTAINER_METHODS: Final = ("pop", "popleft", "popitem", "setdefault")  # return a query, but not in order to run it
-_KEPT: Final = ("runs", "stores")
+from rewinddb.model.formatting import plural
 
 
 class Script:
@@ -46,17 +47,18 @@ class Script:
 
     def run(self, text: str, first_line: int = 1, *, is_last: bool = True) -> None:
         """Runs a part, and passes its results to `show`. Raises BadSetting or ToolFailed."""
-        code = compile_script(text, first_line, is_shell=self._is_shell)
+        code = compile_script(text, first_line, self._session.names, is_shell=self._is_shell)
         self._session.names[HOOKS] = self
-        with _reported_errors(self._session, first_line > 1 or "\n" in text.strip()), driver_hooks(self.writes):
+        names_line = first_line > 1 or "\n" in text.strip()
+        with _reported_errors(self._session, self.writes, names_line), driver_hooks(self.writes, self._session.texts):
             try:
                 exec(code, self._session.names)
             except SystemExit as request:
                 if not request.code:
-                    self.writes.check_unread()
+                    self.writes.failures.check_at_end()
                 raise
             if is_last:
-                self.writes.check_unread()
+                self.writes.failures.check_at_end()
 
     def statement(self, value: Any, is_shown: bool, shows_query: bool) -> None:
         if isinstance(value, GeneratorType | CoroutineType | map):
@@ -64,9 +66,9 @@ class Script:
         if isinstance(getattr(value, "__self__", None), RqlQuery):
             raise refuse(f"`{value.__name__}` is not called.", "Add ().")
         if is_query := contains(value, RqlQuery):
-            if any(frame.f_code is Func.__init__.__code__ for frame, _ in walk_stack(sys._getframe())):
+            if is_building_function():
                 raise refuse("This query would not run: only the result of a ReQL function does.", "Return it.")
-            if any(getattr(term, "_role", None) in _KEPT for term in walk(value)):
+            if any(map(is_kept, walk(value))):
                 raise refuse("This write comes from code that decides whether it runs.", "Add .run().")
             value = raise_hidden_failures(r.expr(value)).run(self._session, group_format="raw", **RAW_FORMATS)
         failures = unused_failures(value)
@@ -76,40 +78,29 @@ class Script:
             raise refuse("Nothing would read this changefeed.", "Call .run(), and loop over the result.")
         elif is_query and isinstance(value, Cursor):
             deque(value, maxlen=0)  # a late row may fail
-        if failures:
-            raise ReqlRuntimeError(failures[0].message)
+        raise_failures(failures)
 
-    def called(self, callee: Any, value: Any, is_shown: bool) -> Any:
+    def called(self, callee: Any, value: Any, is_shown: bool, call_end: tuple[int, int]) -> Any:
         """Receives a call's result that a statement would run. Returns None in its place if it must not run."""
-        is_written_as_query = callee is eval or str(getattr(callee, "__module__", "")).startswith("rethinkdb.")
-        if is_written_as_query or not contains(value, RqlQuery):
-            return value
-        callee = callee.func if isinstance(callee, partial) else callee
-        code = getattr(callee, "__code__", None)
-        if code and code.co_filename != SOURCE_NAME and (imported := imported_role(code, code.co_filename)):
-            self.returned(value, imported, code)
-        role, name = getattr(value, "_role", None), getattr(callee, "__name__", "")
-        if role == "runs" or (role == "stores" and not is_shown) or name in _CONTAINER_METHODS:
-            return None
-        is_built = role == "builds" or (role == "builds and acts" and is_shown)
-        if contains(value, WRITES) and not (is_built and value._returned_by is code):
-            raise refuse("This call returns a write, but the statement is not written as a query.", "Add .run().")
-        return value
+        verdict = judge_call(callee, value, is_shown)
+        if verdict is None and not take_own_writes(value, sys._getframe(1), call_end):
+            raise refuse(*FOREIGN_WRITE)
+        return None if verdict == "skip" else value
 
     def skipped(self, value: Any) -> Any:
         return None if contains(value, WRITES) else value
 
-    def returned(self, value: Any, role: Role, code: CodeType | None = None) -> Any:
-        if isinstance(value, RqlQuery) and getattr(value, "_role", None) not in _KEPT and contains(value, WRITES):
-            value._role, value._returned_by = role, code or sys._getframe(1).f_code
+    def returned(self, value: Any, role: Role) -> Any:
+        assign_role(value, role, sys._getframe(1).f_code)
         return value
 
     def unread(self, value: Any) -> Any:
-        self.writes.unread += unused_failures(value)
+        self.writes.failures.abandon(value)
         return value
 
     def optional(self, value: Any) -> Any:
         if isinstance(value, RqlQuery) and not is_parameter(value):
+            check_truth(value, self._session)
             value._is_optional = True  # for the truth test that follows
         return value
 
@@ -119,15 +110,16 @@ class Script:
         is_inline = isinstance(inline(), RqlQuery | type(r)) if callable(inline) else inline
         if not (is_inline or is_parameter(value)) or (operation in ("type", "hasattr") and not depends_on_row(value)):
             return value
-        if operation in ("str", "format"):
-            hint = 'Call .run() first, or use .coerce_to("string") and +. repr() shows the source text.'
-            raise refuse("Python would convert this term to its source text, not to its result.", hint)
-        hint = "In a query, use ==, !=, .type_of() or .has_fields(...). To test a result, call .run() first."
-        raise refuse(f"`{operation}` would test the ReQL term, not its result.", hint)
+        raise refuse_operation(operation)
+
+    def identity(self, value: Any, constant: bool | None, is_condition: bool) -> Any:
+        if isinstance(value, RqlQuery):
+            check_identity(value, constant, self._session, is_condition=is_condition)
+        return value
 
 
 @contextmanager
-def _reported_errors(session: QuerySession, names_line: bool) -> Iterator[None]:
+def _reported_errors(session: QuerySession, writes: Writes, names_line: bool) -> Iterator[None]:
     """Converts the errors of a script, and cancels its query after Ctrl-C."""
     try:
         yield
@@ -143,7 +135,10 @@ def _reported_errors(session: QuerySession, names_line: bool) -> Iterator[None]:
             lines = [line for frame, line in walk_tb(cause.__traceback__) if frame.f_code.co_filename == SOURCE_NAME]
             error, line = _describe(cause), lines[-1] if lines else 0
         message = f"Line {line}: {error.message}" if names_line and line else error.message
-        raise (BadSetting if isinstance(error, BadSetting) else ToolFailed)(message, error.hint) from cause
+        if not isinstance(error, BadSetting):
+            raise ToolFailed(message, error.hint) from cause
+        progress = f"The script has already run {plural(writes.sent, 'write')}." if writes.sent else "No write has run."
+        raise BadSetting(message, f"{error.hint or ''} {progress}".lstrip()) from cause
 
 
 def _describe(error: Exception) -> RewindError:

@@ -17,15 +17,22 @@ WRITES: Final = (
     *(reql.IndexCreate, reql.IndexDrop, reql.IndexRename, reql.SetWriteHook, reql.Grant, reql.GrantTL),
     *(reql.Reconfigure, reql.Rebalance, reql.Sync),
 )
+WRITE_METHODS: Final = frozenset(kind.statement for kind in WRITES)
+SEQUENCES: Final = (
+    *(reql.Table, reql.GetAll, reql.Between, reql.Filter, reql.OrderBy, reql.Limit, reql.Skip, reql.Sample),
+    *(reql.Map, reql.ConcatMap, reql.WithFields, reql.Distinct, reql.Union, reql.Group, reql.Ungroup, reql.MakeArray),
+    *(reql.InnerJoin, reql.OuterJoin, reql.EqJoin, reql.Zip, reql.GetIntersecting, reql.GetNearest),
+)
+"""Terms whose result is a sequence, whatever their arguments are."""
 ERROR_FIELDS: Final = ("errors", "first_error")
 
 
-def walk(value: object) -> Iterator[Any]:
+def walk(value: object, *, enters_terms: bool = True) -> Iterator[Any]:
     """Yields a value and all that is in it, through terms, lists, tuples and dictionaries."""
     stack, seen = [value], set()
     while stack:
         yield (item := stack.pop())
-        if isinstance(item, RqlQuery):
+        if enters_terms and isinstance(item, RqlQuery):
             stack += (*item._args, *item.optargs.values())
         elif isinstance(item, list | tuple | dict) and id(item) not in seen:
             seen.add(id(item))
