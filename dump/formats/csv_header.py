@@ -136,6 +136,8 @@ def name_columns(names: list[str]) -> list[str]:
 
 def column_count_error(fields: list[str], columns: list[str], line: int, name: str, hint: str = "") -> UnfitArchive:
     """Returns the error for a record with the wrong number of fields."""
+    if fields == ["```"]:
+        hint = "Remove the lines of the Markdown code fence around the table."
     return UnfitArchive(
         f"'{name}' line {line} has an inconsistent number of columns, {len(fields)} for {len(columns)} names: "
         f"{format_fields(fields)}.",

@@ -1,7 +1,8 @@
 """Finds where the first table of a CSV file begins.
 
 A title consists of comments, lines with one cell, totals, and labeled values that are narrower than the table. Lines
-that form a table of their own, or that would also be rows of the table below them, are never a title.
+that form a table of their own are never a title. Lines that would also be rows of the table below them are one only
+if the layout sets them apart. The detection is frozen: see docs/decisions/061-frozen-scripts-and-csv.md.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from rewinddb.dump.formats.csv_values import USUAL_NAMES, LineEvidence, compare_
 _MAX_LABELED_VALUES: Final = 30
 _UNIFORM_SHARE: Final = 0.8  # of lines with one kind of value, from which on they look like a column
 _MAX_UNIFORM_VALUES: Final = 4
+_KEY_NAMES: Final = ("id", "name")  # usual names of a first column that, unlike `Status`, are no usual titles
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,22 +95,21 @@ def is_evident_title(title: Sequence[CsvRecord], header: CsvRecord, evidence: Li
         or (
             all(record.is_comment or len(record.cells) == 1 < len(record.fields) for record in title)
             and not evidence.is_row
-            and title[-1].cells[0].lower() not in USUAL_NAMES
+            and (title[-1].cells[0].lower() not in USUAL_NAMES or _is_caption(title[-1], header))
         )
     )
 
 
 def possible_row(title: Sequence[CsvRecord], header: CsvRecord, rows: Sequence[CsvRecord]) -> CsvRecord | None:
     """Returns the last line of a title that would also be a row of the table, as a row above a remark does."""
-    if not title or not rows:
+    if not title or not rows or _is_set_apart(title, header, rows):
         return None
     columns = [
         [kind for row in rows if at < len(row.fields) and (kind := kind_of(row.fields[at]))]
         for at in range(len(header.fields))
     ]
     usual = {at for at, kinds in enumerate(columns) if 2 * len(kinds) > len(rows)}
-    is_joined = any(len(record.cells) > 1 and record.cells == header.cells[: len(record.cells)] for record in title)
-    shortest = 0 if is_joined else min(header.width, *(len(row.fields) for row in rows))
+    shortest = 0 if _extends_line(header, title) else min(header.width, *(len(row.fields) for row in rows))
     is_adjacent = not header.follows_gap
     for record in reversed(title):
         kinds = {at: kind for at, field in enumerate(record.fields) if (kind := kind_of(field))}
@@ -120,6 +121,57 @@ def possible_row(title: Sequence[CsvRecord], header: CsvRecord, rows: Sequence[C
             return record
         is_adjacent &= not record.follows_gap
     return None
+
+
+def _is_set_apart(title: Sequence[CsvRecord], header: CsvRecord, rows: Sequence[CsvRecord]) -> bool:
+    """Whether the lines above a header are a title, although delimiters pad them to the width of a row.
+
+    The other reading is a list with a remark beside it, whose first rows would be lost.
+    """
+    if len(header.cells) < header.width or _extends_line(header, title):
+        return False
+    top = max(title, key=lambda record: record.width)
+    names = [field.strip() for field in header.fields[: top.width]]
+    evidence = compare_line(names, [row.fields for row in rows])
+    if any(map(is_value, top.cells)) and not header.compare(rows).values:
+        if evidence.is_header:  # `Account,4711` is no header, and `Region,Orders` above numbers is no row
+            return True
+    elif not evidence.is_header and (evidence.is_row or _continues_list(names, top, [*title, *rows])):
+        return False
+    return (
+        (len(rows) >= max(len(title), 2) and all(row.width > top.width for row in rows))
+        or (header.follows_gap and len(title) <= 2)
+        or (len(title) == 1 and _is_caption(top, header))
+    )
+
+
+def _is_caption(line: CsvRecord, header: CsvRecord) -> bool:
+    """Whether a line is one cell above three or more names, or above a usual one."""
+    if len(line.cells) > 1 or len(header.cells) < header.width:
+        return False
+    return _has_usual_name(header.cells[:1]) or (header.width >= 3 and not _is_spelled_as_header(line, header.cells))
+
+
+def _extends_line(header: CsvRecord, title: Sequence[CsvRecord]) -> bool:
+    return any(len(record.cells) > 1 and record.cells == header.cells[: len(record.cells)] for record in title)
+
+
+def _continues_list(words: list[str], top: CsvRecord, records: Sequence[CsvRecord]) -> bool:
+    """Whether the first words of a supposed header are rather a row of a list that has its names in `top`."""
+    pairs = (pair for record in records if record is not top for pair in zip(words, record.fields, strict=False))
+    recurs = any(word == field.strip() for word, field in pairs)
+    return not _has_usual_name(words) and (recurs or _is_spelled_as_header(top, words))
+
+
+def _is_spelled_as_header(line: CsvRecord, below: list[str]) -> bool:
+    """True for `Name,Place`, and for `tree,field` above capitalized words, but not for `Name,Ann Lee`."""
+    if any(" " in cell for cell in line.cells):
+        return False
+    return line.cells[0].lower() in _KEY_NAMES or (all(map(str.islower, line.cells)) and not below[0].islower())
+
+
+def _has_usual_name(names: Sequence[str]) -> bool:
+    return not USUAL_NAMES.isdisjoint(map(str.lower, names))
 
 
 def _is_heading(record: CsvRecord, rows: Sequence[CsvRecord]) -> bool:
