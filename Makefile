@@ -125,9 +125,9 @@ conformance-upstream: $(VENV)/.tools $(VENV)/.compiled  ## the suites of RETHINK
 	$(BIN)/python -m tests.consensus.vectors "$(call checkout,RAFT_SOURCE)"
 	$(BIN)/python -m integration.reql.conformance polyglot "$(POLYGLOT)"
 
-upgrades: $(VENV)/.tools $(VENV)/.compiled  ## opens what each release stores, and upgrades a cluster of each
+upgrades: $(VENV)/.tools $(VENV)/.compiled  ## opens what each release stores, upgrades a cluster of each, and runs the frozen scripts and CSV files
 	$(BIN)/pytest integration/app/test_released_data.py integration/app/test_rolling_upgrade.py integration/test_public_surface.py \
-		integration/app/test_failover_upgrade.py \
+		integration/app/test_failover_upgrade.py integration/cli/frozen \
 		$(REAL) -n $(CORES) --dist worksteal $(RECOVERY) $(ARGS)
 
 dist: $(VENV)/.tools $(VENV)/.extra-release  ## an sdist and a wheel in dist/, each checked by a backup and a restore

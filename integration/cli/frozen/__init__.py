@@ -1,0 +1,1 @@
+"""The scripts and CSV files whose effects no release changes."""
