@@ -30,15 +30,18 @@ from rewinddb.cli.options import (
     pop_connection_params,
     pop_load_options,
     rename_option,
+    same_server,
 )
 from rewinddb.cli.output import EXIT_INCOMPLETE, EXIT_OK, Output
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.selection import Renames, Selection
+from rewinddb.server.host.rethinkdb_files import is_rethinkdb_file
 
 _EXIT_CODES = "Exit codes: 0 success, 1 failure, 2 usage error, or the rows were copied but something else was not."
 
 
 def _finish(output: Output, lines: Sequence[str], **document: Any) -> NoReturn:
+    output.data_notices(document.get("notices", ()))
     output.done(lines, {**document, "warnings": output.warnings}, EXIT_INCOMPLETE if output.warnings else EXIT_OK)
 
 
@@ -127,6 +130,12 @@ def restore(
     path = None if file[0] == "-" else Path(file[0])
     has_directories = len(file) > 1 or (path is not None and path.is_dir())
     with output.errors(name_options=False):
+        for given in filter(is_rethinkdb_file, map(Path, file)):
+            command = same_server("restore", given.absolute().parent, "--salvage")
+            raise BadSetting(
+                f"{given} is a file of a RethinkDB data directory, not an archive.",
+                f"Under its original name, `{command}` loads it, even without the other files.",
+            )
         if not has_directories and path is not None and not path.is_file():
             raise BadSetting(f"Archive file does not exist: {file[0]}")
         if not has_directories and (salvage or dry_run):
@@ -206,7 +215,7 @@ def export(
             outdated=read_outdated,
             show_progress=not output.quiet,
         )
-        summary = run(options, output.notice)
+        summary = run(options, output.notice, output.warn)
     lines = [f"    {summary.line()}", f"  Done ({summary.seconds:.2f} seconds)"]
     _finish(output, lines, directory=str(destination), **asdict(summary))
 

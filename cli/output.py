@@ -55,6 +55,11 @@ class Output:
         if not self.quiet and not self.as_json:
             click.echo(escape_line(line), err=True)
 
+    def data_notices(self, notices: Iterable[str]) -> None:
+        """Says how a copy differs from its source, even with --quiet. With --json, the document has them instead."""
+        for notice in () if self.as_json else notices:
+            click.echo(f"NOTE: {escape_line(notice)}", err=True)
+
     def warn(self, line: str) -> None:
         self.warnings.append(line)
         click.echo(f"Warning: {escape_indented(complete_commands(line))}", err=True)

@@ -35,8 +35,7 @@ def restore_from_directories(
             "findings": msgspec.to_builtins(findings),
             "notices": inspection.notices,
         }
-        for notice in inspection.notices:
-            output.notice(f"NOTE: {notice}")
+        output.data_notices(inspection.notices)
         if findings and not salvage and not dry_run:
             message = f"Nothing was restored, because the result would be incomplete or in doubt:{summarize(findings)}"
             hint = "Run the command with --salvage to load what is readable, or with --dry-run to list every loss."

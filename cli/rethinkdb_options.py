@@ -191,13 +191,22 @@ def _attribute(name: str) -> OptionHandler:
 
 
 _TABLE: Final = (
-    RethinkdbOption("--directory", "PATH", "`server.data_dir`", _setting("server.data_dir"), "-d"),
-    RethinkdbOption("--server-name", "NAME", "`server.name`", _setting("server.name"), "-n"),
+    RethinkdbOption(
+        "--directory", "PATH", "`server.data_dir`. A new one has mode 700, not 755", _setting("server.data_dir"), "-d"
+    ),
+    RethinkdbOption(
+        "--server-name",
+        "NAME",
+        "`server.name`. It also renames an existing server, and invalid characters become `_`. The default is the "
+        "host name, without a random suffix",
+        _setting("server.name"),
+        "-n",
+    ),
     RethinkdbOption("--machine-name", "NAME", "`server.name`; its name in RethinkDB 1", _setting("server.name")),
     RethinkdbOption(
         "--bind",
         "ADDRESS",
-        "`driver.address`, `cluster.address` and `http.address`; 127.0.0.1 only if it is the one named",
+        "`driver.address`, `cluster.address` and `http.address`; see [Addresses](#addresses)",
         _bind(*_LISTENERS),
     ),
     RethinkdbOption("--bind-driver", "ADDRESS", "`driver.address`", _bind("driver")),
@@ -207,10 +216,21 @@ _TABLE: Final = (
     RethinkdbOption("--cluster-port", "PORT", "`cluster.port`", _port("cluster")),
     RethinkdbOption("--http-port", "PORT", "`http.port`", _port("http")),
     RethinkdbOption("--port-offset", "N", "is added to all three ports", _port_offset, "-o"),
-    RethinkdbOption("--no-http-admin", "", "`http.enabled: false`", _no_http),
-    RethinkdbOption("--cache-size", "MB", "`storage.cache_bytes`", _cache),
-    RethinkdbOption("--cores", "N", "`server.readers`: 0 for one core, else `auto`", _cores, "-c"),
-    RethinkdbOption("--canonical-address", "HOST[:PORT]", "`cluster.advertise`", _advertise),
+    RethinkdbOption(
+        "--no-http-admin", "", "`http.enabled: false`, which also disables metrics and health probes", _no_http
+    ),
+    RethinkdbOption(
+        "--cache-size",
+        "MB",
+        "`storage.cache_bytes`, at least 8 MB. `server_status` shows it, but `server_config` does not",
+        _cache,
+    ),
+    RethinkdbOption(
+        "--cores", "N", "`server.readers`: 0 for one core, else `auto`, which does not limit the cores", _cores, "-c"
+    ),
+    RethinkdbOption(
+        "--canonical-address", "HOST[:PORT]", "`cluster.advertise`. Other servers use only the first", _advertise
+    ),
     RethinkdbOption(
         "--join",
         "HOST[:PORT]",
@@ -219,10 +239,15 @@ _TABLE: Final = (
         "-j",
     ),
     RethinkdbOption("--initial-password", "PASSWORD|auto", "`admin.initial_password`", _password),
-    RethinkdbOption("--log-file", "PATH", "`logging.file`", _setting("logging.file")),
+    RethinkdbOption("--log-file", "PATH", "`logging.file`; see [The log](#the-log)", _setting("logging.file")),
     RethinkdbOption("--pid-file", "PATH", "the same; a stale file is replaced", _attribute("pid_file")),
-    RethinkdbOption("--daemon", "", "the same; it returns once the server is ready", _attribute("is_daemon")),
-    RethinkdbOption("--runuser", "USER", "the same", _attribute("user")),
+    RethinkdbOption(
+        "--daemon",
+        "",
+        "the same, but it returns only when the server is ready, and keeps its working directory and umask",
+        _attribute("is_daemon"),
+    ),
+    RethinkdbOption("--runuser", "USER", "the same, with the user's supplementary groups", _attribute("user")),
     RethinkdbOption("--rungroup", "GROUP", "the same", _attribute("group")),
     *(
         RethinkdbOption(
@@ -237,19 +262,30 @@ _TABLE: Final = (
     RethinkdbOption("--tls-ecdh-curve", "CURVE", "the TLS library's default curves are used", _no_effect),
     RethinkdbOption("--tls-dhparams", "FILE", "no supported cipher needs them", _no_effect),
     RethinkdbOption(
-        "--server-tag", "TAG", "every server has all tables, so tags do not affect placement", _no_effect, "-t"
+        "--server-tag",
+        "TAG",
+        "every server has all tables. If queries name a tag, add it in `rethinkdb.server_config`",
+        _no_effect,
+        "-t",
     ),
     RethinkdbOption("--io-threads", "N", "the storage engine chooses them", _no_effect),
     RethinkdbOption("--direct-io", "", "the storage engine reads through the system's cache", _no_effect),
     RethinkdbOption("--no-direct-io", "", "the storage engine reads through the system's cache", _no_effect),
-    RethinkdbOption("--no-update-check", "", "RewindDB never checks for updates", _no_effect),
-    RethinkdbOption("--no-default-bind", "", "the same", _attribute("no_default_bind")),
+    RethinkdbOption("--no-update-check", "", "like RethinkDB 2.4.4, RewindDB never checks for updates", _no_effect),
+    RethinkdbOption(
+        "--no-default-bind",
+        "",
+        "the same, but a port without any address keeps 127.0.0.1",
+        _attribute("no_default_bind"),
+    ),
     RethinkdbOption("--client-port", "PORT", "the system chooses it", _no_effect),
     RethinkdbOption("--join-delay", "SECONDS", "a new server votes once it has the data", _no_effect),
     RethinkdbOption(
         "--cluster-reconnect-timeout", "SECONDS", "a lost server remains a member until it is removed", _no_effect
     ),
-    RethinkdbOption("--reql-http-proxy", "URL", "`r.http` connects directly", _no_effect),
+    RethinkdbOption(
+        "--reql-http-proxy", "URL", "`r.http` connects directly, and only with `reql.http_enabled`", _no_effect
+    ),
     RethinkdbOption("--web-static-directory", "PATH", "the console is built in", _no_effect),
 )
 OPTIONS: Final = {option.name: option for option in _TABLE}

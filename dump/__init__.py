@@ -1,6 +1,6 @@
 """RethinkDB-compatible tools: `dump`, `restore`, `export`, `import` and `index-rebuild`.
 
-    dump, exports, source                              reading from a server
+    dump, exports, source, invalid_text                reading from a server
     restore_archive, imports, loader, write_order      writing rows to a server
     schema, accounts, cleanup                          creating tables, indexes and users; cleanup after a failure
     archive_format, codec, tar_reader, tar_writer      the archive format

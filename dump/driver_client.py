@@ -15,8 +15,8 @@ import secrets
 import socket
 import ssl
 import time
-from collections.abc import Callable, Generator, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -26,8 +26,10 @@ import orjson
 from rethinkdb import RethinkDB
 from rethinkdb.ast import ReQLEncoder
 from rethinkdb.errors import ReqlAuthError, ReqlDriverError, ReqlError, ReqlPermissionError, ReqlTimeoutError
+from rethinkdb.net import SocketWrapper
 from rethinkdb.ql2_pb2 import VersionDummy
 
+from rewinddb.dump.invalid_text import InvalidText
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.exact_bytes import compact_copy
 
@@ -39,7 +41,7 @@ MAX_ATTEMPTS = 5
 RECONNECT_TIMEOUT_S = 30.0
 _RECONNECT_INTERVAL_S = 0.2
 PLACEHOLDER = f"put-in-{secrets.token_hex(16)}"
-_PARTIAL, _SEQUENCE = 3, 2
+_PARTIAL, _SEQUENCE, _ATOM = 3, 2, 1
 CONNECT_TIMEOUT_S = 2.5  # for connecting and logging in; the longer timeout applies if the server is only busy
 BUSY_CONNECT_TIMEOUT_S = 20.0
 HANDSHAKE_PROBE_TIMEOUT_S = 1.0
@@ -175,6 +177,9 @@ class DriverSession:
                 self.close()
                 if attempt == MAX_ATTEMPTS - 1:
                     raise ToolFailed(f"Connection error during '{action or 'the query'}': {error.message}") from error
+            except UnicodeDecodeError as error:
+                self.close()
+                raise InvalidText(f"{action or 'The query'}: the response has text that is not UTF-8.") from error
             except ReqlError as error:
                 failed = PermissionDenied if isinstance(error, ReqlPermissionError) else ToolFailed
                 raise failed(f"{action}: {error.message}" if action else error.message) from error
@@ -213,30 +218,90 @@ class _Envelope(msgspec.Struct):
     r: list[msgspec.Raw]
 
 
+class _InvalidResponse(str):
+    """A response that is not UTF-8, with one character for each byte."""
+
+    __slots__ = ()
+
+
+class _ResponseBody:
+    """Replaces the bytes of a response, which the driver would decode strictly before any decoder sees them."""
+
+    def __init__(self, data: bytes) -> None:
+        self._data = data
+
+    def decode(self, encoding: str) -> str:
+        try:
+            return self._data.decode(encoding)
+        except UnicodeDecodeError:
+            return _InvalidResponse(self._data, "latin-1")
+
+
+@contextmanager
+def _passing_invalid_text(connection: Any) -> Iterator[None]:
+    """Afterwards the connection decodes strictly again, except for late responses to cursors that were closed."""
+    is_reading = True
+
+    def receive(length: int, deadline: float | None) -> Any:
+        data = SocketWrapper.recvall(instance._socket, length, deadline)
+        if (header := instance._header_in_progress) is None:
+            return data
+        cursor = instance._cursor_cache.get(int.from_bytes(header[:8], "little"))
+        return _ResponseBody(data) if is_reading or (cursor is not None and cursor.error is not None) else data
+
+    with suppress(AttributeError):  # it is closed, which the query reports
+        instance = connection._instance
+        instance._socket.recvall = receive
+    try:
+        yield
+    finally:
+        is_reading = False
+
+
+def _refuse_invalid_text(rows: list[bytes]) -> list[bytes]:
+    raise InvalidText("The server sent a row with text that is not UTF-8.", "`rewinddb export` names such rows.")
+
+
 class _RawRowDecoder:
     """A decoder for the driver that leaves the rows of a stream as bytes."""
 
     _decoder = msgspec.json.Decoder(_Envelope)
 
-    def __init__(self, options: Any = None) -> None:
+    def __init__(self, repair: Callable[[list[bytes]], list[bytes]], options: Any = None) -> None:
         """The driver passes the query's options to every decoder."""
+        self._repair = repair
 
     def decode(self, text: str) -> dict[str, Any]:
-        response = self._decoder.decode(text)
+        response = self._decoder.decode(str(text))
         if response.t in (_PARTIAL, _SEQUENCE):
-            return {"t": response.t, "r": [bytes(row) for row in response.r]}
-        whole: dict[str, Any] = orjson.loads(text)
+            rows = [bytes(row) for row in response.r]
+            if isinstance(text, _InvalidResponse):
+                rows = self._repair([row.decode().encode("latin-1") for row in rows])
+            return {"t": response.t, "r": rows}
+        if response.t == _ATOM and isinstance(text, _InvalidResponse):
+            raise InvalidText("The server sent a value with text that is not UTF-8.")
+        whole: dict[str, Any] = orjson.loads(str(text))
         return whole
 
 
 def read_rows(
-    connection: Any, query: Any, options: dict[str, Any], rest: Callable[[Any, Any], None] | None = None
+    connection: Any,
+    query: Any,
+    options: dict[str, Any],
+    rest: Callable[[Any, Any], None] | None = None,
+    repair: Callable[[list[bytes]], list[bytes]] = _refuse_invalid_text,
 ) -> Generator[list[bytes], None, None]:
     """Yields the rows of a stream as JSON texts, in the server's batches. Raises the driver's errors.
 
-    `rest(connection, cursor)` is called before waiting for each batch.
+    `rest(connection, cursor)` is called before waiting for each batch. A batch that is not UTF-8 goes through `repair`,
+    which may raise InvalidText.
     """
-    cursor = query.run(connection, json_decoder=_RawRowDecoder, **RAW_FORMATS, **options)
+    with _passing_invalid_text(connection):
+        cursor = query.run(connection, json_decoder=partial(_RawRowDecoder, repair), **RAW_FORMATS, **options)
+        yield from _batches(connection, cursor, rest)
+
+
+def _batches(connection: Any, cursor: Any, rest: Callable[[Any, Any], None] | None) -> Iterator[list[bytes]]:
     if isinstance(cursor, list):
         yield [compact_copy(orjson.dumps(row)) for row in cursor]
         return

@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO
@@ -78,6 +78,7 @@ class DumpSummary:
     is_one_point: bool = False  # whether all tables are from one snapshot; shown by `--json`
     bytes: int = 0
     seconds: float = 0.0
+    notices: list[str] = field(default_factory=list)  # about rows that were changed
 
     def line(self) -> str:
         """Returns the summary line in RethinkDB's format, which scripts look for."""
@@ -101,6 +102,8 @@ def dump(options: DumpOptions, notify: Callable[[str], None], warn: Callable[[st
         open_destination(options.file, options.overwrite) as raw,
         open_source(options.target, options.selection, notify, options.outdated) as source,
     ):
+        for warning in source.warnings:
+            warn(warning)
         summary = _write(options, source, raw, notify, warn)
     summary.seconds = time.monotonic() - started_s
     return summary
@@ -148,6 +151,7 @@ def _write(
         hooks=sum(table.hook is not None for table in source.tables),
         is_one_point=source.view is not None,
         bytes=output.compressed_length,
+        notices=source.notices,
     )
 
 

@@ -60,13 +60,15 @@ def default_export_directory() -> Path:
     return Path(datetime.now().strftime("rethinkdb_export_%Y-%m-%dT%H:%M:%S"))
 
 
-def export(options: ExportOptions, notify: Callable[[str], None]) -> DumpSummary:
-    """Writes the directory; `notify` receives notices. On RewindError, no directory is left."""
+def export(options: ExportOptions, notify: Callable[[str], None], warn: Callable[[str], None]) -> DumpSummary:
+    """Writes the directory; `notify` receives notices, `warn` what it lacks. On RewindError, no directory is left."""
     started_s = time.monotonic()
     with (
         publish_directory(options.directory, ".exporting") as partial,
         open_source(options.target, options.selection, notify, options.outdated) as source,
     ):
+        for warning in source.warnings:
+            warn(warning)
         is_one_point = source.view is not None  # read now: closing the source clears the view
         streams = TablePrefetcher(source, options.clients)
         try:
@@ -86,6 +88,7 @@ def export(options: ExportOptions, notify: Callable[[str], None]) -> DumpSummary
         hooks=sum(table.hook is not None for table in source.tables),
         is_one_point=is_one_point,
         seconds=time.monotonic() - started_s,
+        notices=source.notices,
     )
 
 

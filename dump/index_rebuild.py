@@ -77,8 +77,8 @@ def rebuild(options: RebuildOptions, notify: Callable[[str], None]) -> int:
 def _find_indexes(session: DriverSession, options: RebuildOptions) -> list[_Rebuild]:
     """Drops leftover temporary indexes and returns the indexes to rebuild."""
     configs = session.run("all tables", r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name"))
-    present = [TableName(config["db"], config["name"]) for config in configs]
     databases = session.run("list dbs", r.db_list())
+    present = [TableName(config["db"], config["name"]) for config in configs if config["db"] in databases]
     found = []
     for table in options.selection.choose(present, databases):
         query = r.db(table.database).table(table.table)

@@ -13,6 +13,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 import orjson
@@ -29,9 +30,11 @@ from rewinddb.dump.driver_client import (
     read_rows,
     server_version,
 )
+from rewinddb.dump.invalid_text import repair_batch
 from rewinddb.dump.server_versions import has_write_hooks
 from rewinddb.model.errors import NO_LEADER, ToolFailed
-from rewinddb.model.selection import SYSTEM_DATABASE, Selection, TableName
+from rewinddb.model.rethinkdb.surrogates import ChangedRows, replace_surrogates
+from rewinddb.model.selection import DELETED_DATABASE, SYSTEM_DATABASE, Selection, TableName
 from rewinddb.model.table_definition import dumped_fields
 
 _QUEUED_BATCHES = 16
@@ -52,6 +55,12 @@ class SourceTable:
     indexes: list[dict[str, Any]]
     hook: dict[str, Any] | None
     settings: dict[str, Any]
+    changed: ChangedRows = field(default_factory=ChangedRows)
+
+    def repair(self, row: dict[str, Any]) -> dict[str, Any]:
+        replaced = replace_surrogates(row, self.primary_key)
+        self.changed.add(replaced[self.primary_key])
+        return replaced
 
     @property
     def rows_estimate(self) -> int:
@@ -69,6 +78,12 @@ class DumpSource:
     options: dict[str, Any]
     log_index: int = 0
     tables: list[SourceTable] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+
+    @property
+    def notices(self) -> list[str]:
+        """Names the rows that were changed when they were read."""
+        return [notice for table in self.tables for notice in table.changed.notices(str(table.name))]
 
     def close(self) -> None:
         """Releases the view."""
@@ -143,7 +158,16 @@ def _read_table_metadata(source: DumpSource, selection: Selection, version: tupl
     session = source.session
     configs = session.run("list tables", r.db(SYSTEM_DATABASE).table("table_config"))
     databases = session.run("list dbs", r.db_list())
-    by_name = {TableName(config["db"], config["name"]): config for config in configs}
+    by_name = {}
+    for config in configs:
+        name = TableName(config["db"], config["name"])
+        if name.database != DELETED_DATABASE or name.database in databases:
+            by_name[name] = config
+        elif selection.is_everything:
+            source.warnings.append(
+                f"{name} is left out: its database was dropped, so no query can read it. To keep it, set `db` in the "
+                f"row {config['id']} of rethinkdb.table_config."
+            )
     for name in selection.choose(list(by_name), databases):
         table = r.db(name.database).table(name.table)
         info = session.run(f"table info: {name}", table.info())
@@ -249,14 +273,15 @@ def table_rows(session: DriverSession, source: DumpSource, table: SourceTable) -
     """
     base = r.db(table.name.database).table(table.name.table)
     last: bytes | None = None
-    failures = 0
+    failures, repair = 0, partial(repair_batch, str(table.name), table.repair)
     while True:
         selection = base
         if last is not None:
             key = orjson.loads(last)[table.primary_key]
             selection = base.between(key, r.maxval, left_bound="open")
         try:
-            for batch in read_rows(session.connection, selection.order_by(index=table.primary_key), session.options):
+            ordered = selection.order_by(index=table.primary_key)
+            for batch in read_rows(session.connection, ordered, session.options, None, repair):
                 last = batch[-1]
                 failures = 0
                 yield batch

@@ -14,6 +14,7 @@ from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.suggestions import did_you_mean
 
 NAME = re.compile(r"[A-Za-z0-9_-]+")
+DELETED_DATABASE = "__deleted_database__"  # where RethinkDB lists the tables that outlived their database
 SYSTEM_DATABASE = "rethinkdb"
 
 

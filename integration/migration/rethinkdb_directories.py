@@ -21,6 +21,7 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlError
 
 from integration.kit.rethinkdb_process import RethinkDB
+from rewinddb.model.selection import DELETED_DATABASE
 from tests.migration.directories.kit import PASSWORDS, RECORDED, answers_of
 
 SYSTEM = r.db("rethinkdb")
@@ -206,7 +207,36 @@ def cluster(folder):
         return answers_of(conn)
 
 
-KINDS = {kind.__name__: kind for kind in (clean, rewritten, killed, cluster)}
+def add_orphan(server):
+    """Creates a table while its database is being dropped, until one outlives it. Returns its ID."""
+    orphans = SYSTEM.table("table_config").filter({"db": DELETED_DATABASE})["id"].coerce_to("array")
+    with server.connect() as conn:
+        for _ in range(50):
+            r.db_create("doomed").run(conn)
+            r.db("doomed").table_create("first").run(conn)
+            r.db_drop("doomed").run(conn, noreply=True)
+            r.db("doomed").table_create("orphan").run(conn, noreply=True)
+            conn.noreply_wait()
+            if found := orphans.run(conn):
+                return found[0]
+    raise AssertionError("no table has outlived its database")
+
+
+def interrupted(folder):
+    """Has an orphan, a lone surrogate, and the table `test.new`, whose file the server was creating at its kill."""
+    with running(folder / "a") as server:
+        add_orphan(server)
+        conn = server.connect()
+        r.table_create("posts").run(conn)
+        write(r.table("posts").insert([{"id": "whole"}, r.json(r'{"id": "cut", "text": "\ude00 rest"}')]), conn)
+        r.table_create("new").run(conn, noreply=True)
+        while not any((folder / "a/tmp").iterdir()):
+            assert len(list(folder.glob("a/*-*"))) == 2, "the kill came too late; try again"
+        server.kill()
+    return {}
+
+
+KINDS = {kind.__name__: kind for kind in (clean, rewritten, killed, cluster, interrupted)}
 
 
 def generate(kind, folder):

@@ -19,6 +19,7 @@ from contextlib import ExitStack, closing
 from itertools import count, pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
+from uuid import uuid4
 
 from rewinddb.backup.images.image_loading import max_worker_count
 from rewinddb.backup.recovery.restore.index_build import build_indexes
@@ -26,7 +27,7 @@ from rewinddb.migration.directories.block_file import BlockFile
 from rewinddb.migration.directories.conversion_record import write_record
 from rewinddb.migration.directories.findings import Damaged, Finding, summarize
 from rewinddb.migration.directories.hash_shard import HashShard, Row, ShardReport
-from rewinddb.migration.directories.inspection import inspect_table, zero_sector_notices
+from rewinddb.migration.directories.inspection import inspect_table, row_notices
 from rewinddb.migration.directories.server_directory import ServerDirectory
 from rewinddb.migration.directories.source import Source, SourceTable, open_source
 from rewinddb.migration.directories.trees import HASH_SHARDS, KeyRange
@@ -95,6 +96,8 @@ def convert(directory: Path, destination: Path, say: Say, now_ms: int, part_byte
             stored_bytes = sum(copy.stored_bytes for table in source.tables for copy in table.copies)
             _check_space(staging, stored_bytes)
             say(f"Converting {plural(len(source.tables), 'table')}, {format_size(stored_bytes)}, into {destination}")
+            for notice in source.notices:
+                say(f"Warning: {notice}")
             catalog, progress = _catalog(source), _Progress(say)
             converted.rows.rmdir()  # the load creates it
             load = BulkLoad(converted.rows)
@@ -119,8 +122,8 @@ def check_convertible(source: Source) -> None:
         listed = ", ".join(shared[:5]) + (", ..." if len(shared) > 5 else "")
         raise ConversionRefused(
             f"{directory.path} belongs to a RethinkDB cluster: other servers have replicas of {listed}.",
-            "Stop all its servers, start RewindDB with an empty directory (--data-dir), and run `rewinddb restore "
-            f"{shlex.quote(str(directory.path))} OTHER_DIRECTORY...` with the directories of all of them.",
+            "Stop all its servers, and get the directories of all of them. Then "
+            + _advice(source, "OTHER_DIRECTORY..."),
         )
     if source.findings:
         raise _refusal(source, source.findings)
@@ -133,11 +136,26 @@ def _has_other_server(table: SourceTable, directory: ServerDirectory) -> bool:
 
 
 def _refusal(source: Source, findings: Sequence[Finding]) -> ConversionRefused:
-    path = source.directories[0].path
+    (directory,) = source.directories
+    path, hint = directory.path, f"\nTo load what is readable, {_advice(source, '--salvage')}"
+    if any(not table.is_empty and table.uuid not in directory.table_files for table in source.tables):
+        # A drop deletes the file before the record, and leaves nothing that tells it from a loss.
+        hint += "\nIf RethinkDB was killed while dropping a table whose file is missing, start it, and repeat the drop."
     return ConversionRefused(
         f"The RethinkDB data directory {path} cannot be converted completely:{summarize(findings)}",
-        "\nTo load what is readable, start RewindDB with an empty directory (--data-dir), and run "
-        f"`rewinddb restore {shlex.quote(str(path))} --salvage`.",
+        hint,
+    )
+
+
+def _advice(source: Source, arguments: str) -> str:
+    """A restore never changes `admin`, so the new server needs its password before it has any rows."""
+    (directory,), admin = source.directories, source.users.get("admin")
+    serve, restore = "rewinddb serve --data-dir EMPTY_DIRECTORY", f"rewinddb restore {shlex.quote(str(directory.path))}"
+    if admin is not None and not admin.has_password and not directory.findings:
+        return f"start `{serve}`, and run `{restore} {arguments}`."
+    return (
+        f"write a password for admin into FILE, start `{serve} --initial-password-file FILE`, and run "
+        f"`{restore} {arguments} --password-file FILE`."
     )
 
 
@@ -165,7 +183,10 @@ def _catalog(source: Source) -> Catalog:
     for uuid, name in source.databases.items():
         catalog.apply(CreateDatabase(uuid, name))
     for table in source.tables:
-        assert table.state is not None and table.basic is not None
+        assert table.state is not None and table.name.table is not None
+        if table.name.database not in catalog.databases:
+            catalog.apply(CreateDatabase(str(uuid4()), table.name.database))
+        database_id = catalog.databases[table.name.database].uuid
         definition = TableDefinition(
             primary_key=table.primary_key,
             settings=dict(table.state.config.settings),
@@ -173,7 +194,7 @@ def _catalog(source: Source) -> Catalog:
             indexes={name: IndexDefinition(index_from_blob(blob)) for name, blob in table.indexes.items()},
         )
         table_id = next(ids)
-        catalog.apply(definition.create_effect(table_id, table.uuid, table.basic.database_id, table.basic.name))
+        catalog.apply(definition.create_effect(table_id, table.uuid, database_id, table.name.table))
         for effect in definition.index_effects(table_id, ids.__next__):
             catalog.apply(effect)
         if table.hook is not None:
@@ -213,6 +234,9 @@ def _load_rows(
         planned = []
         for table in source.tables:
             table_id = catalog.tables_by_uuid[table.uuid].table_id
+            load.add(table_id, (), ())
+            if table.is_empty:
+                continue
             path, shards = table.copies[0].path, writer.shards(table.copies[0].path)
             try:
                 edges = [START, *shards[0].split_keys(1 + table.copies[0].stored_bytes // part_bytes), END]
@@ -221,12 +245,11 @@ def _load_rows(
             parts = [_Part(path, table.primary_key, keys, table_id, load.new_file()) for keys in pairwise(edges)]
             futures = [pool.submit(_write_in_worker, part) for part in parts] if pool else []
             results = (future.result() for future in futures) if pool else map(writer.write, parts)
-            planned.append((table, table_id, [shard.counted_rows for shard in shards], results))
+            planned.append((table, [shard.counted_rows for shard in shards], results))
         if pool is not None:
             writer.close()
-        total, done = sum(rows or 0 for _, _, counted, _ in planned for rows in counted), 0
-        for table, table_id, counted, results in planned:
-            load.add(table_id, (), ())
+        total, done = sum(rows or 0 for _, counted, _ in planned for rows in counted), 0
+        for table, counted, results in planned:
             reports: list[ShardReport] = []
             for file, part_reports in results:
                 if any(report.causes for report in part_reports):
@@ -238,7 +261,7 @@ def _load_rows(
                 progress("Converted", done, total)
             if counted != [sum(report.rows for report in reports[n::HASH_SHARDS]) for n in range(HASH_SHARDS)]:
                 raise _damage_in(source, table)
-            for notice in zero_sector_notices(table.name, reports):
+            for notice in row_notices(table.name, reports):
                 progress.say(f"Warning: {notice}")
 
 

@@ -26,7 +26,8 @@ from rewinddb.migration.directories.trees import ALL_KEYS, HASH_SHARDS, BlockSto
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.rethinkdb.serialization import read_datum
+from rewinddb.model.rethinkdb.serialization import NotUtf8, read_datum
+from rewinddb.model.rethinkdb.surrogates import ChangedRows, replace_surrogates
 from rewinddb.model.rethinkdb.tree_keys import END, START, tree_key
 
 MAX_ROW_DEPTH: Final = 1024  # what the server can store; the recursion limit must exceed it
@@ -60,6 +61,7 @@ class ShardReport:
     causes: list[str] = field(default_factory=list)
     with_zeros: int = 0
     zero_keys: list[bytes] = field(default_factory=list)
+    changed: ChangedRows = field(default_factory=ChangedRows)
 
     def add_gap(self, low: bytes, high: bytes, cause: str) -> None:
         if self.gaps and self.gaps[-1][1] == low:
@@ -195,12 +197,14 @@ class HashShard:
                             yield leaf
 
 
-def decode_row(data: bytes) -> dict[str, Any]:
-    """Returns a canonical object. Raises UnfitArchive."""
+def decode_row(data: bytes, primary_key: str | None = None) -> dict[str, Any]:
+    """Returns a canonical object. Given its primary key, replaces lone surrogates. Raises UnfitArchive."""
     row: dict[str, Any]
-    row, end = read_datum(data, 0, MAX_ROW_DEPTH)
+    row, end = read_datum(data, 0, MAX_ROW_DEPTH, "strict" if primary_key is None else "surrogatepass")
     if end != len(data) or type(row) is not dict:
         raise Damaged("it is not one object")
+    if primary_key is not None:
+        row = replace_surrogates(row, primary_key)
     if _PSEUDO_TYPE in data:
         try:
             row = d.canonical(row)
@@ -212,7 +216,11 @@ def decode_row(data: bytes) -> dict[str, Any]:
 def _read_row(store: BlockStore, key: bytes, leaf: bytes, at: int, primary_key: str, report: ShardReport) -> Row | None:
     store.has_seen_zeros = False
     try:
-        row = decode_row(store.blob(leaf, at))
+        data = store.blob(leaf, at)
+        try:
+            row, is_changed = decode_row(data), False
+        except NotUtf8:
+            row, is_changed = decode_row(data, primary_key), True
         value = row.get(primary_key)
         if tree_key(value) != key:
             raise Damaged("its primary key differs from its key in the tree")
@@ -222,6 +230,8 @@ def _read_row(store: BlockStore, key: bytes, leaf: bytes, at: int, primary_key: 
         report.add_cause(f"a row cannot be read: {clause(error)}")
         return None
     report.rows += 1
+    if is_changed:
+        report.changed.add(value)
     if store.has_seen_zeros:
         report.with_zeros += 1
         if len(report.zero_keys) < MAX_LISTED_KEYS:

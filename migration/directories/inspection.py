@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -15,6 +15,7 @@ from rewinddb.migration.directories.replicas import choose_sources
 from rewinddb.migration.directories.source import SourceTable
 from rewinddb.migration.directories.trees import HASH_SHARDS, KeyRange
 from rewinddb.model.formatting import plural
+from rewinddb.model.rethinkdb.surrogates import ChangedRows
 from rewinddb.model.rethinkdb.tree_keys import format_tree_key
 from rewinddb.model.selection import TableName
 
@@ -76,11 +77,19 @@ def inspect_table(table: SourceTable, on_rows: Callable[[int], None] = lambda ro
             for path in damaged - best.findings.keys():
                 notice = f"{table.name}: {path} is damaged, so an equally new replica is read instead."
                 inspected.notices += [] if notice in inspected.notices else [notice]
-    inspected.notices += zero_sector_notices(table.name, reports)
+    inspected.notices += row_notices(table.name, reports)
     return inspected
 
 
-def zero_sector_notices(table: TableName, reports: Iterable[ShardReport]) -> list[str]:
+def row_notices(table: TableName, reports: Sequence[ShardReport]) -> list[str]:
+    """Names the rows that were changed, and those that are in doubt."""
+    changed = ChangedRows()
+    for report in reports:
+        changed.merge(report.changed)
+    return [*changed.notices(str(table)), *_zero_sector_notices(table, reports)]
+
+
+def _zero_sector_notices(table: TableName, reports: Iterable[ShardReport]) -> list[str]:
     affected = [report for report in reports if report.with_zeros]
     if not affected:
         return []

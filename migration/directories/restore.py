@@ -55,10 +55,11 @@ def inspect_directories(paths: Sequence[Path], options: RestoreOptions) -> Itera
         options.renames.check_all_match([*names, *map(TableName, _empty_databases(source, options))])
         options.renames.check_distinct(names)
         with ProgressBar("check", None, options.show_progress) as bar:
-            tables = [inspect_table(table, bar.add) for table in source.tables if table.copies]
+            tables = [inspect_table(table, bar.add) for table in source.tables if table.is_readable]
         findings = [*source.findings, *(finding for table in tables for finding in table.findings)]
         findings.sort(key=lambda finding: finding.table or "")
-        yield Inspection(source, tables, findings, [notice for table in tables for notice in table.notices])
+        notices = [*source.notices, *(notice for table in tables for notice in table.notices)]
+        yield Inspection(source, tables, findings, notices)
 
 
 def restore_directories(
@@ -75,6 +76,7 @@ def restore_directories(
 
     with closing(DriverSession(options.target)) as session:
         _, version = server_version(session)
+        _note_admin_password(inspection.source, options, notify)
         with (
             ProgressBar("restore", None, options.show_progress) as bar,
             closing(KeyExchange(session, options)) as exchange,
@@ -102,11 +104,18 @@ def restore_directories(
                 raise
             accounts = _accounts(inspection.source)
             summary = finish_restore(options, session, version, plans, created, accounts, bar, notify, warn)
-    admin = inspection.source.users.get("admin")
-    if admin is not None and admin.has_password and options.with_users and options.selection.is_everything:
-        notify("NOTE: `admin` had a password in RethinkDB. A restore does not change this server's `admin`.")
     summary.seconds = time.monotonic() - started_s
     return summary
+
+
+def _note_admin_password(source: Source, options: RestoreOptions, notify: Callable[[str], None]) -> None:
+    admin = source.users.get("admin")
+    is_open = options.target.user == "admin" and not options.target.password
+    if (admin is None or admin.has_password) and (is_open or (options.with_users and options.selection.is_everything)):
+        notify(
+            f"NOTE: `admin` {'may have had' if admin is None else 'had'} a password in RethinkDB. A restore does not "
+            f"change this server's `admin`{', who has none' if is_open else ''}."
+        )
 
 
 def _database_names(source: Source) -> set[str]:
@@ -115,7 +124,7 @@ def _database_names(source: Source) -> set[str]:
 
 def _empty_databases(source: Source, options: RestoreOptions) -> list[str]:
     """Returns the selected databases from which no table is loaded."""
-    empty = set(source.databases.values()) - {table.name.database for table in source.tables if table.copies}
+    empty = set(source.databases.values()) - {table.name.database for table in source.tables if table.is_readable}
     selection = options.selection
     return sorted(name for name in empty if selection.is_everything or TableName(name) in selection.names)
 

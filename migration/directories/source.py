@@ -16,7 +16,7 @@ from typing import Any, Final, TypeVar
 from rewinddb.migration.directories.block_file import BlockFile
 from rewinddb.migration.directories.findings import Damaged, Finding, KeySpan, clause
 from rewinddb.migration.directories.hash_shard import HashShard
-from rewinddb.migration.directories.records import BasicConfig, Stamp, StoredUser, TableState
+from rewinddb.migration.directories.records import NO_BRANCH, BasicConfig, Stamp, StoredUser, TableState
 from rewinddb.migration.directories.replicas import TableCopy, choose_sources, has_run_since
 from rewinddb.migration.directories.server_directory import ServerDirectory
 from rewinddb.migration.directories.trees import HASH_SHARDS, KeyRange
@@ -42,6 +42,8 @@ class SourceTable:
     Attributes:
         basic: None if no metadata names the table.
         state: None if no directory has its Raft state.
+        is_empty: it has no file, and is known to have no rows.
+        notices: differences from RethinkDB that are no reason to refuse.
     """
 
     uuid: str
@@ -53,6 +55,12 @@ class SourceTable:
     hook: bytes | None = None
     copies: list[TableCopy] = field(default_factory=list)
     findings: list[Finding] = field(default_factory=list)
+    notices: list[str] = field(default_factory=list)
+    is_empty: bool = False
+
+    @property
+    def is_readable(self) -> bool:
+        return bool(self.copies) or self.is_empty
 
     def report(self, problem: str, lost_rows: int | None = 0, key_ranges: Iterable[KeySpan] = ()) -> None:
         self.findings.append(Finding(str(self.name), problem, lost_rows, tuple(key_ranges)))
@@ -79,11 +87,13 @@ class Source:
         _check_one_cluster(directories)
         self.directories = directories
         self._findings = [finding for directory in directories for finding in directory.findings]
+        self._dropped = {uuid for one in directories for uuid, name in one.databases.items() if name is None}
         self.databases = self._merge_databases()
         self.users = {name: _user(name, stored) for name, stored in _newest(one.users for one in directories).items()}
         ids = {uuid for one in directories for uuid in (*one.tables, *one.remote_tables, *one.table_files)}
         taken: set[TableName] = set()
-        tables = sorted((self._describe(uuid, taken) for uuid in sorted(ids)), key=lambda table: table.name)
+        orphans_last = sorted(ids, key=lambda uuid: (self._is_orphan(uuid), uuid))
+        tables = sorted((self._describe(uuid, taken) for uuid in orphans_last), key=lambda table: table.name)
         self.table_names = {table.uuid: table.name for table in tables}
         self.tables = [table for table in tables if selection.holds(table.name.database, table.name.table or "")]
         for table in tables if len(directories) > 1 else self.tables:
@@ -92,19 +102,23 @@ class Source:
         at_hand = {one.server_id for one in directories if one.path not in outdated}
         for table in self.tables:
             _keep_usable_functions(table)
-            _report_ranges(table, at_hand)
+            if not table.is_empty:
+                _report_ranges(table, at_hand)
 
     @property
     def findings(self) -> list[Finding]:
         return [*self._findings, *(finding for table in self.tables for finding in table.findings)]
 
+    @property
+    def notices(self) -> list[str]:
+        return [f"{table.name}: {notice}." for table in self.tables for notice in table.notices]
+
     def _merge_databases(self) -> dict[str, str]:
         known = [one.databases for one in self.directories]
-        dropped = {uuid for databases in known for uuid, name in databases.items() if name is None}
         names = _newest({uuid: name for uuid, name in databases.items() if name is not None} for databases in known)
         merged: dict[str, str] = {}
         taken = {SYSTEM_DATABASE}
-        for uuid in sorted(names.keys() - dropped):
+        for uuid in sorted(names.keys() - self._dropped):
             name = names[uuid]
             if name in taken:
                 name = f"{name}_{uuid.replace('-', '_')}"
@@ -113,12 +127,20 @@ class Source:
             taken.add(name)
         return merged
 
-    def _describe(self, uuid: str, taken: set[TableName]) -> SourceTable:
+    def _newest_config(self, uuid: str) -> tuple[BasicConfig | None, TableState | None]:
         states = [one.tables[uuid] for one in self.directories if uuid in one.tables]
         state = max(states, key=lambda one: one.position, default=None)
         configs = [(one.position, one.config.basic) for one in states]
         configs += [(known.position, known.basic) for one in self.directories if (known := one.remote_tables.get(uuid))]
-        basic = max(configs)[1] if configs else None
+        return max(configs)[1] if configs else None, state
+
+    def _is_orphan(self, uuid: str) -> bool:
+        """A table that is created while its database is being dropped outlives it."""
+        basic, _ = self._newest_config(uuid)
+        return basic is not None and basic.database_id in self._dropped
+
+    def _describe(self, uuid: str, taken: set[TableName]) -> SourceTable:
+        (basic, state), is_orphan = self._newest_config(uuid), self._is_orphan(uuid)
         suffix = "".join(character if character.isascii() and character.isalnum() else "_" for character in uuid)
         database = None if basic is None else self.databases.get(basic.database_id)
         name = TableName(database or RECOVERED_DATABASE, basic.name if basic else f"table_{suffix}")
@@ -127,9 +149,11 @@ class Source:
         )
         if basic is None:
             table.report(f"no metadata names the table in the file {uuid}")
+        elif is_orphan:
+            table.notices.append(f"the table {basic.name} has this name now, because its database was dropped")
         elif database is None:
-            table.report("its database is unknown or was dropped")
-        if name in taken:
+            table.report("its database is unknown")
+        if name in taken and not is_orphan:
             table.report(f"another table is also called {name}")
         taken.add(table.name)
         if basic is not None:
@@ -143,10 +167,14 @@ class Source:
             one.remote_tables[table.uuid].position for one in self.directories if table.uuid in one.remote_tables
         ]
         newest = max([*positions, table.state.position]) if table.state else None
+        is_unused = self._was_never_used(table, newest)
+        if is_unused and not any(table.uuid in one.table_files for one in self.directories):
+            table.is_empty = True
+            table.notices.append("it is empty, because RethinkDB stopped while creating it")
         for directory in self.directories:
             path, own = directory.path / table.uuid, directory.tables.get(table.uuid)
             if table.uuid not in directory.table_files:
-                if own is not None:
+                if own is not None and not is_unused:
                     table.report(f"its file {path} is missing")
                 continue
             try:
@@ -162,6 +190,13 @@ class Source:
             is_behind = newest is not None and (own is None or own.position < newest)
             versions = [shard.versions for shard in shards]
             table.copies.append(TableCopy(path, directory.server_id, versions, file.blocks.stored_bytes(), is_behind))
+
+    def _was_never_used(self, table: SourceTable, newest: tuple[int, int] | None) -> bool:
+        """RethinkDB records a table before it creates the file, and accepts writes only after it records a branch."""
+        state, intact = table.state, {one.server_id for one in self.directories if not one.findings}
+        if state is None or state.position != newest or not state.servers <= intact:
+            return False
+        return set(state.branches.values()) == {NO_BRANCH}
 
     def _mark_outdated_copies(self, tables: Sequence[SourceTable]) -> set[Path]:
         """Returns the directories that are old copies. One table can reveal that for all others."""

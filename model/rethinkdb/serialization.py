@@ -46,6 +46,10 @@ _unpack_double = struct.Struct("<d").unpack_from
 ) = range(1, 12)
 
 
+class NotUtf8(UnfitArchive):
+    """A string in a datum cannot be decoded."""
+
+
 class SerialReader:
     """Reads values sequentially from `data`. Every method raises UnfitArchive on truncated or invalid input."""
 
@@ -105,23 +109,26 @@ class SerialReader:
         return value
 
 
-def read_datum(data: bytes, offset: int = 0, max_depth: int = MAX_DATUM_DEPTH) -> tuple[Any, int]:
+def read_datum(
+    data: bytes, offset: int = 0, max_depth: int = MAX_DATUM_DEPTH, errors: str = "strict"
+) -> tuple[Any, int]:
     """Returns a value as a driver's JSON would hold it, and the offset after it. Raises UnfitArchive.
 
     MINVAL, MAXVAL and uninitialized values occur neither in scopes nor in rows. Each level takes one stack frame.
+    `errors` is as for `bytes.decode`.
     """
     try:
-        value, end = _datum(data, offset, max_depth)
+        value, end = _datum(data, offset, max_depth, errors)
     except (IndexError, struct.error):
         raise UnfitArchive("A value is truncated.") from None
     except UnicodeDecodeError:
-        raise UnfitArchive("A string is not UTF-8.") from None
+        raise NotUtf8("A string is not UTF-8.") from None
     if end > len(data):
         raise UnfitArchive("A value is truncated.")
     return value, end
 
 
-def _datum(data: bytes, at: int, levels_left: int) -> tuple[Any, int]:
+def _datum(data: bytes, at: int, levels_left: int, errors: str) -> tuple[Any, int]:
     """Decodes every row of a conversion, so the usual cases are inline. The caller checks the returned offset."""
     kind = data[at]
     if kind == _NULL:
@@ -133,7 +140,7 @@ def _datum(data: bytes, at: int, levels_left: int) -> tuple[Any, int]:
     if size > 0x7F:
         size, at = _varint(data, at - 1)
     if kind == _STR:
-        return data[at : at + size].decode(), at + size
+        return data[at : at + size].decode("utf-8", errors), at + size
     if kind in (_INT_POSITIVE, _INT_NEGATIVE):
         if size > _MAX_INTEGER:
             raise UnfitArchive(f"The integer {size} is beyond 2^53.")
@@ -161,7 +168,7 @@ def _datum(data: bytes, at: int, levels_left: int) -> tuple[Any, int]:
     if kind in (_BUF_ARRAY, _ARRAY):
         result = []
         for _ in range(count):
-            item, at = _datum(data, at, levels_left)
+            item, at = _datum(data, at, levels_left, errors)
             result.append(item)
     else:
         result = {}
@@ -170,14 +177,14 @@ def _datum(data: bytes, at: int, levels_left: int) -> tuple[Any, int]:
             at += 1
             if size > 0x7F:
                 size, at = _varint(data, at - 1)
-            name = data[at : at + size].decode()
+            name = data[at : at + size].decode("utf-8", errors)
             at += size
             kind = data[at]
             if kind == _STR and (size := data[at + 1]) < 0x80:
                 at += 2 + size
-                result[name] = data[at - size : at].decode()
+                result[name] = data[at - size : at].decode("utf-8", errors)
             else:
-                result[name], at = _datum(data, at, levels_left)
+                result[name], at = _datum(data, at, levels_left, errors)
     if at != end and end is not None:
         raise UnfitArchive("A value's length does not match its header.")
     return result, at

@@ -3,12 +3,14 @@
 import socket
 import threading
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 from types import SimpleNamespace
 
 import orjson
 import pytest
 from rethinkdb.errors import ReqlDriverError, ReqlTimeoutError
+from rethinkdb.net import SocketWrapper
 
 from rewinddb.dump import driver_client
 from rewinddb.dump.driver_client import (
@@ -26,6 +28,7 @@ from rewinddb.dump.driver_client import (
     run_with_rows,
     server_version,
 )
+from rewinddb.dump.invalid_text import InvalidText, repair_batch
 from rewinddb.model.errors import ToolFailed
 from tests import pem
 from tests.dump.fake_server import FakeServer
@@ -322,3 +325,17 @@ def test_password_is_sent_as_utf8(server):
     server.ask(r.db("rethinkdb").table("users").insert({"id": "eve", "password": "süß €"}))
     with ConnectionParams("127.0.0.1", server.port, "eve", "süß €").connect() as connection:
         assert r.expr(1).run(connection) == 1
+
+
+@in_thread
+def test_only_batches_that_are_not_utf8_are_repaired(server, monkeypatch):
+    receive = SocketWrapper.recvall
+    monkeypatch.setattr(SocketWrapper, "recvall", lambda *given: receive(*given).replace(b"###", b"\xed\xb8\x80"))
+    query, options = r.range(9).map(lambda n: r.branch(n.eq(7), "é###", "é")), {"max_batch_rows": 2}
+    with server.connect() as connection:
+        batches = read_rows(connection, query, options, repair=partial(repair_batch, "a.b", ascii))
+        assert [orjson.loads(row) for batch in batches for row in batch] == [*"é" * 7, ascii("é\ude00"), "é"]
+        with pytest.raises(UnicodeDecodeError):
+            r.expr("###").run(connection)
+        with pytest.raises(InvalidText):
+            list(read_rows(connection, query, options))

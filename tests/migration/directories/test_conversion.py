@@ -18,7 +18,7 @@ from rewinddb.migration.directories.conversion import ConversionRefused, convert
 from rewinddb.migration.directories.conversion_record import Diverged, read_commits
 from rewinddb.model.errors import BadSetting, DiskFull
 from rewinddb.storage.checkpoint_reader import CheckpointReader
-from tests.migration.directories.kit import Recording, blocks_of, canonical, overwritten, replaced
+from tests.migration.directories.kit import Reading, Recording, blocks_of, canonical, overwritten, replaced
 
 
 def converted_rows(directory):
@@ -167,3 +167,29 @@ def test_every_command_that_reads_a_data_directory_resolves_it():
     found = dict(options(main, ""))
     assert {path for path, option in found.items() if not isinstance(option.type, ExistingDataDir)} == {"serve"}
     assert len(found) > 4
+
+
+def test_what_rethinkdb_opens_is_converted_with_notices(recorded, tmp_path):
+    path, lines = recorded("interrupted").path, []
+    convert(path, tmp_path / "new", lines.append, 0)
+    posts = [canonical({"id": "cut", "text": "\ufffd rest"}), canonical({"id": "whole"})]
+    reading = Reading(path)
+    assert (
+        converted_rows(tmp_path / "new")
+        == reading.rows
+        == {"test.posts": posts, "test.new": [], "recovered.orphan": []}
+    )
+    notices = [line.removeprefix("Warning: ") for line in lines if line.startswith("Warning")]
+    assert notices == [*reading.source.notices, *reading.notices] and not reading.findings
+    assert [notice.partition(":")[0] for notice in notices] == ["recovered.orphan", "test.new", "test.posts"]
+    assert '1 row, with the key "cut"' in notices[-1]
+
+
+@pytest.mark.parametrize(
+    ("kind", "lost", "has_password"),
+    [("clean", "*-*", True), ("interrupted", "*-*", False), ("interrupted", "metadata", True)],
+)
+def test_advice_has_a_password_unless_admin_is_known_to_have_none(recorded, tmp_path, kind, lost, has_password):
+    with replaced(min(recorded(kind).path.glob(lost)), 0), pytest.raises(ConversionRefused) as refused:
+        run(recorded(kind), tmp_path / "new")
+    assert {flag in refused.value.hint for flag in ("--initial-password-file", "--password-file")} == {has_password}
