@@ -111,8 +111,23 @@ const SHOWN = 400;
 
 /** Formats a value as one line of limited length. */
 export function formatLine(value: unknown): string {
+  return cut(textOf(value));
+}
+
+function textOf(value: unknown): string {
   if (value === undefined) return '';
   const shown = plain(value);
-  const text = typeof shown === 'string' ? shown : JSON.stringify(shown);
-  return text.length > SHOWN ? `${text.slice(0, SHOWN)}…` : text;
+  return typeof shown === 'string' ? shown : JSON.stringify(shown);
+}
+
+const cut = (text: string): string => (text.length > SHOWN ? `${text.slice(0, SHOWN)}…` : text);
+
+/** Like `formatLine`, but omits the beginning if it would push the difference from `other` out of view. */
+export function formatCompared(value: unknown, other: unknown): string {
+  const text = textOf(value),
+    otherText = textOf(other);
+  let same = 0;
+  while (same < text.length && text[same] === otherText[same]) same += 1;
+  const isHidden = same > SHOWN / 2 && Math.max(text.length, otherText.length) > SHOWN;
+  return cut(isHidden ? `…${text.slice(same - SHOWN / 10)}` : text);
 }

@@ -1,9 +1,11 @@
 """Explore asks before it changes a whole table, and offers to undo exactly what a run has written."""
 
+import pytest
 from rethinkdb import r
 
-from integration.kit.console import capture, people, run  # noqa: F401
+from integration.kit.console import capture, paste, people, run  # noqa: F401
 
+SHIFT, CONTROL, HOME = "\ue008", "\ue009", "\ue011"
 WRITTEN = "[aria-label='Written rows']"
 
 
@@ -64,3 +66,58 @@ def test_undo_covers_only_the_latest_run_even_if_it_failed(server, conn, people,
     run(browser, "r.table('people').get(5).update({age: 99})")
     browser.until(".results")
     assert not browser.exists(WRITTEN)
+
+
+def test_drops_and_writes_to_a_small_table_ask(conn, people, page):  # noqa: F811
+    people.between(1, 30).delete().run(conn)
+    browser = page("explore")
+    for text, question in {
+        "r.table('people').delete()": "Delete the only row of test.people",
+        "r.db('test').tableDrop('people')": "Drop the table test.people with 1 row",
+        "r.dbDrop('test')": "Drop the database test",
+        "r.tableList().forEach(name => r.tableDrop(name))": "Drop each table",
+        "r.table('people').config().delete()": "Drop the table test.people",
+        "r.db('rethinkdb').table('db_config').filter({name: 'test'}).delete()": "Drop each database",
+    }.items():
+        run(browser, text)
+        browser.until(".dialog", question)
+        browser.click("text=Cancel")
+        browser.until("[role=alert]", "Cancelled")
+    assert people.count().run(conn) == 1
+
+
+def test_only_the_selection_runs_even_if_it_has_no_query(conn, people, page):  # noqa: F811
+    browser = page("explore")
+    for last_line, place, shown in (
+        ("// a note", "[role=alert]", "Nothing was run"),
+        ("r.expr(6).mul(7)", ".results", "42"),
+    ):
+        paste(browser, f"r.table('people').get(0).delete();\n{last_line}")
+        browser.press(SHIFT, HOME)
+        browser.until(".explore .button.main", "Run selection")
+        browser.press(CONTROL, "Enter")
+        browser.until(place, shown)
+    capture(browser, "run-selection")
+    assert people.count().run(conn) == 30
+
+
+@pytest.mark.parametrize(
+    ("drop", "name"), [("r.db('old').tableDrop('staff')", "old.staff"), ("r.dbDrop('old')", "old")]
+)
+def test_undo_is_offered_only_after_the_dropped_rows_are_back(conn, people, page, drop, name):  # noqa: F811
+    staff = r.db("old").table("staff")
+    for query in (r.db_create("old"), r.db("old").table_create("staff"), staff.insert({"id": 99})):
+        query.run(conn)
+    browser = page("explore")
+    run(browser, f"r.db('test').table('people').insert(r.db('old').table('staff')); {drop}")
+    browser.until(".dialog", "Drop")
+    capture(browser, "confirm-drop")
+    browser.click(".dialog .danger")
+    assert "Undo" not in browser.until(WRITTEN, f"Restore {name}$")
+    capture(browser, "restore-offer")
+    browser.click(f"{WRITTEN} button")
+    browser.until(f"{WRITTEN} button:enabled", "Undo")
+    browser.click(f"{WRITTEN} button")
+    browser.click(".undo-summary button:enabled")
+    browser.until("#main", "Done: 1 row")
+    assert (staff.count().run(conn), people.count().run(conn)) == (1, 30)

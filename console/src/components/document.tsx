@@ -1,7 +1,7 @@
 // A collapsible tree view of a document, and the differences between two documents.
 import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { count, formatLine, decodePseudoType } from '../format';
+import { count, formatCompared, decodePseudoType } from '../format';
 
 const STEP = 100;
 
@@ -159,8 +159,8 @@ export function FieldList({
       {changes.slice(0, limit).map(change => [
         <dt key={change.path.join('.')}>{change.path.join('.')}</dt>,
         <dd key={`${change.path.join('.')} `}>
-          {change.old !== undefined && <del>{formatLine(change.old)}</del>}{' '}
-          {change.new !== undefined && <ins>{formatLine(change.new)}</ins>}
+          {change.old !== undefined && <del>{formatCompared(change.old, change.new)}</del>}{' '}
+          {change.new !== undefined && <ins>{formatCompared(change.new, change.old)}</ins>}
           {act?.(change)}
         </dd>,
       ])}

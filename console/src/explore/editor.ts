@@ -120,6 +120,8 @@ function complete(
 
 export interface Editor {
   text: () => string;
+  /** The offsets of the selected text, if there is any. */
+  selection: () => { from: number; to: number } | undefined;
   setText: (text: string) => void;
   mark: (errors: { from: number; to: number; message: string }[]) => void;
   focus: () => void;
@@ -133,6 +135,7 @@ export interface Handlers {
   earlier: () => void;
   later: () => void;
   changed: (text: string) => void;
+  selected?: (hasSelection: boolean) => void;
   /** The accessible name. If it is set, the editor behaves as a form field. */
   label?: string;
 }
@@ -191,12 +194,14 @@ export function makeEditor(
         ]),
         EditorView.updateListener.of(update => {
           if (update.docChanged) on.changed(update.state.doc.toString());
+          if (update.docChanged || update.selectionSet) on.selected?.(!update.state.selection.main.empty);
         }),
       ],
     }),
   });
   return {
     text: () => view.state.doc.toString(),
+    selection: () => (view.state.selection.main.empty ? undefined : view.state.selection.main),
     setText: next =>
       view.dispatch({
         changes: { from: 0, to: view.state.doc.length, insert: next },

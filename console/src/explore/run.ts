@@ -11,7 +11,8 @@ import { ifSlow } from './index_advice';
 import { language, tableOf } from './language';
 import { type Draft, isSecret } from './storage';
 import type { Result } from './results';
-import type { Question, WritingRun } from './writes';
+import type { WritingRun } from './undo_offer';
+import type { Question } from './writes';
 import type { CountedWrite } from './script/confirmation';
 import { Execution } from './script/execute';
 import { SourceError } from './script/source';
@@ -62,6 +63,7 @@ export interface Runner {
   written: WritingRun | undefined;
   isBusy: boolean;
   isPaused: boolean;
+  /** Runs the selected text or, if nothing is selected, all of it. */
   run: (editor: Editor, draft: Runnable, isProfiled: boolean) => Promise<void>;
   stop: () => void;
   more: () => void;
@@ -163,8 +165,11 @@ export function useRunner(onDone: (draft: Draft) => void): Runner {
   };
 
   const run = async (editor: Editor, draft: Runnable, isProfiled: boolean): Promise<void> => {
-    const { text, database, isAtomic, at } = draft;
-    if (!text.trim()) return;
+    const { database, isAtomic, at } = draft;
+    const selection = editor.selection(),
+      offset = selection?.from ?? 0,
+      text = draft.text.slice(offset, selection?.to);
+    if (!text.trim() && !selection) return;
     stop();
     const generation = now.generation;
     setBusy(true);
@@ -237,8 +242,8 @@ export function useRunner(onDone: (draft: Draft) => void): Runner {
         );
     };
     const offerUndo = (): void => {
-      const { rows, uncounted } = execution.written;
-      if (now.script === script && (rows || uncounted))
+      const { rows, uncounted, drops } = execution.written;
+      if (now.script === script && (rows || uncounted || drops))
         setWritten({ ...execution.written, beganMs, endedMs: Date.now() });
     };
     try {
@@ -248,7 +253,10 @@ export function useRunner(onDone: (draft: Draft) => void): Runner {
         .finally(showLast); // a failed write has a result too
       if (now.generation !== generation) return;
       if (!execution.last && !lines) {
-        if (!now.running) throw new Error('Nothing was run: the script reached no query in this text.');
+        if (!now.running)
+          throw new Error(
+            `Nothing was run: the script reached no query in ${selection ? 'the selection' : 'this text'}.`,
+          );
         setStopped('The script has ended without a result.');
       }
       onDone({ ...draft, text: text.trim() });
@@ -257,7 +265,8 @@ export function useRunner(onDone: (draft: Draft) => void): Runner {
       if (now.generation !== generation) return;
       setError(trackError(failure));
       close();
-      if (failure instanceof SourceError && editor.text() === text) editor.mark([failure]);
+      if (failure instanceof SourceError && editor.text() === draft.text)
+        editor.mark([{ from: offset + failure.from, to: offset + failure.to, message: failure.message }]);
     } finally {
       if (now.generation === generation) {
         updateRunning(undefined);

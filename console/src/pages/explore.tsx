@@ -10,7 +10,8 @@ import { Results, type View } from '../explore/results';
 import { type Running, useRunner } from '../explore/run';
 import type { Tab } from '../explore/storage';
 import { TabRow, useTabs } from '../explore/tabs';
-import { ConfirmWrites, UndoOffer } from '../explore/writes';
+import { UndoOffer } from '../explore/undo_offer';
+import { ConfirmWrites } from '../explore/writes';
 import { ErrorMessage, notifyError } from '../components/controls';
 import { Drawer } from '../components/drawer';
 import { Icon } from '../components/icons';
@@ -72,6 +73,7 @@ export default function Explore() {
   const [ranIn, setRanIn] = useState<number>();
   const [view, setView] = useState<View>('table');
   const [showsHistory, setShowsHistory] = useState(false);
+  const [hasSelection, setHasSelection] = useState(false);
   const known = useQuery(signal => loadCatalog(viewedTime.value === null, signal), [viewedTime.value]);
   const databases = known.value ?? [];
   const { chosen } = tabs;
@@ -120,6 +122,7 @@ export default function Explore() {
         earlier: () => latest.current.tabs.navigate(-1),
         later: () => latest.current.tabs.navigate(1),
         changed: text => latest.current.tabs.change({ text }),
+        selected: setHasSelection,
       });
       editor.current.focus();
     }, runner.fail);
@@ -157,7 +160,7 @@ export default function Explore() {
         ) : (
           <button class="button main" onClick={run}>
             <Icon name="play" size={16} />
-            Run
+            {hasSelection ? 'Run selection' : 'Run'}
             <span class="wide-only" style={{ opacity: 0.8, fontWeight: 400 }}>
               Ctrl Enter
             </span>
@@ -238,7 +241,7 @@ export default function Explore() {
       )}
       <ErrorMessage error={error} />
       {runner.question && <ConfirmWrites {...runner.question} />}
-      {runner.written && <UndoOffer key={runner.written.beganMs} run={runner.written} />}
+      {runner.written && <UndoOffer key={runner.written.beganMs} run={runner.written} onRestored={known.reload} />}
       {runner.output && (
         <pre class="card output" role="log" aria-label="Output" tabIndex={0}>
           {runner.output}

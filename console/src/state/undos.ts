@@ -7,20 +7,37 @@ import { fetchNow } from './session';
 export const sumOf = (counts: Record<string, number>): number =>
   Object.values(counts).reduce((sum, rows) => sum + rows, 0);
 
-type Done = Pick<UndoJob, 'id' | 'queries' | 'undo' | 'requested_by' | 'finished'> &
-  Partial<Pick<UndoJob, 'tables' | 'keys'>>; // absent from the jobs of earlier versions
+type Done = Pick<UndoJob, 'id' | 'queries' | 'undo' | 'requested_by' | 'finished' | 'since' | 'until' | 'address'> &
+  Partial<Pick<UndoJob, 'tables' | 'keys' | 'only_fields' | 'ignore_fields'>>; // absent from the jobs of earlier versions
 
-/** Successful undos that were not limited to tables or keys, newest first. */
+const isPartial = (undo: Done): boolean =>
+  [undo.tables, undo.keys, undo.only_fields, undo.ignore_fields].some(list => list?.length) ||
+  (undo.queries.length > 0 && Boolean(undo.since ?? undo.until ?? undo.address));
+
+/** Successful undos that covered their queries completely, newest first. */
 export const done = signal<Done[]>([]);
 
 export async function loadUndos(): Promise<void> {
   const found = await fetchNow<Done[]>(
     system('undos')
       .filter({ state: 'successful', dry_run: false, into: null })
-      .pluck('id', 'queries', 'undo', 'requested_by', 'finished', 'tables', 'keys')
+      .pluck(
+        'id',
+        'queries',
+        'undo',
+        'requested_by',
+        'finished',
+        'tables',
+        'keys',
+        'only_fields',
+        'ignore_fields',
+        'since',
+        'until',
+        'address',
+      )
       .orderBy(r.desc('finished')),
   );
-  done.value = found.filter(one => !one.tables?.length && !one.keys?.length);
+  done.value = found.filter(one => !isPartial(one));
 }
 
 /** Maps each undone query to its undo. An undo that was itself undone does not count. */

@@ -28,3 +28,7 @@ export function describeCounts({
   if (message.length === 1) return `${message[0]![1]} ${plural(message[0]![0], 'row')}`;
   return message.map(([rows, word]) => `${word} ${count(rows)}`).join(', ') || 'wrote no rows';
 }
+
+/** The client's address, or the number of addresses; empty if unknown. */
+export const describeAddresses = ({ address, addresses = 1 }: { address: string; addresses?: number }): string =>
+  addresses > 1 ? `${count(addresses)} addresses` : address;

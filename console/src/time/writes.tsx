@@ -9,7 +9,7 @@ import { href, setParams, query } from '../state/route';
 import { isAdmin } from '../state/server';
 import { fetchNow, session } from '../state/session';
 import { loadUndos, undoneQueries } from '../state/undos';
-import { urlOf, describeCounts, labelOf } from '../state/writes';
+import { urlOf, describeAddresses, describeCounts, labelOf } from '../state/writes';
 
 /** The path segment of this page, in place of a query ID. */
 export const WRITES = 'writes';
@@ -23,8 +23,22 @@ const SPANS = [
 
 const listOf = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
 
+/** A leader before version 0.6 cannot fold the list. */
+async function loadWrites(since: string, options: object, signal: AbortSignal): Promise<WritesReport> {
+  const load = (given: object) =>
+    fetchNow<WritesReport>(system('writes').get(r.expr([since, 'latest', given])), {}, signal);
+  try {
+    return await load({ ...options, fold: true });
+  } catch (error) {
+    if (!(error as Error).message.includes('has no field `fold`')) throw error;
+    return load(options);
+  }
+}
+
 function Line({ write }: { write: WriteRow }) {
   const isOfRows = write.inserted + write.changed + write.deleted > 0;
+  const mayUndo = isAdmin.value || write.user === session.value?.user;
+  const { largest } = write;
   const changes = write.changes
     .map(({ change, what, name }) => (OF_DATA.has(what) ? `${change} ${what} ${name}` : `${change} ${name} in ${what}`))
     .join(', ');
@@ -32,7 +46,7 @@ function Line({ write }: { write: WriteRow }) {
     <li>
       <span class="muted nowrap">{formatTime(msOf(write.time), true)}</span>
       <div class="grow">
-        {isOfRows && !isAdmin.value && write.user !== session.value?.user ? (
+        {isOfRows && !mayUndo ? (
           `${labelOf(write.user)} ${describeCounts(write)} of ${write.tables.join(', ')}`
         ) : isOfRows ? (
           <a href={urlOf(write.query)}>
@@ -43,10 +57,14 @@ function Line({ write }: { write: WriteRow }) {
         )}
         <span class="muted">
           {write.queries > 1 && ` · ${plural(write.queries, 'query', 'queries')}`}
-          {write.address && ` · from ${write.address}`}
+          {describeAddresses(write) && ` · from ${describeAddresses(write)}`}
+          {write.addresses !== undefined && ` · until ${formatTime(msOf(write.until), true)}`}
           {undoneQueries.value.has(write.query) && ' · undone'}
         </span>
-        <code class="muted truncate">{write.text}</code>
+        <code class="muted">{write.text}</code>
+        {largest && (
+          <a href={mayUndo ? urlOf(largest.query) : undefined}>Largest query: {plural(largest.rows, 'row')}</a>
+        )}
         {write.changes.map(one => one.bring_back && <code key={one.name}>{one.bring_back}</code>)}
       </div>
     </li>
@@ -64,11 +82,7 @@ export function WritesPage() {
     ...(user ? { user } : {}),
     ...(tables ? { tables: listOf(tables) } : {}),
   };
-  const { value, error, isLoading } = useQuery(
-    signal => fetchNow<WritesReport>(system('writes').get(r.expr([since, 'latest', options])), {}, signal),
-    [since, options],
-    10,
-  );
+  const { value, error, isLoading } = useQuery(signal => loadWrites(since, options, signal), [since, options], 10);
   return (
     <div class="page">
       <header class="stack tight">

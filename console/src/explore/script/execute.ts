@@ -11,7 +11,7 @@ import { parseScript } from './parse';
 import { planScript } from './plan';
 import { Positions, SourceError, Thrown, errorAt } from './source';
 import { runProgram } from './statements';
-import { isWrite, raiseHiddenFailures, sequence, subterms, writesRows } from './trees';
+import { isWrite, raiseHiddenFailures, sequence, subterms, sweepingWrites, writesRows } from './trees';
 import { countWritten } from './writes';
 
 const MAX_ROWS = 100_000; // of a result that the script uses
@@ -25,7 +25,7 @@ export interface Host {
   /** A request is under way. label: such as "query 2 of 3"; empty if the script has one query. */
   onRequest: (token: number, label: string) => void;
   log: (...values: unknown[]) => void;
-  /** Resolves to whether writes to whole tables may run. */
+  /** Resolves to whether drops and writes to whole tables may run. */
   confirm: (writes: CountedWrite[]) => Promise<boolean>;
 }
 
@@ -36,6 +36,8 @@ export interface Written {
   rows: number;
   /** The queries that may have written further rows, because they have no result yet or one without counts. */
   uncounted: number;
+  /** The queries that may have dropped a table or database. */
+  drops: number;
 }
 
 /** Converts a result as the drivers do. */
@@ -57,7 +59,7 @@ const pending = (work: () => Promise<unknown>): Pending =>
 export class Execution {
   /** The latest query, if it has a response. After a successful run, its stream is still open. */
   last: { raw: Raw; response: QueryResponse; tookMs: number } | undefined;
-  readonly written: Written = { label: `explore ${randomHex()}`, rows: 0, uncounted: 0 };
+  readonly written: Written = { label: `explore ${randomHex()}`, rows: 0, uncounted: 0, drops: 0 };
   readonly #confirmation: Confirmation;
   readonly #positions = new Positions();
   readonly #feeds = new Set<number>();
@@ -142,10 +144,12 @@ export class Execution {
     const raw = options.atomic ? written : raiseHiddenFailures(written);
     await this.#confirm([written], query.node);
     const isUndoable = writesRows(written);
-    if (isUndoable) {
+    const mayDrop = sweepingWrites(written, this.host.database).some(write => write.verb === 'drop');
+    if (isUndoable || mayDrop) {
       if ('query_label' in options) this.written.label = null;
       else if (this.written.label !== null) options.query_label = this.written.label;
-      this.written.uncounted += 1;
+      this.written.uncounted += Number(isUndoable);
+      this.written.drops += Number(mayDrop);
     }
     this.#closeLast();
     this.#started += 1;
@@ -172,6 +176,7 @@ export class Execution {
       if (!(error instanceof QueryError)) throw error;
       const wasRefused = error.isCompileError || (error.isRefusal && subterms(written).filter(isWrite).length === 1);
       if (isUndoable && (options.atomic || options.at || wasRefused)) this.written.uncounted -= 1;
+      if (mayDrop && (options.atomic || options.at || error.isCompileError)) this.written.drops -= 1;
       this.#closeLast();
       const [from, to] = this.#positions.locate(raw, error.path) ?? [query.node.start!, query.node.end!];
       throw Thrown.ofQuery(error.message, from, to);

@@ -18,6 +18,8 @@ const MAKE_ARRAY = 2,
   DELETE = 54,
   REPLACE = 55,
   INSERT = 56,
+  DB_DROP = 58,
+  TABLE_DROP = 61,
   FUNCALL = 64,
   BRANCH = 65,
   FOR_EACH = 68,
@@ -31,7 +33,15 @@ const MAKE_ARRAY = 2,
   BETWEEN = 182;
 const ROW_WRITES = [UPDATE, DELETE, REPLACE, INSERT, FOR_EACH];
 const OTHER_WRITES = Object.values({
-  ...{ dbCreate: 57, dbDrop: 58, tableCreate: 60, tableDrop: 61, indexCreate: 75, indexDrop: 76, indexRename: 156 },
+  ...{
+    dbCreate: 57,
+    dbDrop: DB_DROP,
+    tableCreate: 60,
+    tableDrop: TABLE_DROP,
+    indexCreate: 75,
+    indexDrop: 76,
+    indexRename: 156,
+  },
   ...{ sync: 138, reconfigure: 176, rebalance: 179, grant: 188, setWriteHook: 189 },
 });
 export const ERROR_FIELDS: unknown[] = ['errors', 'first_error'];
@@ -86,21 +96,45 @@ function wholeTable(selection: Raw): Raw {
   return keepsAll && !options?.index ? wholeTable(source) : undefined;
 }
 
-export interface WholeTableWrite {
-  verb: 'delete' | 'update' | 'replace';
-  table: Raw;
+/** A write to all rows of a table, or a drop. */
+export interface SweepingWrite {
+  verb: 'delete' | 'update' | 'replace' | 'drop';
+  kind: 'table' | 'database';
+  /** The term of the table or database, or else the deletion of its configuration. */
+  target: Raw;
   /** As the query names it. Undefined if the query computes the name. */
   name: string | undefined;
 }
 
-export function wholeTableWrites(query: Raw, database: string): WholeTableWrite[] {
-  return subterms(query).flatMap(term => {
-    const table = is(term, UPDATE, DELETE, REPLACE) ? (wholeTable(argument(term, 0)) as Call | undefined) : undefined;
-    if (!table) return [];
-    const [db, name] = table[1].length > 1 ? table[1] : [table[2]?.db ?? [DB, [database]], table[1][0]];
-    const parts = [is(db, DB) ? argument(db, 0) : db, name];
+function nameOf(target: Raw, database: string): string | undefined {
+  if (!is(target, DB, TABLE)) return undefined;
+  const [, args, options] = target as Call;
+  const [db, ...rest] = is(target, DB) || args.length > 1 ? args : [options?.db ?? database, args[0]];
+  const parts = [is(db, DB) ? argument(db, 0) : db, ...rest];
+  return parts.every(part => typeof part === 'string') ? parts.join('.') : undefined;
+}
+
+/** What a term drops. Deleting the configuration of a table or database drops it too. */
+function droppedBy(term: Call, database: string): Pick<SweepingWrite, 'kind' | 'target'> | undefined {
+  if (is(term, DB_DROP)) return { kind: 'database', target: [DB, term[1]] };
+  if (is(term, TABLE_DROP)) return { kind: 'table', target: [TABLE, ...term.slice(1)] };
+  if (!is(term, DELETE) && !(is(term, REPLACE) && argument(term, 1) === null)) return undefined;
+  let source = argument(term, 0);
+  while (Array.isArray(source) && !is(source, CONFIG, TABLE)) source = argument(source, 0);
+  if (is(source, CONFIG))
+    return { kind: is(argument(source, 0), DB) ? 'database' : 'table', target: argument(source, 0) };
+  const name = nameOf(source, database);
+  if (name === 'rethinkdb.db_config') return { kind: 'database', target: term };
+  return name === 'rethinkdb.table_config' ? { kind: 'table', target: term } : undefined;
+}
+
+export function sweepingWrites(query: Raw, database: string): SweepingWrite[] {
+  return subterms(query).flatMap((term): SweepingWrite[] => {
+    const dropped = droppedBy(term, database);
+    if (dropped) return [{ verb: 'drop', ...dropped, name: nameOf(dropped.target, database) }];
+    const target = is(term, UPDATE, DELETE, REPLACE) ? wholeTable(argument(term, 0)) : undefined;
     const verb = is(term, DELETE) ? 'delete' : is(term, UPDATE) ? 'update' : 'replace';
-    return [{ verb, table, name: parts.every(part => typeof part === 'string') ? parts.join('.') : undefined }];
+    return target ? [{ verb, kind: 'table', target, name: nameOf(target, database) }] : [];
   });
 }
 
