@@ -302,6 +302,8 @@ class _RowUndo:
                 for path, change in run.changed.items():
                     if not self._reverted_at(run, path):
                         self._later.add(path, change, run.last)
+        if self._fields.ignore and any(run.is_target and run.after is None for run in self._history.runs):
+            row = self._fields.merge(_loaded(self._history.row), row)  # a row that exists again keeps ignored fields
         text = None if row is MISSING else d.dumps(row)
         counters = [".".join(path) for path in self._held if path in self._counted and path not in self._conflicts]
         return UndoResult(text, list(self._conflicts.values()), self._reverted, self._units, counters)

@@ -58,6 +58,11 @@ UNSET = Operation(
     lambda rows: rows.update({FLAG: r.literal()}),
     lambda key, row: row and {name: value for name, value in row.items() if name != FLAG},
 )
+TOGGLE_AND_ADD = _update(
+    "toggle flag, n += 1",
+    lambda row: {FLAG: row[FLAG].default(False).not_(), COUNTER: row[COUNTER] + 1},
+    lambda row: {FLAG: not row.get(FLAG), COUNTER: row[COUNTER] + 1},
+)
 DELETE = Operation("delete", lambda rows: rows.delete(), lambda key, row: None)
 INSERT = Operation("insert", None, lambda key, row: row or new_row(key))
 

@@ -15,6 +15,7 @@ from integration.backup.stateful.rules.branches import BranchRules
 from integration.backup.stateful.rules.clients import ClientRules
 from integration.backup.stateful.rules.compaction import CompactionRules
 from integration.backup.stateful.rules.constraints import ConstraintRules
+from integration.backup.stateful.rules.deployments import DeploymentRules
 from integration.backup.stateful.rules.erasure import ErasureRules
 from integration.backup.stateful.rules.interruptions import InterruptionRules
 from integration.backup.stateful.rules.lineage import LineageRules
@@ -31,6 +32,7 @@ GROUPS = {
     "clients": ClientRules,
     "undo": UndoRules,
     "undo_options": UndoOptionRules,
+    "deployments": DeploymentRules,
     "atomic": AtomicRules,
     "subscriber": SubscriberRules,
     "aging": AgingRules,

@@ -15,6 +15,7 @@ from rethinkdb.errors import ReqlRuntimeError
 from integration import DEADLINE_S
 from integration.backup.stateful.oracle import ADMIN, USERS, require
 from integration.kit.aging import AgingCluster
+from integration.kit.client_addresses import connect_from
 from integration.kit.clusters import Cluster, branch_port_flags
 from integration.kit.faults.patches import patched
 from integration.kit.server_watch import tracebacks
@@ -101,10 +102,11 @@ class Server:
     def connect(self, user=ADMIN):
         return self.member.process.connect(user=user, timeout=DEADLINE_S)
 
-    def run(self, query, user=ADMIN, **options):
-        if user not in self._connections:
-            self._connections[user] = self.connect(user)
-        return query.run(self._connections[user], **options)
+    def run(self, query, user=ADMIN, address=None, **options):
+        if (user, address) not in self._connections:
+            conn = self.connect(user) if address is None else connect_from(address, self, user=user)
+            self._connections[user, address] = conn
+        return query.run(self._connections[user, address], **options)
 
     def wait_for(self, condition):
         wait_until(lambda: self.run(condition), lambda: str(condition), pause_s=POLL_S, tolerate=())

@@ -11,7 +11,7 @@ from collections import Counter
 from dataclasses import dataclass, replace
 from itertools import groupby
 
-from integration.backup.stateful.operations import ARRAY, FIELDS, TAGS
+from integration.backup.stateful.operations import ARRAY, FIELDS, TAGS, new_row
 from integration.backup.stateful.oracle import Origin, Query, Write, require
 
 WHOLE_ROW = ""  # the field name of a conflict that concerns the existence of a row
@@ -27,16 +27,43 @@ class RowUndo:
     conflicts: frozenset[str]
     overwrite: tuple[str, ...] = ()
     delta: tuple[str, ...] = ()
+    only: tuple[str, ...] = ()
+    ignore: tuple[str, ...] = ()
 
     def check(self):
         writes = self._from_first_target(self._without_cancelled(self.writes))
         now = self.writes[-1].after if self.writes else None
         if not writes:
             self._require(self.result == now and not self.conflicts, "undo-outside-target", "row was not targeted")
+        elif self.only or self.ignore:
+            self._check_selection(writes, now)
         elif any(self._is_entangled(write.query) for write in writes):
             self._check_safety(self._from_first_target(self.writes), now)
         else:
             self._check_exactly(self._merge_targets(writes), now)
+
+    def _check_selection(self, writes, now):
+        """The other fields stay, and the selected ones end as if the others were constant."""
+        others = [name for name in FIELDS if name in self.ignore or (self.only and name not in self.only)]
+        has_whole_rows = any(self._is_target(write) and None in (write.before, write.after) for write in writes)
+        self._require(self.conflicts.isdisjoint(others), "undo-fields", "a field that is not selected conflicts")
+        if self.only:
+            self._require((self.result is None) == (now is None), "undo-fields", "a whole row was reverted")
+        if now and self.result:
+            is_kept = all(self.result.get(name) == now.get(name) for name in others)
+            self._require(is_kept, "undo-fields", "a field that is not selected has changed")
+        if any(self._is_entangled(write.query) for write in writes) or (self.only and has_whole_rows):
+            self._check_safety(self._from_first_target(self.writes), now)
+            return
+
+        def masked(row):
+            return row and row | {name: new_row(0)[name] for name in others}
+
+        writes = [
+            replace(one, before=masked(one.before), after=masked(one.after)) for one in self._merge_targets(writes)
+        ]
+        changes = [write for write in writes if write.before != write.after]
+        replace(self, result=masked(self.result))._check_exactly(changes, masked(now))
 
     def _require(self, condition, kind, message):
         writes = "".join(f"\n    {'*' if self._is_target(write) else ' '} {write}" for write in self.writes)

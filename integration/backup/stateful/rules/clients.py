@@ -31,11 +31,11 @@ class ClientRules(Machine):
     def choose_writer(self):
         return self.choose([USERS[0], *USERS, ADMIN]), self.choose([KEYS[:1], KEYS[:1], KEYS, KEYS[1:]])
 
-    def run_write(self, user, table, keys, operation):
-        self.log(f"{user}: {operation.text} in {table}, keys {keys}")
+    def run_write(self, user, table, keys, operation, **options):
+        self.log(f"{user}: {operation.text} in {table}, keys {keys} {options or ''}".strip())
         permissions = self.model.permissions(user, table)
         try:
-            self.server.run(to_reql(operation, r.table(table.name), keys), user, db=table.database)
+            self.server.run(to_reql(operation, r.table(table.name), keys), user, db=table.database, **options)
         except ReqlPermissionError:
             require(not {"read", "write"} <= permissions, "permission-lost", f"{user} could not write {table}")
             return

@@ -254,6 +254,8 @@ class UndoRules(ClientRules):
                     frozenset(listed),
                     tuple(undo.request.get("overwrite", ())),
                     tuple(undo.request.get("delta", ())),
+                    tuple(undo.request.get("only_fields", ())),
+                    tuple(undo.request.get("ignore_fields", ())),
                 ).check()
         counts = count_changes(pair for name in tables for pair in row_pairs(self.model.rows[name], tables[name]))
         require_equal({name: plan[name] for name in COUNTS}, counts, "undo-counts", "rows in the preview")
@@ -287,7 +289,7 @@ class UndoOptionRules(UndoRules):
 
 def _belongs_to(single, line):
     """Whether a line of `writes --each` is one of the queries that a grouped line summarizes."""
-    is_alike = all(single[name] == line[name] for name in ("user", "text")) and set(single["tables"]) <= set(
+    is_alike = all(single[name] == line[name] for name in ("user", "address", "text")) and set(single["tables"]) <= set(
         line["tables"]
     )
     return is_alike and line["time"] <= single["time"] <= line["until"]
