@@ -7,17 +7,15 @@ size.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
-from functools import reduce
+from collections.abc import Iterator
 from typing import Any, Final
 
 from msgspec import UNSET
 
-from rewinddb.backup.recovery.queries.diff import changed_fields
 from rewinddb.backup.service.undo.request import FieldSample, UndoJob
 from rewinddb.model import datum as d
 from rewinddb.model.documents import replace
-from rewinddb.model.field_changes import MISSING
+from rewinddb.model.field_changes import MISSING, Path, is_plain_object, is_same
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.shortening import ELLIPSIS, MAX_SAMPLE_CHARACTERS, shorten_compared
 from rewinddb.model.undo_rules import FieldConflict
@@ -54,14 +52,14 @@ class UndoTotals:
     def record_preview(self, table: str, key: bytes, now: bytes | None, then: bytes | None) -> None:
         """Records for a dry run each field of a row that would change; the field "" stands for the whole row."""
         row, next_row = (MISSING if text is None else d.loads(text) for text in (now, then))
-        paths = [()] if MISSING in (row, next_row) else list(changed_fields(row, next_row))
-        has_room = len(self._returned) + len(paths) <= MAX_RETURNED
-        for path in paths:
+        changes = list(_changed_values(row, next_row))
+        has_room = len(self._returned) + len(changes) <= MAX_RETURNED
+        for path, values in changes:
             field = ".".join(path)
             is_new = field not in self._fields and len(self._fields) < MAX_FIELDS
             self._fields[field if is_new or field in self._fields else OTHER_FIELDS] += 1
             if has_room or is_new:
-                old, new = _abbreviate(_value_at(row, path), _value_at(next_row, path))
+                old, new = _abbreviate(*values)
                 self._add_returned(FieldSample(table=table, key=key_from_bytes(key), field=field, now=old, then=new))
 
     def _add_returned(self, sample: FieldSample) -> None:
@@ -108,9 +106,13 @@ def violation_sample(table: str, row: bytes, violation: ConstraintViolation) -> 
     return FieldSample(table=table, key=key, field=f"({violation.constraint})", before=d.loads(row), holder=holder)
 
 
-def _value_at(row: Any, path: Sequence[str]) -> Any:
-    """Returns the value at `path`, or MISSING."""
-    return reduce(lambda value, name: value.get(name, MISSING), path, row)
+def _changed_values(old: Any, new: Any, path: Path = ()) -> Iterator[tuple[Path, tuple[Any, Any]]]:
+    """Yields paths that a selection of fields accepts, so a time is one value."""
+    if is_plain_object(old) and is_plain_object(new):
+        for name in sorted({*old, *new}):
+            yield from _changed_values(old.get(name, MISSING), new.get(name, MISSING), (*path, name))
+    elif not is_same(old, new):
+        yield path, (old, new)
 
 
 def _abbreviate(*values: Any) -> list[Any]:
