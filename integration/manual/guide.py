@@ -106,10 +106,10 @@ class Guide:
         """Replaces a text in later examples. A function is called each time that the text occurs."""
         self._replacements[text] = replacement
 
-    def ten_minutes_pass(self):
-        """From now on, "ten minutes ago" in the examples is the present time, which is returned."""
+    def ten_minutes_pass(self, noted=None):
+        """From now on, "ten minutes ago" in the examples is the noted or else the present time, which is returned."""
         conn = self.names["conn"]
-        time = r.now().to_epoch_time().run(conn)
+        time = (r.now() if noted is None else r.expr(noted)).to_epoch_time().run(conn)
         target = r.epoch_time(time).to_iso8601().run(conn)
         self.replace("-10m", target)
         self.replace("r.now() - 600", f"r.epoch_time({time})")

@@ -253,6 +253,6 @@ def python_api():
             """The public Python interface consists of the methods above, `rewinddb.extend()`, which the import calls,
             [`rewinddb.testing`](testing-applications.md),
             and the log formatters named in [conf/logging.yaml](../conf/logging.yaml). All other modules are
-            internal and may change, but module paths that earlier builds documented remain importable."""
+            internal and may change."""
         ),
     )

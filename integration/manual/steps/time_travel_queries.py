@@ -1,7 +1,7 @@
 """Test steps for docs/time-travel-queries.md."""
 
 # %% Time-travel queries: after block 1
-earlier = r.iso8601(guide.ten_minutes_pass()).run(conn)  # a time that no write shares
+guide.ten_minutes_pass(earlier)
 
 # %% Pin a point in time: after block 1
 assert guide.result == 1
