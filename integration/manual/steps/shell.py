@@ -9,6 +9,6 @@ assert r.table("people").count().run(conn) == 4
 # %% Which queries run: after block 1
 assert guide.output.endswith("renaming 3\nCy\n")
 
-# %% Which queries run: after block 2
+# %% Which queries run: after block 3
 assert r.table("people").count().run(conn) == 4
 assert "`delete` in line 6 (2 times)" in guide.output
