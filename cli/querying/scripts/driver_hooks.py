@@ -14,6 +14,7 @@ from functools import partialmethod
 from traceback import walk_stack
 from typing import Any, Final
 
+import orjson
 from rethinkdb.ast import Func, MakeObj, RqlQuery, Var
 
 from rewinddb.cli.querying.scripts.failures import Failures, raise_failures, unused_failures
@@ -25,6 +26,7 @@ from rewinddb.cli.querying.scripts.terms import WRITES, contains, depends_on_row
 _RUN: Final = RqlQuery.run
 _STR: Final = RqlQuery.__str__
 _REPR: Final = RqlQuery.__repr__
+_DUMPS: Final = orjson.dumps
 _FUNC_INIT: Final = Func.__init__
 
 
@@ -66,6 +68,7 @@ def driver_hooks(writes: Writes, texts: SourceTexts) -> AbstractContextManager[N
         (RqlQuery, "__str__", partialmethod(_to_str, texts)),
         (RqlQuery, "__repr__", partialmethod(_to_repr, texts)),
         (RqlQuery, "run", run),
+        (orjson, "dumps", _dumps),
         # Functions and objects get their arguments after the constructor of the base class.
         *((kind, "__init__", _recording_origin(kind.__init__)) for kind in (RqlQuery, Func, MakeObj)),
         *((kind, "__init__", init) for kind in WRITES),
@@ -88,7 +91,7 @@ def _recording_origin(constructor: Callable[..., None]) -> Callable[..., None]:
 
 
 @contextmanager
-def _patched(*methods: tuple[type, str, object]) -> Iterator[None]:
+def _patched(*methods: tuple[object, str, object]) -> Iterator[None]:
     with ExitStack() as stack:
         for kind, name, method in methods:
             if name in vars(kind):
@@ -117,4 +120,12 @@ def _to_str(term: RqlQuery, texts: SourceTexts) -> str:
 
 def _to_repr(term: RqlQuery, texts: SourceTexts) -> str:
     texts.allow(text := str(_REPR(term)))
+    return text
+
+
+def _dumps(value: object, /, *args: Any, **options: Any) -> bytes:
+    """orjson, which every script can import, reads a failed result without calling any of its methods."""
+    text = _DUMPS(value, *args, **options)
+    for failure in unused_failures(value) if b'"first_error"' in text else ():
+        failure.line.is_read = True
     return text

@@ -1194,6 +1194,12 @@ failures that are serialized:
     data = pickle.dumps(pets.insert({"id": "a"}).run())
   effect: {exit: 0, keys: [a, b, c]}
 
+failure that orjson serializes:
+  script: |
+    from orjson import dumps
+    print(dumps([pets.insert({"id": "a"}).run()]))
+  effect: {exit: 0, keys: [a, b, c]}
+
 failure that is stored in a row:
   script: |
     pets.insert({"id": "d", "outcome": pets.insert({"id": "a"}).run()})
