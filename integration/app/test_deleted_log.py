@@ -1,12 +1,14 @@
 """A server whose WAL files are deleted stops, and loses no acknowledged write."""
 
 import itertools
+from contextlib import closing
 
 import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlError
 
 from integration.kit.cli import run_cli
+from integration.kit.clusters import Cluster
 from integration.kit.server_watch import expect_exit
 from integration.kit.waiting import wait_until
 
@@ -75,3 +77,23 @@ def test_vault_gets_the_writes_of_the_deleted_segment(start, tmp_path):
     assert server.wait() == 1
     run_cli("restore", "--to", "latest", "--vault", vault, "--data-dir", tmp_path / "restored")
     assert keys_of(start(*ALONE, data_dir=tmp_path / "restored")) >= acknowledged
+
+
+@pytest.mark.extended
+def test_leader_stops_and_rejoins_its_cluster(tmp_path):
+    expect_exit("exited with code 1")
+    with closing(Cluster(tmp_path)) as cluster:
+        cluster.grow(3, *ALONE)
+        leader = cluster.leader()
+        conn = leader.connect()
+        r.table_create("rows").run(conn)
+        for file in list((leader.process.data_dir / "log").iterdir()):
+            file.unlink()
+        acknowledged = write_until_refused(conn)
+        conn.close(noreply_wait=False)
+        assert leader.process.wait() == 1
+        with cluster.leader().connect() as conn:
+            ROWS.insert({"id": 0}).run(conn)
+        leader.start(*ALONE)
+        with leader.connect() as conn:
+            wait_until(lambda: set(ROWS["id"].run(conn, read_mode="outdated")) >= {0, *acknowledged}, "its rows")
