@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import secrets
 import socket
 import sys
 import time
@@ -33,6 +34,7 @@ from rewinddb.backup.service.erasure.service import ErasureService
 from rewinddb.backup.service.startup import create_backup_service
 from rewinddb.backup.service.succession.service import SuccessionService
 from rewinddb.backup.service.time_travel.cache import create_time_travel
+from rewinddb.backup.service.time_travel.inherited_log import InheritedEntries
 from rewinddb.backup.service.vault_progress import ArchiveAtStop
 from rewinddb.branches.diff.service import branch_diffs_table
 from rewinddb.branches.erasure import BranchErasures
@@ -53,6 +55,7 @@ from rewinddb.model.effect import Effect, encode
 from rewinddb.model.effect_types import CreateIndex, SystemEffect
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.issue import Issue
+from rewinddb.model.stretches import ID_BYTES, Stretch, beginning_effects
 from rewinddb.model.succession import SUCCESSION
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import NO_PEER_PROCESSES, Clients
@@ -66,9 +69,10 @@ from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.server import VERSION
 from rewinddb.server.alerts.startup import start_alerting
 from rewinddb.server.cluster.catalog_confirmation import LeaderConfirmation
+from rewinddb.server.cluster.follower_feeds import FollowerFeeds
 from rewinddb.server.cluster.join import server_name
 from rewinddb.server.cluster.join_protocol import TOKEN_PREFIX
-from rewinddb.server.cluster.members import split_address
+from rewinddb.server.cluster.members import split_address, stretch_list
 from rewinddb.server.cluster.servers import cluster_servers
 from rewinddb.server.cluster.service import ClusterService, open_log, raft_config
 from rewinddb.server.cluster.shared_status import SharedStatus
@@ -114,7 +118,7 @@ from rewinddb.server.readers.sizing import MemoryPlan
 from rewinddb.server.readers.supervisor import ReaderSetupFactory, ReaderSupervisor
 from rewinddb.server.system_tables import ServerInfo, SystemTables
 from rewinddb.server.system_tables.users import derive_in_thread
-from rewinddb.storage.machine import Machine, MachineListeners
+from rewinddb.storage.machine import AppliedChange, Machine, MachineListeners
 from rewinddb.storage.pending_writes import PendingWrites
 from rewinddb.storage.rocks import RocksEngine
 
@@ -165,7 +169,7 @@ class Assembly:
     def _open_storage(self) -> None:
         """Opens the storage engine and the WAL, and creates their change listeners."""
         settings, directory, memory, loop = self.settings, self.directory, self.memory_plan, self._loop
-        watched = WatchedTables()
+        self._watched = watched = WatchedTables()
         self.feeds = FeedHub(
             watch=watched.add,
             unwatch=watched.discard,
@@ -182,6 +186,7 @@ class Assembly:
         self.machine: Machine = open_storage(directory, self.rocks, self._machine_listeners(), watched.tables)
         limits = LiveLimits(settings.limits.live_rows, settings.limits.live_bytes, settings.limits.live_memory_bytes)
         self.feeds.live = self.live = LiveQueries(self.machine, watched, self.fibers, self.timers, limits)
+        self.feeds.stretches = stretch_list(self.machine.catalog, directory.identity.cluster_id)
         self.disk = DiskReads(self.machine, loop.call_soon_threadsafe)
         self.dropped_space = DroppedSpaceCollector(
             self.machine, monotonic_seconds, partial(in_daemon_thread, self.reactor.callFromThread, "compaction")
@@ -216,9 +221,14 @@ class Assembly:
         """Routes applied changes to changefeeds, including those in reader processes, and to the audit log."""
         before = None if self.audit is None else self.audit.before_change
         publisher = self.publisher
-        if publisher is None:
-            return MachineListeners(self.feeds.on_changes, self._catalog_changed, before)
-        return MachineListeners(publisher.held.on_changes, self._catalog_changed, before, publisher.index_ready)
+        to_feeds = self.feeds.on_changes if publisher is None else publisher.held.on_changes
+
+        def on_changes(log_index: int, time_ms: int, changes: list[AppliedChange]) -> None:
+            to_feeds(log_index, time_ms, changes)
+            self._follower_feeds.on_changes(log_index, changes)
+
+        on_index_ready = None if publisher is None else publisher.index_ready
+        return MachineListeners(on_changes, self._catalog_changed, before, on_index_ready)
 
     def _create_replica(self) -> None:
         """Creates the Raft node and the replica that queries use."""
@@ -278,8 +288,8 @@ class Assembly:
         if self.publisher is not None:
             machine, links = self.publisher.wrap_machine(machine), self.publisher.wrap_transport(links)
             held = self.publisher.held.pending_delivery
-        return Node(
-            config,
+        node = Node(
+            replace(config, first_payload=self._begin_stretch),
             self.store,
             machine,
             links,
@@ -296,6 +306,26 @@ class Assembly:
             held=held,
             listeners=NodeListeners(self._applied, self._leadership_changed, cluster.conf_changed, self._on_fatal),
         )
+        self._follower_feeds: FollowerFeeds = FollowerFeeds(
+            node,
+            cluster.links,
+            self.fibers,
+            watched=self._watched,
+            own_tables=lambda: [*self.feeds.table_ids, *(self.publisher.held.table_ids if self.publisher else ())],
+            pending_delivery=held,
+            end_feeds=self._end_feeds,
+            election_timeout_s=settings.cluster.election_timeout_ms / 1000,
+        )
+        return node
+
+    def _begin_stretch(self, log_index: int) -> bytes:
+        """Returns this server's first entry as the leader."""
+        self.log_time.leadership_changed()  # the entry must not be older than the previous leader's
+        stretch = Stretch(cluster_id=self.directory.identity.cluster_id, first_index=log_index)
+        effects = beginning_effects(
+            self.machine.catalog, secrets.token_hex(ID_BYTES), stretch, self.store.first_index()
+        )
+        return encode(effects, self.log_time.now_ms())
 
     def _create_query_engine(self) -> None:
         """Creates the evaluator and what it depends on, the service for driver connections, and the readers."""
@@ -319,6 +349,7 @@ class Assembly:
             node=self.node,
             evaluator=ReqlEvaluator(world) if scans is None else scans.evaluator,
             world=world,
+            feeds=self._follower_feeds,
             replica=self.replica,
             fibers=self.fibers,
             server_info=lambda: self.system_tables.server_info,
@@ -340,6 +371,7 @@ class Assembly:
             others=NO_PEER_PROCESSES if self.publisher is None else self.publisher.running,
             memory=self.memory_plan.process,
             auth_servers=SourceLogins(lambda: self.machine.catalog),
+            prepare_pause=self.cluster_service.cluster.prepare_pause,
             forwarders=lambda: [self.evaluator, *(reader.forwarder for reader in readers)],
         )
         self.clients: Clients = self.drivers.clients
@@ -466,6 +498,8 @@ class Assembly:
 
         history = self.backups.history
         self.time_travel = create_time_travel(context, history=history)
+        self._inherited_log = InheritedEntries(self.replica, history, self.fibers, self.settings.log.retain_bytes)
+        self.replica.retained = self._inherited_log
         self.branches = create_branch_service(
             context,
             checkpoints=self.checkpoints,
@@ -517,6 +551,7 @@ class Assembly:
         """Closes everything that may serve rows from before an erasure."""
         self.views.close_all()
         self.time_travel.evict_all()
+        self._inherited_log.discard()
         self.backups.undos.conflicts.forget_all()
 
     def _unlink_copies(self) -> None:
@@ -574,6 +609,8 @@ class Assembly:
             self._tick_alerts,
             self.cutover.tick,
             self.time_travel.tick,
+            self._inherited_log.tick,
+            self._follower_feeds.tick,
             self.branches.tick,
             self.erasures.tick,
             self.feeds.poll,
@@ -640,16 +677,19 @@ class Assembly:
             self.live.on_applied()
         if self.publisher is not None:
             self.publisher.settled()
+        if self._follower_feeds.held:
+            self._follower_feeds.release_delivered()
 
     def _leadership_changed(self, state: SoftState) -> None:
-        self.log_time.leadership_changed()
         if self.publisher is not None:
             self.publisher.leadership_changed(self.is_stopping)
         if not self.node.is_leader:
             self.replica.drop()
             if self.is_stopping:
                 self.clients.close_feeds()
-            self.feeds.fail_all()
+            self.live.fail_all()
+            self.evaluator.abort_served_feeds()
+        self._follower_feeds.announce()
         self.context.cluster.leadership_changed()
 
     def _state_replaced(self) -> None:

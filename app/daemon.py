@@ -26,6 +26,7 @@ from rewinddb.app.launch import FOREGROUND, Launch
 from rewinddb.app.standby.role import finish_promotion, is_standby
 from rewinddb.app.storage_files import free_disk_space
 from rewinddb.conf.settings import Settings
+from rewinddb.garbage_collector import COLLECTOR
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.open_files import raise_open_file_limit
@@ -34,7 +35,7 @@ from rewinddb.server.cluster.data_loss_guard import DataMissing
 from rewinddb.server.data.deleted_log import LogDeleted
 from rewinddb.server.host import log_output, log_writer
 from rewinddb.server.host.data_directory import DataDirectory
-from rewinddb.server.host.event_loop import GC_THRESHOLDS, GIL_SWITCH_INTERVAL_S, RECURSION_LIMIT, install_reactor
+from rewinddb.server.host.event_loop import GIL_SWITCH_INTERVAL_S, RECURSION_LIMIT, install_reactor
 from rewinddb.server.host.heap import limit_malloc_arenas
 from rewinddb.server.host.log_output import print_line
 from rewinddb.server.host.ports import check_ports_free
@@ -231,10 +232,7 @@ class Daemon:
         self._reactor.callFromThread(self._fail, error)
 
     def _start(self) -> None:
-        # Exclude startup objects from garbage collection, and collect less often than by default.
-        gc.freeze()
-        gc.set_threshold(*GC_THRESHOLDS)
-        gc.enable()
+        COLLECTOR.start()
         self._server.start().addCallbacks(lambda _: self._announce(), lambda failure: self._fail(failure.value))
 
     def _announce(self) -> None:

@@ -83,6 +83,8 @@ class RaftConfig:
     """How long the leader may serve reads locally after sending a heartbeat that a quorum answered, in `clock` units.
     Must be shorter than the election timeout by more than the clock drift. 0: the election timeout minus two ticks.
     """
+    first_payload: Callable[[int], bytes] | None = None
+    """Returns the payload of a new leader's first entry, given its log index. Without it, that entry is empty."""
 
     def check(self) -> None:
         """Raises `BadSetting` if the settings are inconsistent."""
@@ -248,7 +250,7 @@ class RaftState:
         log.debug("member %x is a candidate in term %d", self.id, self.raft_term)
 
     def become_leader(self) -> None:
-        """Becomes the leader and appends a no-op, whose commit also commits the entries of earlier terms."""
+        """Becomes the leader and appends an entry, whose commit also commits the entries of earlier terms."""
         if self.role is Role.FOLLOWER:
             raise Corrupt("A follower cannot become the leader without an election.")
         self.reset(self.raft_term)
@@ -260,7 +262,8 @@ class RaftState:
         # The log may hold an earlier leader's configuration change, so allow no new one until all is applied.
         self.pending_conf_index = self.log.last_index
         self.term_start = self.log.last_index + 1
-        self.append_new([(EntryKind.NORMAL, b"")])
+        first_payload = self.config.first_payload
+        self.append_new([(EntryKind.NORMAL, b"" if first_payload is None else first_payload(self.term_start))])
         log.info("member %x is the leader in term %d, from log index %d", self.id, self.raft_term, self.term_start)
 
     # -- the leader's own log

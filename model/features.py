@@ -22,3 +22,6 @@ UNDO_SELECTIONS: Final = "undo by shape, period or field"
 
 JOB_FEATURES: Final = (UNDO_SELECTIONS,)
 """Options of jobs, which any member may have to resume. No setting allows them earlier, and cutovers do not matter."""
+
+LOG_STRETCHES: Final = "log stretches"
+"""Never refused: changefeed positions name their stretch (`model/stretches`) once all members report it."""

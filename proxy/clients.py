@@ -17,6 +17,7 @@ from typing import Any, Final, Protocol
 import orjson
 from twisted.internet import defer
 
+from rewinddb.garbage_collector import COLLECTOR
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.connection_scheduler import ConnectionScheduler
@@ -183,6 +184,7 @@ class Clients:
         """Registers a connection. `is_new` is False if another process has already counted it."""
         self.connections[connection.connection_id] = connection
         self.connections_total += is_new
+        COLLECTOR.note_client()
 
     def leave(self, connection: ClientConnection) -> None:
         if self.connections.pop(connection.connection_id, None) is not None and connection.session is not None:

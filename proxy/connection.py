@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -185,9 +186,19 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._set_partial_query_bytes(0)
         if self._handshake is not None:
             self._end_handshake()
-        if self.session is not None:
-            self._perform(self.session.closed())
+        session, scheduler = self.session, self.clients.scheduler
+        if session and session.queries and scheduler.is_busy and all(one.is_feed for one in session.queries.values()):
+            session.stop_accepting()
+            scheduler.enqueue(partial(self._close_session, session))  # thousands of subscribers may leave at once
+        elif session is not None:
+            self._close_session(session)
         self.clients.leave(self)
+
+    def _close_session(self, session: Session) -> None:
+        if actions := session.closed():
+            start_s = self._pool.seconds()
+            self._perform(actions)
+            self.clients.scheduler.charge(self._pool.seconds() - start_s)
 
     # -- moving to another process --------------------------------------------------------------------------------
 

@@ -299,6 +299,15 @@ class FiberPool:
             self._raise_interruption(fiber)
         return elapsed_s >= OVERRUN_SLICES * self._slice_s or None
 
+    def yield_now(self) -> None:
+        """Yields whatever is left of the time slice, so that fibers which were woken together run one by one."""
+        fiber = self.current
+        assert fiber is not None
+        self._enqueue(fiber)
+        self._hub.switch()
+        if fiber.interruption is not None:
+            self._raise_interruption(fiber)
+
     def sleep(self, seconds: float) -> None:
         """Sleeps while other fibers run."""
         self.wait_for(partial(self._timers.callLater, seconds))

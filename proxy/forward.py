@@ -15,12 +15,14 @@ Messages are MessagePack arrays; the follower assigns each query its `number`:
                          [OPEN, 0, numbers]          all open queries; no query has number 0, so older leaders ignore it
     leader ─► follower   [ANSWER, number, kind, items, notes, profile, is open, rows read, index]
                          [ERROR, number, class, message, path]
+                         [AFTER, number, log index, one of these]   only to a member that has announced feeds
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, Protocol
 from uuid import UUID, uuid5
 
@@ -44,7 +46,7 @@ from rewinddb.proxy.clients import RunningQuery
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.frames import as_atom
 from rewinddb.proxy.logins import login_revoked
-from rewinddb.proxy.query_analysis import is_emergency_repair, may_write, rewrite_for_any_member
+from rewinddb.proxy.query_analysis import is_emergency_repair, may_write, rewrite_for_any_member, root_has_trait
 from rewinddb.proxy.query_start import QueryEntryPoint
 from rewinddb.proxy.session import KILLED
 from rewinddb.reql.context.responses import (
@@ -57,10 +59,13 @@ from rewinddb.reql.context.responses import (
     QueryContext,
     Response,
 )
+from rewinddb.reql.feeds.cursor import FeedCursor
+from rewinddb.reql.syntax.query_parser import LARGE_QUERY_BYTES
+from rewinddb.reql.syntax.traits import WRITES_ROWS
 
 log = logging.getLogger("rewinddb.proxy")
 
-START, MORE, STOP, ANSWER, ERROR, OPEN = range(6)
+START, MORE, STOP, ANSWER, ERROR, OPEN, AFTER = range(7)
 RETURNS_EMPTY: Final = 1
 NOREPLY: Final = 2
 REPORTS_READS: Final = 4  # requests the last two items of ANSWER, which older followers do not accept
@@ -92,6 +97,18 @@ class MemberChannel(Protocol):
         """Whether a member's version accepts a START with a login."""
 
 
+class FeedOrder(Protocol):
+    """Orders forwarded writes and the feeds that followers serve (`server/cluster/follower_feeds`)."""
+
+    def changed_index(self, member: int) -> int:
+        """The last applied entry that has changed a table with feeds on that member."""
+
+    def is_delivered(self, log_index: int) -> bool:
+        """Whether this member's feeds have sent the changes up to an entry."""
+
+    def when_delivered(self, log_index: int, done: DoneCallback) -> None: ...
+
+
 class LinkLost(Exception):
     """The link broke while a query was running on the other server."""
 
@@ -117,7 +134,9 @@ class Forwarder:
         pool: FiberPool,
         catalog: Catalog,
         seconds: MonotonicClock = monotonic_seconds,
+        feed_order: FeedOrder | None = None,
     ) -> None:
+        self.feed_order = feed_order
         self._catalog = catalog
         self.seconds = seconds
         self._local = local
@@ -181,7 +200,25 @@ class Forwarder:
         query = _ForwardedQuery(self, leader, self._last_number, context)
         flags = RETURNS_EMPTY * context.returns_empty_batches | NOREPLY * context.noreply | REPORTS_READS
         host, port = context.address
-        return query.exchange((START, query.number, context.user, host, port, flags, body, *checked))
+        try:
+            response = query.exchange((START, query.number, context.user, host, port, flags, body, *checked))
+        except ReqlError:  # it may have written before it failed
+            self._wait_for_feeds(query.changed_index, body)
+            raise
+        if query.changed_index:
+            try:
+                self._wait_for_feeds(query.changed_index, body)
+            except Interrupted:
+                query.close()
+                raise
+        return response
+
+    def _wait_for_feeds(self, log_index: int, body: bytes) -> None:
+        order = self.feed_order
+        if order is None or order.is_delivered(log_index):
+            return
+        if len(body) >= LARGE_QUERY_BYTES or root_has_trait(body, WRITES_ROWS) or may_write(body):
+            self._pool.wait_for(partial(order.when_delivered, log_index))
 
     # -- for links
 
@@ -189,7 +226,7 @@ class Forwarder:
         """Handles a message from another server. Raises msgspec.DecodeError if it is malformed."""
         message = msgspec.msgpack.decode(payload)
         kind, number = message[0], message[1]
-        if kind in (ANSWER, ERROR):
+        if kind in (ANSWER, ERROR, AFTER):
             query = self._forwarded.get(number)
             if query is not None and query.leader == member:
                 query.on_answer(message)
@@ -247,6 +284,11 @@ class Forwarder:
             login = served.login
             if login is not None and not self._is_valid(login):
                 served.kill(login_revoked(login.user))
+
+    def abort_served_feeds(self) -> None:
+        """Call when leadership is lost: write responses no longer take the same link as these feeds' changes."""
+        for served in list(self._serving.values()):
+            served.abort_feed()
 
     def _is_valid(self, login: Login) -> bool:
         return login.matches(USERS.get(self._catalog, login.user))
@@ -326,6 +368,8 @@ class Forwarder:
 class _ForwardedQuery:
     """A query that the leader runs for this server, and the cursor of its stream."""
 
+    changed_index = 0  # see `FeedOrder`
+
     def __init__(self, forwarder: Forwarder, leader: int, number: int, context: QueryContext) -> None:
         self._forwarder = forwarder
         self.leader = leader
@@ -376,6 +420,8 @@ class _ForwardedQuery:
                 self._forwarder._missed_stop.add(self.leader)
 
     def on_answer(self, message: list[Any]) -> None:
+        if message[0] == AFTER:
+            _, _, self.changed_index, message = message
         if message[0] == ERROR:
             self.fail(decode_error(*message[2:]))
         elif self._done is not None:
@@ -413,6 +459,7 @@ class _ServedQuery(QueryEntryPoint):
         self._cursor: Cursor | None = None
         self._is_stopped = False
         self._kill_error: ReqlError | None = None  # set when the query is killed
+        self._changed_index = 0 if forwarder.feed_order is None else forwarder.feed_order.changed_index(member)
         self._start_s = forwarder.seconds()
         self.fiber: Any = None  # set by the pool while it runs
 
@@ -482,7 +529,14 @@ class _ServedQuery(QueryEntryPoint):
             answer = as_atom(answer)  # older members do not support the "array" kind
             is_open = answer.cursor is not None
             reply = (ANSWER, self._number, answer.kind, answer.items, answer.notes, answer.profile, is_open, *reads)
+        order = self._forwarder.feed_order
+        if order is not None and (log_index := order.changed_index(self._member)) > self._changed_index:
+            reply = (AFTER, self._number, log_index, reply)
         self._forwarder.answer(self._member, reply)
+
+    def abort_feed(self) -> None:
+        if isinstance(self._cursor, FeedCursor):
+            self._cursor.abort()
 
     def _end(self) -> None:
         serving, key = self._forwarder._serving, (self._member, self._number)

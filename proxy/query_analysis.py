@@ -16,6 +16,7 @@ from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.query_parser import parse_query
 from rewinddb.reql.syntax.traits import ADMINISTERS, NEEDS_LEADER, NEEDS_MAIN_PROCESS, READS_NO_ROWS, WRITES_ROWS
 from rewinddb.reql.terms import has_trait
+from rewinddb.reql.terms.live import is_live
 
 CHANGES_MARKER: Final = b"[%d," % Term.CHANGES  # occurs in the text of every query that opens a changefeed
 _MAY_WRITE: Final = WRITES_ROWS | ADMINISTERS | NEEDS_LEADER
@@ -39,7 +40,7 @@ def root_has_trait(body: bytes, traits: int) -> bool:
 
 
 def is_table_read(raw: Any, optargs: dict[str, Any]) -> bool:
-    """Whether a query reads the current rows of user tables, and needs nothing else from its server.
+    """Whether a query reads or follows the current rows of user tables, and needs nothing else from its server.
 
     `r.now()` counts as a need: on another server, it could precede the time that an earlier write stored.
     """
@@ -47,7 +48,9 @@ def is_table_read(raw: Any, optargs: dict[str, Any]) -> bool:
         return False
     has_table = False
     for term in iter_terms([0, [raw], optargs]):
-        if has_trait(term[0], BEYOND_READS) or term[0] in (Term.CHANGES, Term.NOW) or term[:2] == _SYSTEM_DB_TERM:
+        if has_trait(term[0], BEYOND_READS) or term[0] == Term.NOW or term[:2] == _SYSTEM_DB_TERM:
+            return False
+        if term[0] == Term.CHANGES and is_live(_options(term[1:])):
             return False
         has_table |= term[0] == Term.TABLE
     return has_table

@@ -459,7 +459,6 @@ class Session:
     def _end(self, query: Query, actions: list[Action]) -> None:
         """Releases a finished query's token and answers its pending requests."""
         self.queries.pop(query.token, None)
-        query.reader = None
         self._close_cursor(query, actions)
         for kind, noreply in query.pending or ():
             if not noreply and not self.is_closed:
@@ -477,6 +476,9 @@ class Session:
         self._update_can_start()
 
     def _close_cursor(self, query: Query, actions: list[Action]) -> None:
+        query.reader = None  # it refers back to the query
+        if query is self._feed:
+            self._feed, self._feed_continue = None, b""
         if query.cursor is not None:
             actions.append(Close(query.cursor))
             query.cursor = None

@@ -40,6 +40,7 @@ from rewinddb.model.effect import Effect, time_of
 from rewinddb.model.effect_types import DeleteSystem
 from rewinddb.model.formatting import format_time
 from rewinddb.model.scratch_databases import scratch_databases
+from rewinddb.model.stretches import inheriting_effects
 from rewinddb.model.succession import Succession, succession_of
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.server.alerts.documents import ALERTS
@@ -209,7 +210,8 @@ def successor_effects(
     dropped = [effect for database in scratch_databases(catalog) for effect in drop_effects(database)]
     paused = [] if is_lossless else pause_effects(catalog.tables.values())
     separated = separation_effects(catalog, successor.cluster_id, log_index, now_ms, successor.ancestry.predecessor)
-    return [*paused, *dropped, *separated, successor.put(catalog)]
+    stretches = inheriting_effects(catalog, successor.predecessor, successor.cluster_id, log_index)
+    return [*paused, *dropped, *separated, *stretches, successor.put(catalog)]
 
 
 def recovery_effects(catalog: Catalog, cluster_id: str, predecessor: str) -> list[Effect]:

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sized
 from typing import Any, Final, NoReturn, TypeVar
 
+from rewinddb.garbage_collector import COLLECTOR
 from rewinddb.model import datum as d
 from rewinddb.model.errors import Frame, Path, ReqlCompileError, ReqlResourceLimitError
 from rewinddb.reql.compilation.call_runners import call_runner, has_spread
@@ -22,7 +23,7 @@ from rewinddb.reql.context.permissions import SYSTEM_DB
 from rewinddb.reql.context.profile import add_timer
 from rewinddb.reql.runtime.values import DATUM_TYPES, Func, as_datum
 from rewinddb.reql.syntax.ids import Term
-from rewinddb.reql.syntax.large_trees import COLLECTOR, LARGE_TERMS, LargeTree, free_nodes
+from rewinddb.reql.syntax.large_trees import LARGE_TERMS, LargeTree, free_nodes
 from rewinddb.reql.syntax.literals import has_terms, literal, mixed_containers
 from rewinddb.reql.syntax.nodes import (
     MISSING,

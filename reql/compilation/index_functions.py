@@ -5,6 +5,8 @@ Invariant: index functions are deterministic and see only the row, so every repl
 
 from __future__ import annotations
 
+import json
+from functools import lru_cache
 from typing import Any, Final
 
 from rewinddb.model.catalog import Index, Table
@@ -121,9 +123,23 @@ FAILED: Final = object()
 _MISSING: Final = object()
 
 
+def shared_index_function(index: Index) -> IndexFunction:
+    """Like `index_function`, but compiled once for all changefeeds on an index. Only for the reactor's thread."""
+    return _compiled_index(index.index_id, json.dumps(index.definition))
+
+
+@lru_cache(maxsize=256)
+def _compiled_index(index_id: int, definition: str) -> IndexFunction:
+    """Two indexes never share an object, since it stands for its index in a feed's route."""
+    return _index_function(json.loads(definition))
+
+
 def index_function(table: Table, index: Index) -> IndexFunction:
     """Builds the key function that the state machine uses for an index. Invalid keys are skipped."""
-    definition = index.definition
+    return _index_function(index.definition)
+
+
+def _index_function(definition: dict[str, Any]) -> IndexFunction:
     function = compile_function(definition["function"])
     is_multi, is_geo = bool(definition.get("multi")), bool(definition.get("geo"))
 

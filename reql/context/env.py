@@ -92,6 +92,12 @@ class Administration(Protocol):
 class RetainedLog(Protocol):
     """The entries from which a changefeed resumes."""
 
+    def prepare_replay(self, log_index: int, is_inherited: bool) -> None:
+        """Makes the entries from `log_index` on readable, if possible. May take long, or raise NotLeader.
+
+        `is_inherited` says that a predecessor of this cluster wrote the first of them.
+        """
+
     def log_first_index(self) -> int:
         """Returns the index of the oldest retained log entry."""
 
@@ -347,7 +353,6 @@ class Env:
         "parts",
         "permissions",
         "profile",
-        "projection",
         "promise",
         "query",
         "read_mode",
@@ -355,6 +360,7 @@ class Env:
         "resolved",
         "resources",
         "rows_read",
+        "shared_parts",
         "slots",
         "stored",
         "user",
@@ -389,7 +395,7 @@ class Env:
         self.checks_text_size = False  # see model/json_size
         self.stored: Any = None  # `partial.PartialRows` of the current chunk, if its rows are fully decoded
         self.has_copies = False  # an array was repeated, so static size bounds do not hold
-        self.projection: Hashable = None  # feeds with an equal key produce the same output for the same changes
+        self.shared_parts: Any = None  # of its changefeeds; see `feeds/sharing`
         self.javascript: ScriptSession | None = None  # once a script has run
         self.may_be_slow_per_row = False  # for a single row
         self.query: Any = None  # for a write, its origin as recorded in the log (`model/origin.WritingQuery`)
@@ -432,6 +438,7 @@ class Env:
         """Closes what the query owns. A cursor calls it when it is closed."""
         resources, self.resources = self.resources, None
         if resources is not None:
+            self.feeds = []  # they refer back to this object
             with ExitStack() as stack:  # closes all of them, even if one fails
                 for resource in resources:
                     stack.callback(resource.close)

@@ -40,7 +40,7 @@ from rewinddb.reql.context.trace import Trace
 from rewinddb.reql.execution.point_get import compile_point_get
 from rewinddb.reql.execution.short_reads import NeedsFiber, read_inline, tables_if_short
 from rewinddb.reql.feeds.cursor import FeedCursor
-from rewinddb.reql.feeds.row_feeds import is_shareable, projection_of
+from rewinddb.reql.feeds.sharing import shared_parts
 from rewinddb.reql.planner.text_advice import default_db_name
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
@@ -64,6 +64,7 @@ from rewinddb.reql.syntax.registry import ROOT_TERMS, has_trait
 from rewinddb.reql.syntax.shapes import MAX_SHAPES, MAX_TOTAL_KEY_BYTES, ShapeKey, lift
 from rewinddb.reql.syntax.traits import WRITES_ROWS
 from rewinddb.reql.tables.single_row_write import write_inline
+from rewinddb.reql.terms.feed_routes import route_by_later_filters
 
 # Query-level options that are not term optargs (rdb_protocol/optargs.cc), plus ours: `view` reads from a pinned view,
 # `at` reads at a past time, and `query_label` labels the query's writes in the log. For `atomic`, see `atomic`.
@@ -175,7 +176,6 @@ class CompiledQuery:
         "ends_with_write",
         "follows_noreply",
         "has_functions",
-        "has_projection",
         "is_atomic",
         "is_profiled",
         "kept_stats",
@@ -187,6 +187,7 @@ class CompiledQuery:
         "point_get",
         "reads_applied_rows",
         "root",
+        "shared_parts",
         "short_reads",
         "slot_count",
         "stats_texts",
@@ -211,7 +212,7 @@ class CompiledQuery:
         self.may_be_slow_per_row = not compiler.write_count and (is_large or may_be_slow_per_row(root.raw))
         self.has_functions = compiler.function_count > 0
         self.is_profiled = compiler.is_profiled
-        self.has_projection = is_shareable(root)  # of a changefeed
+        self.shared_parts = shared_parts(root, given) if compiler.may_wait_forever and not is_large else None
         self.writes = compiler.write_count > 0
         label = given["query_label"].constant if "query_label" in given else None
         self.texts = ShapeTexts(root.raw, label, self.is_atomic)
@@ -485,8 +486,7 @@ class ReqlEvaluator:
         env.checks_text_size = shape.has_functions
         env.may_be_slow_per_row = shape.may_be_slow_per_row
         CHECK_JSON_SIZE.set(shape.has_functions)
-        if shape.has_projection:
-            env.projection = projection_of(shape, parameters)
+        env.shared_parts = shape.shared_parts
         answer = env.respond(self._first_response, env, shape, context)
         return answer if env.promise is None else DeferredResponse(answer, env.promise)
 
@@ -588,6 +588,7 @@ class ReqlEvaluator:
         if env.is_atomic:  # the rest of the stream could still fail or conflict
             return Response(SEQUENCE, array_texts(env, stream))
         if env.feeds:
+            route_by_later_filters(env, stream)
             return FeedCursor(env, stream, returns_empty_batches).first_batch()
         return StreamCursor(env, stream).first_batch()
 

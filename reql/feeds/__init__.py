@@ -4,7 +4,8 @@
     row_feeds  range feeds and point feeds          limit    order_by.limit feeds
     cursor     response batches                     streams  the stream that `changes` returns
     resumable  feeds with `positions`               routing  which feeds a change concerns
-    live       the feed of a live query
+    live       the feed of a live query             sharing  which feeds have the same output
+    ranking    the steps of order_by.limit feeds
     resume     replay of missed changes, from `table_log` and `old_rows`
 
 Apart from sending it, the cost of a change grows neither with the number of identical feeds nor with the number of

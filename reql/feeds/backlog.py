@@ -6,7 +6,7 @@ must not count towards its queue size, so a feed that falls behind moves its cha
 
 from __future__ import annotations
 
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from itertools import count
 from typing import Final, NamedTuple
@@ -39,7 +39,7 @@ class Backlog:
         self._kept: OrderedDict[Hashable, SharedChange] = OrderedDict()  # by row if it squashes, else by number
         self._numbers = count()
         self.kept_bytes = 0
-        self.unexamined: deque[SharedChange] = deque()
+        self.unexamined: list[SharedChange] = []  # in reverse order; an empty deque would take ten times the memory
 
     def __len__(self) -> int:
         return len(self._kept) + len(self.unexamined)
@@ -52,7 +52,7 @@ class Backlog:
         """Keeps or discards the next few changes. Stops once more than `limit` are kept."""
         kept, unexamined = self._kept, self.unexamined
         for _ in range(min(STEP_CHANGES, len(unexamined))):
-            change = unexamined[0]
+            change = unexamined[-1]
             name = change.key if self._squashes else next(self._numbers)
             earlier = kept.get(name)
             if earlier is not None:
@@ -65,7 +65,7 @@ class Backlog:
                 del kept[name]
             if earlier is not None:
                 self.kept_bytes -= earlier.size
-            unexamined.popleft()
+            unexamined.pop()
             if len(kept) > limit:
                 return
 
@@ -84,6 +84,6 @@ class Backlog:
             taken.append(self._kept.popitem(last=False)[1])
             self.kept_bytes -= taken[-1].size
         if not self._kept:
-            taken += self.unexamined
+            taken += reversed(self.unexamined)
             self.unexamined.clear()
         return taken

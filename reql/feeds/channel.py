@@ -33,20 +33,62 @@ class ChangeLink:
     Attributes:
         count: The cumulative number of changes on the channel, including this link.
         size: The cumulative size of their rows in bytes.
-        output: Cached output of this link, by projection.
-        range_output: Cached output of a range of links that ends here, by projection and the `count` of the link before
-            the range. It must not refer to that link, which would keep all earlier links alive.
+        output: Cached output of this link, by whatever the feeds that share it have in common.
     """
 
-    __slots__ = ("changes", "count", "next", "output", "range_output", "size")
+    __slots__ = ("__weakref__", "changes", "count", "next", "output", "size")
 
     def __init__(self, changes: list[SharedChange], count: int, size: int) -> None:
         self.changes = changes
         self.count = count
         self.size = size
         self.next: ChangeLink | None = None
-        self.output: dict[Any, list[bytes]] | None = None
-        self.range_output: dict[Any, Any] | None = None
+        self.output: dict[Any, list[Any]] | None = None
+
+    def cached(self, key: Hashable) -> list[Any] | None:
+        return None if self.output is None else self.output.get(key)
+
+    def cache(self, key: Hashable, output: list[Any]) -> None:
+        if self.output is None:
+            self.output = {}
+        self.output[key] = output
+
+
+class FeedGroup:
+    """The feeds of one channel that have the same query. Their output is cached under this object.
+
+    They wait together. One of them evaluates a change, and the others are woken only if that gives any output.
+
+    Attributes:
+        waiting: The feeds that had nothing to read when they began to wait.
+        ranking: The `limit.SharedRanking` of an `order_by.limit` query.
+    """
+
+    __slots__ = ("key", "ranking", "size", "waiting")
+
+    def __init__(self, key: Hashable) -> None:
+        self.key = key
+        self.size = 0
+        self.waiting: dict[Subscription, None] = {}
+        self.ranking: Any = None
+
+    def take_concerned(self, channel: FeedChannel, start: ChangeLink) -> list[Subscription]:
+        """Removes and returns the waiting feeds that may have output. The others move to the end of the channel."""
+        end, tail, waiting = start, channel.tail, self.waiting
+        while end.next is not None and end.next.cached(self) == []:
+            end = end.next
+        skipped = start if end is tail else tail
+        concerned = []
+        for feed in waiting:
+            if feed.at is skipped:
+                feed.at = tail
+            elif feed.at is not tail:
+                concerned.append(feed)
+        for feed in concerned:
+            del waiting[feed]
+        if waiting:
+            channel.waiting[self] = None
+        return concerned
 
 
 class FeedChannel:
@@ -62,6 +104,7 @@ class FeedChannel:
         "_next_check_size",
         "bodies",
         "feeds",
+        "groups",
         "half_full_watchers",
         "is_scheduled",
         "polls",
@@ -72,8 +115,9 @@ class FeedChannel:
     def __init__(self) -> None:
         self.tail = ChangeLink([], 0, 0)
         self.feeds: dict[Subscription, None] = {}
-        self.waiting: dict[Subscription, None] = {}  # feeds whose readers are waiting
-        self.half_full_watchers: set[Subscription] = set()  # feeds to notify when their queue is half full
+        self.groups: dict[Hashable, FeedGroup] = {}
+        self.waiting: dict[Subscription | FeedGroup, None] = {}  # feeds whose readers are waiting
+        self.half_full_watchers: dict[Subscription, None] = {}  # feeds to notify when their queue is half full
         self.bodies: dict[Any, bytes] = {}
         self.is_scheduled = False  # the channel is scheduled for the hub's next round
         self.polls = 0
@@ -144,6 +188,7 @@ class Subscription:
         "dropped_count",
         "dropped_of_next",
         "failure",
+        "group",
         "guard",
         "heartbeat",
         "is_heartbeat_due",
@@ -163,6 +208,7 @@ class Subscription:
         self.channel = channel
         self.table_id = table_id
         self.selector = selector  # see `hub.Selector`
+        self.group: FeedGroup | None = None
         self.limit = limit
         self.at = channel.tail  # the last link that was read
         self.backlog: Backlog | None = None  # the changes before `at` that are still to be read
@@ -178,6 +224,27 @@ class Subscription:
         self.heartbeat: Timer | None = None
         self.is_heartbeat_due = False
         self.closed = False
+
+    def join(self, key: Hashable) -> FeedGroup:
+        """Joins the feeds of its channel that have the same query."""
+        group = self.group = self.channel.groups.setdefault(key, FeedGroup(key))
+        group.size += 1
+        return group
+
+    def _leave_group(self, group: FeedGroup) -> None:
+        self.group = None
+        group.size -= 1
+        if not group.size:
+            group.ranking = None
+            del self.channel.groups[group.key]
+            self.channel.bodies.clear()
+            if self.channel.tail.output:
+                self.channel.tail.output.pop(group, None)
+
+    def _part_from_group(self) -> None:
+        """A feed whose queue is dropped or condensed no longer has the same output to wait for as its group."""
+        if self.group is not None and self in self.group.waiting:
+            self._hub.wake_one(self)
 
     # -- the queue
 
@@ -221,6 +288,7 @@ class Subscription:
         link = start if start is not None and start.count > self.at.count else self.at
         while link.next is not None and link.next.count <= end:
             link = link.next
+        self._part_from_group()
         self.dropped_count += end - self.at.count - self.dropped_of_next
         self.at, self.dropped_of_next = link, end - link.count
         if self.is_overflowed:
@@ -240,12 +308,13 @@ class Subscription:
         backlog = self.backlog
         if backlog is None or self.closed:
             return False
+        self._part_from_group()
         if not backlog.unexamined:
             if self.at is self.tail:
                 return False
             assert self.at.next is not None
             self.at = self.at.next
-            backlog.unexamined += self.at.changes[self.dropped_of_next :]
+            backlog.unexamined += reversed(self.at.changes[self.dropped_of_next :])
             self.dropped_of_next = 0
         backlog.examine(self.limit)
         if backlog.kept_count > self.limit or backlog.kept_bytes > MAX_QUEUED_BYTES:
@@ -253,6 +322,7 @@ class Subscription:
         return True
 
     def drop_queue(self) -> None:
+        self._part_from_group()
         self.dropped_count += self.queued_count
         self.at, self.dropped_of_next = self.tail, 0
         if self.backlog is not None:
@@ -299,23 +369,36 @@ class Subscription:
     # -- the reader
 
     def listen(self, wake: WakeCallback) -> None:
-        """Registers `wake` to be called once when changes arrive."""
+        """Registers `wake` to be called once when changes arrive. The queue must be empty."""
         self.wake = wake
-        self.channel.waiting[self] = None
+        group = self.group
+        if group is None or group.size == 1:
+            if not self.closed:
+                self.channel.waiting[self] = None
+        else:
+            group.waiting[self] = self.channel.waiting[group] = None
 
     def waits_for_round(self, wake: WakeCallback) -> bool:
         """If the hub is between rounds, registers `wake` for the next round and returns True."""
         if not self._hub.is_pausing:
             return False
-        self.listen(wake)
+        self.wake = wake
+        self.channel.waiting[self] = None
         self._hub.wake_waiting(self.channel)
         return True
 
     def unlisten(self) -> None:
         """Cancels the `wake` callback."""
-        if self.wake is not None:
-            self.wake = None
-            self.channel.waiting.pop(self, None)
+        self.wake = None
+        self.leave_waiting()
+
+    def leave_waiting(self) -> None:
+        """Keeps new changes from waking the reader."""
+        self.channel.waiting.pop(self, None)
+        if (group := self.group) is not None:
+            group.waiting.pop(self, None)
+            if not group.waiting:
+                self.channel.waiting.pop(group, None)
 
     def wake_reader(self) -> IsBusy | None:
         """Called by the hub: wakes the reader if it is still waiting."""
@@ -326,9 +409,9 @@ class Subscription:
         """Registers `on_half_full` to be called once when the queue is half full. None cancels it."""
         self.on_half_full = on_half_full
         if on_half_full is None:
-            self.channel.half_full_watchers.discard(self)
+            self.channel.half_full_watchers.pop(self, None)
         else:
-            self.channel.half_full_watchers.add(self)
+            self.channel.half_full_watchers[self] = None
 
     # -- failure and closing
 
@@ -354,8 +437,11 @@ class Subscription:
             self.closed = True
             self.at = self._last = ChangeLink([], 0, 0)  # the other parts of a union may go on
             self.dropped_of_next = 0
-            self.on_half_full = None
+            self.backlog = self.poll_source = self.on_half_full = None  # they refer back to the feed
             if self.heartbeat is not None:
                 self.heartbeat.cancel()
+                self.heartbeat = None
             self.unlisten()
+            if self.group is not None:
+                self._leave_group(self.group)
             self._hub.leave(self)

@@ -12,13 +12,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.json_size import CHECK_JSON_SIZE
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import NEEDS_FIBER, PARTIAL, SEQUENCE, Response, WaitTimeout, WakeCallback
-from rewinddb.reql.feeds.limit import LimitFeed
+from rewinddb.reql.feeds.hub import UNAVAILABLE
 from rewinddb.reql.feeds.live import LiveFeed
-from rewinddb.reql.feeds.row_feeds import RowChangeFeed
-from rewinddb.reql.feeds.streams import FeedStream
+from rewinddb.reql.feeds.streams import FeedStream, SharingFeed
 from rewinddb.reql.streams.batches import batch_limits, split_batch
 from rewinddb.reql.streams.row_sources import Stream
 
@@ -36,11 +36,11 @@ class FeedCursor:
         self._was_full = False  # the last batch was full, so more may be ready or the stream may have ended
         self._empty_after_s = self._limits.max_seconds if returns_empty_batches else None
         self._squash_s = max((feed.options.squash_s or 0.0 for feed in env.feeds), default=0.0)
-        self._direct = (
-            stream if isinstance(stream, (RowChangeFeed, LimitFeed, LiveFeed)) and len(env.feeds) == 1 else None
-        )
+        self._direct = stream if isinstance(stream, (SharingFeed, LiveFeed)) and len(env.feeds) == 1 else None
 
     def first_batch(self) -> Response:
+        for feed in self._env.feeds:
+            feed.start_sharing()
         return self._collect(*self._limits.first[:2])
 
     def next_batch(self) -> Response:
@@ -95,6 +95,12 @@ class FeedCursor:
         response = self._env.respond(self._collect, *self._limits.later[:2])
         return response if response.items or response.kind is not PARTIAL else None
 
+    def abort(self) -> None:
+        """Ends its feeds of stored tables with an error."""
+        for feed in self._env.feeds:
+            if feed.feed.table_id:
+                feed.feed.fail(ReqlOpFailedError(UNAVAILABLE))
+
     def close(self) -> None:
         self._stream.close()
         self._env.release()
@@ -113,8 +119,9 @@ class FeedCursor:
         while len(items) < max_rows and size < max_bytes:
             texts = self._stream.texts(env)
             if texts is None:
+                last = Response(SEQUENCE, items, self._notes())
                 self.close()
-                return Response(SEQUENCE, items, self._notes())
+                return last
             items += texts
             size += sum(map(len, texts))
             env.fibers.maybe_yield()

@@ -19,16 +19,19 @@ their clients have nothing else in flight.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from contextlib import closing
-from typing import Any, Final, Protocol, cast
+from typing import Any, Final, NamedTuple, Protocol, cast
 
+from rewinddb.garbage_collector import COLLECTOR
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock, MonotonicSeconds
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.stretches import StretchList
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import IsBusy
-from rewinddb.reql.feeds.channel import FeedChannel, Subscription
-from rewinddb.reql.feeds.routing import KeySpace, Route, Router
+from rewinddb.reql.feeds.channel import ChangeLink, FeedChannel, FeedGroup, Subscription
+from rewinddb.reql.feeds.routing import KeySpace, Route, Router, distribute
 from rewinddb.reql.feeds.shared_change import RowChange, SharedChange
 
 UNAVAILABLE: Final = "Changefeed aborted (unavailable)."
@@ -37,6 +40,7 @@ ROUND_S: Final = 0.002  # time slice for waking readers
 CONDENSE_S: Final = 0.004  # time slice for condensing the queues of readers that lag
 PAUSE_PER_READER_S: Final = 40e-6
 MAX_PAUSE_S: Final = 0.004
+MAX_EVALUATION_SLICES: Final = 50  # for which a round waits until one feed has evaluated changes for its group
 APPLY_POLL_S: Final = 0.002
 NO_ROW: Final = b""  # a selector that only makes the state machine watch the table
 
@@ -55,11 +59,12 @@ class LiveRegistry(Protocol):
 class _TableChannels:
     """The channels of one table: of all rows, of single rows, and of routes."""
 
-    __slots__ = ("all_rows", "routers", "rows")
+    __slots__ = ("all_rows", "routed", "routers", "rows")
 
     def __init__(self) -> None:
         self.all_rows: FeedChannel | None = None
         self.rows: dict[bytes, FeedChannel] = {}
+        self.routed: dict[Route, FeedChannel] = {}
         self.routers: dict[KeySpace, Router] = {}
 
     @property
@@ -67,15 +72,18 @@ class _TableChannels:
         return self.all_rows is None and not self.rows and not self.routers
 
     def channels(self) -> list[FeedChannel]:
-        routed = [channel for router in self.routers.values() for channel in router.channels.values()]
-        return [*([] if self.all_rows is None else [self.all_rows]), *self.rows.values(), *routed]
+        return [*([] if self.all_rows is None else [self.all_rows]), *self.rows.values(), *self.routed.values()]
 
     def channel(self, selector: Selector) -> FeedChannel:
         """Returns the channel of a selector, creating it if necessary."""
-        if isinstance(selector, Route):
-            router = self.routers[selector.space] = self.routers.get(selector.space) or Router(selector)
-            return router.channel(selector)
-        if selector is None:
+        if isinstance(selector, tuple):
+            channel = self.routed.get(selector)
+            if channel is None:
+                channel = self.routed[selector] = FeedChannel()
+                for space, ranges in selector:
+                    router = self.routers[space] = self.routers.get(space) or Router(space)
+                    router.add(channel, ranges)
+        elif selector is None:
             channel = self.all_rows = self.all_rows or FeedChannel()
         else:
             channel = self.rows[selector] = self.rows.get(selector) or FeedChannel()
@@ -83,15 +91,26 @@ class _TableChannels:
 
     def remove(self, selector: Hashable) -> None:
         """Removes the channel of a selector."""
-        if isinstance(selector, Route):
-            router = self.routers[selector.space]
-            router.remove(selector)
-            if not router.channels:
-                del self.routers[selector.space]
+        if isinstance(selector, tuple):
+            channel = self.routed.pop(selector)
+            for space, ranges in selector:
+                router = self.routers[space]
+                router.remove(channel, ranges)
+                if not router.channels:
+                    del self.routers[space]
         elif isinstance(selector, bytes):
             del self.rows[selector]
         else:
             self.all_rows = None
+
+
+class _Evaluation(NamedTuple):
+    """A group whose first feed has yielded while it evaluates the changes after `start`."""
+
+    group: FeedGroup
+    channel: FeedChannel
+    start: ChangeLink
+    is_busy: IsBusy
 
 
 class FeedHub:
@@ -126,8 +145,12 @@ class FeedHub:
         self._tables: dict[int, _TableChannels] = {}
         self.is_shared = is_shared
         self.live: LiveRegistry | None = None  # a reader process has none
+        self.stretches = StretchList(Catalog(), "", lambda: False)  # replaced once the server has opened its catalog
         self._polled = FeedChannel()
-        self._woken: deque[Subscription] = deque()
+        self.open_count = 0  # of subscriptions
+        self._woken: deque[Subscription | FeedGroup] = deque()
+        self._evaluations: list[_Evaluation] = []
+        self._evaluation_slices = 0  # for which this round has had nothing to do but wait for them
         self._scheduled: list[FeedChannel] = []
         self._condensing: dict[Subscription, None] = {}  # they take turns
         self._is_round_due = False
@@ -175,20 +198,36 @@ class FeedHub:
         channel = table.channel(selector)
         feed = Subscription(self, channel, limit, table_id, selector)
         channel.enter(feed)
+        self.open_count += 1
+        COLLECTOR.note_client()
         return feed
+
+    def narrow(self, feed: Subscription, route: Route) -> None:
+        """Moves a new feed to the channel of a narrower route, unless changes have arrived on its present one."""
+        if feed.has_changes or feed.closed:
+            return
+        channel = self._tables[feed.table_id].channel(route)
+        self._leave_channel(feed)
+        feed.channel, feed.selector, feed.at = channel, route, channel.tail
+        channel.enter(feed)
 
     def subscribe_polled(self, limit: int, source: Any) -> Subscription:
         """Subscribes to a system table, which is reread after `poll` or `written`."""
         feed = Subscription(self, self._polled, limit)
         feed.source = source
         self._polled.enter(feed)
+        self.open_count += 1
         return feed
 
     def leave(self, feed: Subscription) -> None:
         """Unregisters a closed feed."""
+        self.open_count -= 1
+        self._leave_channel(feed)
+
+    def _leave_channel(self, feed: Subscription) -> None:
         channel = feed.channel
         channel.feeds.pop(feed, None)
-        channel.half_full_watchers.discard(feed)
+        channel.half_full_watchers.pop(feed, None)
         table = self._tables.get(feed.table_id)
         if channel.feeds or table is None or channel is self._polled:
             return
@@ -239,10 +278,9 @@ class FeedHub:
             self._soon(self._condense)
 
     @property
-    def open_count(self) -> int:
-        """The number of subscriptions."""
-        channels = [channel for table in self._tables.values() for channel in table.channels()]
-        return sum(len(channel.feeds) for channel in channels) + len(self._polled.feeds)
+    def table_ids(self) -> Iterable[int]:
+        """The stored tables that have feeds."""
+        return self._tables.keys()
 
     # -- for the server
 
@@ -251,14 +289,14 @@ class FeedHub:
         """Maps the index of an undelivered log entry to the list of callbacks to run after its delivery."""
         return self._undelivered.get
 
-    def on_changes(self, log_index: int, time_ms: int, changes: Iterable[RowChange]) -> None:
+    def on_changes(self, log_index: int, time_ms: int, changes: Sequence[RowChange]) -> None:
         """Receives from the state machine the changes of one log entry to watched tables."""
         if self.live is not None:
             self.live.on_changes(changes)
             if not self._tables:
                 return
         by_table: dict[int, list[SharedChange]] = {}
-        is_shared = self.is_shared(log_index)
+        is_shared = len(changes) > 1 and self.is_shared(log_index)
         ordinals: dict[int, int] = {}
         for change in changes:
             table_id = change.table_id
@@ -266,7 +304,7 @@ class FeedHub:
             if change.old != change.new:
                 by_table.setdefault(table_id, []).append(SharedChange(log_index, change, ordinal, is_shared))
         self._newest_index = log_index
-        is_awaited = bool(self._woken)  # readers not yet served in this round get this change too
+        is_awaited = bool(self._woken or self._evaluations)  # readers not yet served in this round get it too
         for table_id, table_changes in by_table.items():
             table = self._tables.get(table_id)
             if table is None:
@@ -278,8 +316,8 @@ class FeedHub:
                     channel = table.rows.get(shared.key)
                     if channel is not None:
                         is_awaited |= self._publish(channel, [shared])
-            for router in table.routers.values():
-                for channel, routed in router.distribute(table_changes).items():
+            if table.routers:
+                for channel, routed in distribute(table.routers.values(), table_changes).items():
                     is_awaited |= self._publish(channel, routed)
         if self._pause is not None and not self._is_check_scheduled:
             self._is_check_scheduled = True
@@ -292,7 +330,7 @@ class FeedHub:
         self._fail(self._feeds_of(table_id))
 
     def fail_all(self) -> None:
-        """Fails all table feeds, because this server lost leadership or is stopping."""
+        """Fails all table feeds, because this server may miss changes."""
         if self.live is not None:
             self.live.fail_all()
         for table_id in list(self._tables):
@@ -343,6 +381,7 @@ class FeedHub:
     def wake_one(self, feed: Subscription) -> None:
         """Schedules a single feed's reader to be woken."""
         if feed.wake is not None:
+            feed.leave_waiting()
             self._woken.append(feed)
             self._schedule_round()
 
@@ -383,8 +422,11 @@ class FeedHub:
         until_s = self._seconds() + ROUND_S
         woken_count = 0
         try:
+            if self._evaluations:
+                self._end_evaluations()
             while woken:
-                is_busy = woken.popleft().wake_reader()
+                reader = woken.popleft()
+                is_busy = reader.wake_reader() if isinstance(reader, Subscription) else self._wake_group(reader)
                 if is_busy is not None:
                     self._busy_readers.append(is_busy)
                 woken_count += 1
@@ -394,12 +436,35 @@ class FeedHub:
             self._round_count += woken_count
             self._end_round()
 
+    def _wake_group(self, group: FeedGroup) -> IsBusy | None:
+        """Wakes one feed of a group. Its evaluation decides which of the others follow."""
+        first = next(iter(group.waiting), None)
+        if first is None:
+            return None
+        del group.waiting[first]
+        channel, start = first.channel, first.at
+        is_busy = first.wake_reader()
+        if is_busy is not None and is_busy():
+            self._evaluations.append(_Evaluation(group, channel, start, is_busy))
+        else:
+            self._woken += group.take_concerned(channel, start)
+        return is_busy
+
+    def _end_evaluations(self) -> None:
+        evaluations, self._evaluations = self._evaluations, []
+        self._evaluation_slices += not self._woken
+        for one in evaluations:
+            if self._evaluation_slices < MAX_EVALUATION_SLICES and one.is_busy():
+                self._evaluations.append(one)
+            else:
+                self._woken += one.group.take_concerned(one.channel, one.start)
+
     def _end_round(self) -> None:
-        if self._woken:
+        if self._woken or self._evaluations:
             self._soon(self._round)
             return
         pause_s = min(MAX_PAUSE_S, self._round_count * PAUSE_PER_READER_S)
-        self._round_count = 0
+        self._round_count = self._evaluation_slices = 0
         self._next_round_s = self._seconds() + pause_s
         self._is_round_due = self._has_begun = False
         if self._scheduled:

@@ -98,7 +98,7 @@ class LiveFeed(FeedStream):
         return list(map(d.loads, self.source_texts(env)))
 
     def body(self, max_rows: int, max_bytes: int) -> bytes | None:
-        """See `RowChangeFeed.body`."""
+        """See `SharingFeed.body`."""
         if self.operations or not self.is_streaming_changes:
             return None
         texts = self._advance()

@@ -1,8 +1,10 @@
 """Changefeed positions: the tokens of `include_positions` and `resume_after` (rethinkdb#3471).
 
-A position is `<cluster>:<part>,<part>...`, with one part for each feed of the query, so that the feeds of a union need
-no common order. A part is `<log index>-<ordinal>[.<copies>]t<table ID>[i<index ID>]`, with all numbers in hex. Up to
-version 0.3, a position was `<cluster>:<log index>-<ordinal>`.
+A position is `<cluster>:<part>,<part>...[s<stretch>]`, with one part for each feed of the query, so that the feeds of a
+union need no common order. A part is `<log index>-<ordinal>[.<copies>]t<table ID>[i<index ID>]`, with all numbers in
+hex. The stretch (`model/stretches`) is that of the highest log index.
+
+Up to version 0.5, a position had no stretch. Up to version 0.3, it was `<cluster>:<log index>-<ordinal>`.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ ALL: Final = 0xFFFF_FFFF
 REFUSED: Final = "Cannot resume the changefeed"  # clients recognize a refused position by it
 
 _CLUSTER_ID: Final = re.compile(r"[0-9a-f-]+")
+_STRETCH_ID: Final = re.compile(r"[0-9a-f]{16}")
 _PART: Final = re.compile(r"(N)-(N)(?:\.(N))?(?:t(N)(?:i(N))?)?".replace("N", "[0-9a-f]{1,16}"))
 
 
@@ -55,13 +58,25 @@ class Part(NamedTuple):
     source: FeedSource | None
 
 
+class Position(NamedTuple):
+    """`stretch_id` is empty in a position from a cluster with members of an earlier version."""
+
+    cluster_id: str
+    parts: tuple[Part, ...]
+    stretch_id: str
+
+    @property
+    def log_index(self) -> int:
+        return max(part.progress.log_index for part in self.parts)
+
+
 def refusal(reason: str, error_type: type[ReqlError] = ReqlOpFailedError) -> ReqlError:
     """The error for a position from which no complete feed is possible."""
     return error_type(f"{REFUSED}: {reason}.  Read the table again, for example with `include_initial`.")
 
 
-def position_text(cluster_id: str, parts: Iterable[tuple[Progress, FeedSource]]) -> str:
-    return f"{cluster_id}:{','.join(_part_text(*part) for part in parts)}"
+def position_text(cluster_id: str, parts: Iterable[tuple[Progress, FeedSource]], stretch_id: str) -> str:
+    return f"{cluster_id}:{','.join(_part_text(*part) for part in parts)}{stretch_id and 's'}{stretch_id}"
 
 
 def _part_text(progress: Progress, source: FeedSource) -> str:
@@ -70,24 +85,19 @@ def _part_text(progress: Progress, source: FeedSource) -> str:
     return f"{progress.log_index:x}-{progress.ordinal:x}{copies}t{source.table_id:x}{index}"
 
 
-def parse_position(text: str, cluster_id: str) -> tuple[Part, ...]:
-    """Raises ReqlQueryLogicError if the text is malformed or from another cluster."""
+def parse_position(text: str) -> Position:
+    """Raises ReqlQueryLogicError if the text is malformed."""
     found, _, rest = text.partition(":")
+    rest, has_stretch, stretch_id = rest.partition("s")
     parts = []
     for part in rest.split(","):
         match = _PART.fullmatch(part)
-        if match is None or not _CLUSTER_ID.fullmatch(found):
+        if match is None or not _CLUSTER_ID.fullmatch(found) or (has_stretch and not _STRETCH_ID.fullmatch(stretch_id)):
             reason = f"`{text[:200]}` is not a changefeed position, as a feed with `include_positions` returns it"
             raise refusal(reason, ReqlQueryLogicError)
         progress = Progress(*(int(number, 16) for number in match.groups()[:3] if number))
         parts.append(Part(progress, FeedSource(int(match[4], 16), int(match[5] or "0", 16)) if match[4] else None))
-    if found != cluster_id:
-        raise refusal(
-            f"the position belongs to the history {found}, but this server's is {cluster_id}: it was restored, or is "
-            "another cluster",
-            ReqlQueryLogicError,
-        )
-    return tuple(parts)
+    return Position(found, tuple(parts), stretch_id)
 
 
 def part_for(position: Sequence[Part], sources: Sequence[FeedSource], number: int) -> Part | None:

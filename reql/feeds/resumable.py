@@ -63,16 +63,18 @@ class ResumableFeed(RowChangeFeed):
     def _progress(self) -> Progress:
         """What the chunks so far have covered."""
         if self._reached is None:
-            assert self.options.resume_after is not None
-            part = part_for(self.options.resume_after, [feed._source for feed in self._group], self._group.index(self))
-            self._reached = check_position(self._env, self._table, part, self._opened_at.log_index)
+            position = self.options.resume_after
+            assert position is not None
+            part = part_for(position.parts, [feed._source for feed in self._group], self._group.index(self))
+            self._reached = check_position(self._env, self._table, position, part, self._opened_at.log_index)
         elif self.is_streaming_changes and not self.feed.has_changes:
             self._reached = Progress(hub_of(self._env).applied_index)
         return self._reached
 
     def _position(self, own: Progress) -> str:
         parts = [(own if feed is self else feed._progress(), feed._source) for feed in self._group]
-        return position_text(self._env.world.cluster_id, parts)
+        stretch_id = hub_of(self._env).stretches.name_for(max(parts)[0].log_index)
+        return position_text(self._env.world.cluster_id, parts, stretch_id)
 
     def elements(self, changes: list[Any]) -> Rows:
         out: Rows = []
@@ -94,17 +96,21 @@ class ResumableFeed(RowChangeFeed):
     # -- live changes
 
     @property
-    def has_texts(self) -> bool:  # type: ignore[override]
+    def _is_plain(self) -> bool:
         """Texts are shared with other subscribers, so a position in them must depend only on its change."""
-        is_plain = len(self._group) == 1 and self.options.squash_s is None and not self.feed.is_heartbeat_due
-        return is_plain and super().has_texts
+        return len(self._group) == 1 and self.options.squash_s is None and not self.feed.is_heartbeat_due
+
+    @property
+    def has_texts(self) -> bool:  # type: ignore[override]
+        return self._is_plain and super().has_texts
+
+    @property
+    def _may_share(self) -> bool:
+        return self._is_plain and super()._may_share
 
     @property
     def is_ready(self) -> bool:
         return self.feed.is_heartbeat_due or super().is_ready
-
-    def body(self, max_rows: int, max_bytes: int) -> bytes | None:
-        return None if self.feed.is_heartbeat_due else super().body(max_rows, max_bytes)
 
     def _new_changes(self, env: Env) -> Rows:
         changes = self._take_changes()
@@ -207,7 +213,7 @@ class ResumablePointFeed(ResumableFeed, PointFeed):
         return key == self._key
 
     def _partial_elements(self, change: SharedChange) -> Rows:
-        return [self.pair(change.old(), change.new())]
+        return [self.options.pair(change.old(), change.new())]
 
 
 class ResumableRangeFeed(ResumableFeed, RangeFeed):
@@ -226,7 +232,7 @@ class ResumableRangeFeed(ResumableFeed, RangeFeed):
             for old in apply_to_row(self._env, maps, change.old()):
                 if order.equal(old, change.old()) or order.equal(old, key):  # the subscriber can identify the row
                     new = None if change.new_text is None else self._transform(change.new())
-                    return [self.pair(old, new)] * self._copies_by_key(change.key)
+                    return [self.options.pair(old, new)] * self._copies_by_key(change.key)
         row = "a row that has been erased" if is_erased else f"the row {d.dumps(key).decode()} before the position"
         raise refusal(
             f"its filter, index or map needs {row}, which the history of table `{self._table.name}` does not have"

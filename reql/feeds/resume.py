@@ -11,11 +11,13 @@ from typing import Final, NamedTuple
 
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Table
-from rewinddb.model.erasure import ERASURE_LIST, ErasureList
+from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, ErasureList, keyed_digest
+from rewinddb.model.errors import ReqlError, ReqlQueryLogicError
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.reql.context.env import Env
+from rewinddb.reql.feeds.hub import hub_of
 from rewinddb.reql.feeds.old_rows import UNKNOWN, OldRows
-from rewinddb.reql.feeds.positions import ALL, INITIALIZING, Part, Progress, refusal
+from rewinddb.reql.feeds.positions import ALL, INITIALIZING, Part, Position, Progress, refusal
 from rewinddb.reql.feeds.shared_change import SharedChange
 from rewinddb.reql.feeds.table_log import RowWrite, check_retained, got_its_name, row_writes
 
@@ -44,14 +46,18 @@ class ErasedChange(KeyOnlyChange):
     __slots__ = ()
 
 
-def check_position(env: Env, table: Table, part: Part | None, until: int) -> Progress:
+def check_position(env: Env, table: Table, position: Position, part: Part | None, until: int) -> Progress:
     """Returns where a feed resumes. Raises ReqlOpFailedError unless it can be replayed up to the entry `until`."""
-    replaced = refusal(
-        f"the position is not of table `{table.name}`, or the table or the feed's index has been replaced since, for "
-        "example by a restore"
-    )
+    stretches, cluster_id = hub_of(env).stretches, env.world.cluster_id
+    is_listed = bool(position.stretch_id) and stretches.contains(position.stretch_id, position.log_index)
+    if position.cluster_id != cluster_id and not is_listed:
+        raise refusal(
+            f"the position belongs to the history {position.cluster_id}, but this server's is {cluster_id}: it was "
+            "restored, or is another cluster",
+            ReqlQueryLogicError,
+        )
     if part is None:
-        raise replaced
+        raise _replaced(table)
     progress = part.progress
     if progress == INITIALIZING:
         raise refusal("the position is from before the end of the initial values")
@@ -60,10 +66,43 @@ def check_position(env: Env, table: Table, part: Part | None, until: int) -> Pro
             f"the position is at log entry {progress.log_index}, which this server has not reached yet "
             f"(it is at {until})"
         )
+    is_inherited = is_listed and stretches.is_inherited(progress.log_index)
+    env.data.retained.prepare_replay(progress.next_entry, is_inherited)
     check_retained(env, progress.next_entry)
+    if position.stretch_id and not is_listed:
+        raise refusal(
+            f"log entry {position.log_index} of the position is not part of this server's history, which may have been "
+            "rolled back"
+        )
+    if is_inherited and has_erasures(env, table, progress):
+        _check_erased_keys_are_known(env, table, progress.next_entry, until)
     if part.source is None and got_its_name(env, table.table_id, progress.next_entry, until):
-        raise replaced
+        raise _replaced(table)
     return progress
+
+
+def _replaced(table: Table) -> ReqlError:
+    return refusal(
+        f"the position is not of table `{table.name}`, or the table or the feed's index has been replaced since, for "
+        "example by a restore"
+    )
+
+
+def _check_erased_keys_are_known(env: Env, table: Table, first: int, until: int) -> None:
+    """Entries from a vault hide even the keys of erased rows. An erasure's own entry names only those that it found."""
+    erasures = [
+        one
+        for one in ERASURE_LIST.all(env.data.catalog).values()
+        if one.log_index >= first and table.table_id in dict(one.tables)
+    ]
+    unnamed = {digest for one in erasures for digest in one.keys.digests}
+    has_hidden_writes = False
+    for log_index, writes in row_writes(env, table.table_id, first, until):
+        has_hidden_writes = has_hidden_writes or any(write.key == HIDDEN_KEY for write in writes)
+        for secret in {one.keys.secret for one in erasures if one.log_index == log_index}:
+            unnamed -= {keyed_digest(secret, write.key) for write in writes}
+    if has_hidden_writes and unnamed:
+        raise refusal(f"a row of table `{table.name}` may have been deleted since, and its key has been erased")
 
 
 def past_changes(
@@ -107,7 +146,8 @@ def _batches(
     """Yields lists of (log index, selected writes by ordinal)."""
     batch, size = [], 0
     for log_index, writes in entries:
-        if selected := {ordinal: write for ordinal, write in enumerate(writes) if may_contain(write.key)}:
+        selected = {at: write for at, write in enumerate(writes) if write.key != HIDDEN_KEY and may_contain(write.key)}
+        if selected:
             batch.append((log_index, selected))
             size += sum(WRITE_BYTES + len(write.new or b"") for write in selected.values())
         if size >= BATCH_BYTES:

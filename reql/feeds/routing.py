@@ -1,69 +1,61 @@
 """Finds the feeds that a change concerns, so that a write does not wake the other feeds of its table.
 
-A row's routing keys are the values of the fields that a feed compares for equality, followed by each of the row's keys
-in the feed's index. No encoded key is a prefix of another, so `get_all`, `between` and equality filters, and any
-combination of them, select ranges of routing keys.
+A row's routing keys are the values of the fields that a feed compares, followed by each of the row's keys in the feed's
+index. No encoded key is a prefix of another, so `get_all`, `between` and equality filters, and any combination of them,
+select ranges of routing keys. A list of values gives several ranges, and an `or` of different fields gives ranges in
+several key spaces.
 
 Invariant: a feed receives every change whose old or new row it selects. It may receive others, since it still evaluates
-its query on each of them.
+its query on each of them. It receives each change once.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from collections.abc import Iterable
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
-from rewinddb.model.index_function import IndexFunction
+from rewinddb.model import datum as d
+from rewinddb.model.index_function import NULL_KEY, IndexFunction
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import after_prefix, index_key_bytes
 from rewinddb.reql.compilation.index_functions import row_decoder
 from rewinddb.reql.feeds.channel import FeedChannel
 from rewinddb.reql.feeds.shared_change import SharedChange
 from rewinddb.reql.planner.conditions import FieldPath
-from rewinddb.reql.planner.key_sets import Equalities
+from rewinddb.reql.planner.error_free import ANY_SHAPE, RowShape
 
-PRIMARY_INDEX: Final = 0
+MAX_ROW_KEYS: Final = 10_000  # a row with more combinations of array elements goes to all feeds of the key space
 
 _SCALAR_TYPES: Final = frozenset({str, int, float, bool})
 _LOW: Final = itemgetter(0)
 _HIGH: Final = itemgetter(1)
 
 
+class RoutedField(NamedTuple):
+    """A field whose value is part of a routing key or, with `is_array`, whose elements are."""
+
+    path: FieldPath
+    is_array: bool
+
+
 class KeySpace(NamedTuple):
-    """What routing keys consist of. They are computed once per change for each key space that has feeds."""
-
-    paths: tuple[FieldPath, ...]
-    index_id: int
-
-
-@dataclass(frozen=True, slots=True)
-class Route:
-    """The routing keys of the rows that a feed selects. Feeds with equal routes share a channel.
+    """What routing keys consist of. They are computed once per change for each key space that has feeds.
 
     Attributes:
-        compile_index: Builds the function of the secondary index; None for the primary index.
+        index: None for the primary index.
+        shape: Rows of another shape reach all its feeds, whose filters may fail on them.
     """
 
-    space: KeySpace
-    ranges: frozenset[Range]
-    compile_index: Callable[[], IndexFunction] | None = field(compare=False)
+    fields: tuple[RoutedField, ...] = ()
+    index: IndexFunction | None = None
+    shape: RowShape = ANY_SHAPE
 
 
-def make_route(
-    equalities: Equalities,
-    ranges: Iterable[Range],
-    index_id: int = PRIMARY_INDEX,
-    compile_index: Callable[[], IndexFunction] | None = None,
-) -> Route:
-    """Returns the route of the rows that satisfy all equalities and have an index key in one of the ranges."""
-    paths = tuple(sorted(equalities))
-    prefix = b"".join(equalities[path] for path in paths)
-    prefixed = frozenset((prefix + low, prefix + high) for low, high in ranges if low < high)
-    return Route(KeySpace(paths, index_id), prefixed, compile_index)
+Route = tuple[tuple[KeySpace, tuple[Range, ...]], ...]
+"""The distinct ranges of routing keys that a feed selects, by key space. Feeds with equal routes share a channel."""
 
 
 class RangeSet:
@@ -128,61 +120,91 @@ def _high_first(keys: Range) -> Range:
 
 
 class Router:
-    """The channels of one table whose routes are in the key space of `route`."""
+    """The channels of one table that have ranges in a key space."""
 
-    __slots__ = ("_by_range", "_decode", "_index", "_paths", "_ranges", "channels")
+    __slots__ = ("_by_range", "_decode", "_ranges", "_space", "channels")
 
-    def __init__(self, route: Route) -> None:
-        self.channels: dict[Route, FeedChannel] = {}
+    def __init__(self, space: KeySpace) -> None:
+        self.channels: dict[FeedChannel, None] = {}
+        self._space = space
         self._ranges = RangeSet()
         self._by_range: dict[Range, dict[FeedChannel, None]] = {}
-        self._paths = route.space.paths
-        self._index = index = None if route.compile_index is None else route.compile_index()
-        fields = frozenset(path[0] for path in self._paths)
-        if index is None:
+        paths = [*(field.path for field in space.fields), *space.shape.objects, *space.shape.arrays]
+        fields = frozenset(path[0] if path else d.PTYPE_KEY for path in paths)
+        if space.index is None:
             self._decode = row_decoder(fields)
         else:
-            self._decode = row_decoder(None if index.fields is None else fields | index.fields)
+            self._decode = row_decoder(None if space.index.fields is None else fields | space.index.fields)
 
-    def channel(self, route: Route) -> FeedChannel:
-        """Returns the channel of a route, creating it if necessary."""
-        channel = self.channels.get(route)
-        if channel is None:
-            channel = self.channels[route] = FeedChannel()
-            for keys in route.ranges:
-                if keys not in self._by_range:
-                    self._by_range[keys] = {}
-                    self._ranges.add(keys)
-                self._by_range[keys][channel] = None
-        return channel
+    def add(self, channel: FeedChannel, ranges: Iterable[Range]) -> None:
+        self.channels[channel] = None
+        for keys in ranges:
+            if keys not in self._by_range:
+                self._by_range[keys] = {}
+                self._ranges.add(keys)
+            self._by_range[keys][channel] = None
 
-    def remove(self, route: Route) -> None:
-        channel = self.channels.pop(route)
-        for keys in route.ranges:
+    def remove(self, channel: FeedChannel, ranges: Iterable[Range]) -> None:
+        del self.channels[channel]
+        for keys in ranges:
             del self._by_range[keys][channel]
             if not self._by_range[keys]:
                 del self._by_range[keys]
                 self._ranges.remove(keys)
 
-    def distribute(self, changes: list[SharedChange]) -> dict[FeedChannel, list[SharedChange]]:
-        """Returns the changes that concern each channel, in their order."""
-        versions = [
-            (change, text) for change in changes for text in (change.old_text, change.new_text) if text is not None
-        ]
-        rows = self._decode([text for _, text in versions])
-        index_keys = [[change.key] for change, _ in versions] if self._index is None else self._index.keys_of(rows)
-        routed: dict[FeedChannel, list[SharedChange]] = {}
-        for (change, _), row, row_keys in zip(versions, rows, index_keys, strict=True):
-            prefix = equality_prefix(row, self._paths)
-            if prefix is None:
-                continue
-            for key in row_keys:
-                for keys in self._ranges.containing(prefix + key):
-                    for channel in self._by_range[keys]:
-                        received = routed.setdefault(channel, [])
-                        if not received or received[-1] is not change:
-                            received.append(change)
-        return routed
+    def concerned(self, texts: list[bytes], primary_keys: list[bytes]) -> list[Iterable[FeedChannel]]:
+        """Returns the channels that each row concerns, possibly with repetitions."""
+        rows, index = self._decode(texts), self._space.index
+        index_keys = [[key] for key in primary_keys] if index is None else index.keys_of(rows)
+        return list(map(self._channels_of, rows, index_keys))
+
+    def _channels_of(self, row: Any, keys: list[bytes]) -> Iterable[FeedChannel]:
+        fields, _, shape = self._space
+        if shape is not ANY_SHAPE and not shape.fits(row):
+            return self.channels
+        for field in reversed(fields):
+            values = _keys_of_field(row, field)
+            if len(keys) > 1 and len(values) * len(keys) > MAX_ROW_KEYS:
+                return self.channels
+            keys = [value + key for value in values for key in keys]
+        return [channel for key in keys for found in self._ranges.containing(key) for channel in self._by_range[found]]
+
+
+def distribute(routers: Iterable[Router], changes: list[SharedChange]) -> dict[FeedChannel, list[SharedChange]]:
+    """Returns the changes that concern each channel, in their order."""
+    owners, texts, primary_keys = [], [], []
+    for change in changes:
+        for text in (change.old_text, change.new_text):
+            if text is not None:
+                owners.append(change)
+                texts.append(text)
+                primary_keys.append(change.key)
+    routed: dict[FeedChannel, list[SharedChange]] = {}
+    by_router = [router.concerned(texts, primary_keys) for router in routers]
+    for at, change in enumerate(owners):
+        for concerned in by_router:
+            for channel in concerned[at]:
+                received = routed.setdefault(channel, [])
+                if not received or received[-1] is not change:
+                    received.append(change)
+    return routed
+
+
+def _keys_of_field(row: Any, field: RoutedField) -> list[bytes]:
+    """Encodes the scalars in a field. A missing field counts as null."""
+    value = row
+    for name in field.path:
+        if value.__class__ is list:  # the field of an array is the array of its elements' fields
+            value = [item.get(name) for item in value if item.__class__ is dict]
+        else:
+            value = value.get(name) if value.__class__ is dict else None
+    keys = []
+    for item in value if field.is_array and value.__class__ is list else (value,):
+        if item.__class__ in _SCALAR_TYPES:
+            keys.append(index_key_bytes(item))
+        elif item is None:
+            keys.append(NULL_KEY)
+    return keys
 
 
 def equality_prefix(row: Any, paths: tuple[FieldPath, ...]) -> bytes | None:

@@ -1,49 +1,39 @@
 """Range feeds and point feeds, which report each row change independently of earlier ones.
 
-The JSON output for a change is cached under the feed's projection, so only the first of several identical feeds
-computes it.
+The JSON output for a change is cached on its link, so only the first of several identical feeds computes it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.no_fibers import NoFiber
-from rewinddb.reql.context.responses import ATOM_FEED, partial_body
+from rewinddb.reql.context.responses import ATOM_FEED
 from rewinddb.reql.feeds.backlog import Backlog
 from rewinddb.reql.feeds.channel import ChangeLink, Subscription
 from rewinddb.reql.feeds.shared_change import SharedChange, pair_text
-from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, apply_to_row
+from rewinddb.reql.feeds.streams import FeedOptions, SharingFeed, apply_to_row
 from rewinddb.reql.streams.row_sources import Operation, Rows, Stream
-from rewinddb.reql.syntax.ids import Term
-from rewinddb.reql.syntax.nodes import Node
-from rewinddb.reql.syntax.registry import ALWAYS, has_trait
-from rewinddb.reql.syntax.traits import PASSES_CHANGES
 from rewinddb.reql.tables.row_writer import is_changed
 
-ALL_ROWS: Final = "all rows"  # the projection of feeds without transformations
 CHUNK_BYTES: Final = 1 << 20
 MAX_YIELDS_PER_CHANGE: Final = 12  # a change that takes more steps to examine is left to the reader's fiber
 
 
-class RowChangeFeed(FeedStream):
+class RowChangeFeed(SharingFeed):
     """Base class of feeds whose output for a change does not depend on earlier changes.
 
     Args:
         is_literal: Its elements are built from the stored row texts, without evaluation.
-        projection: Feeds of one channel with equal projections share their output. None disables sharing.
     """
 
-    def __init__(
-        self, env: Env, feed: Subscription, options: FeedOptions, is_literal: bool, projection: Hashable
-    ) -> None:
+    def __init__(self, env: Env, feed: Subscription, options: FeedOptions, is_literal: bool) -> None:
         super().__init__(env, feed, options)
         self._is_literal = is_literal
-        self._projection = None if projection is None else (projection, *options.format_key)
         self._is_bare = not any(options.format_key)
         self._env = env
         self._filters: list[Operation] = []  # those that directly follow `changes`
@@ -59,9 +49,30 @@ class RowChangeFeed(FeedStream):
                 self.feed.backlog = Backlog(self._is_visible, squashes=False)
         return super().add(operation)
 
-    def close(self) -> None:
-        self.feed.backlog = None
-        super().close()
+    def start_sharing(self) -> None:
+        if self._is_literal and not self.operations and self.options.squash_s is None:
+            self._output_key = self.options.format_key  # whatever the query
+        elif self.options.query is not None and not self.feed.closed:
+            self._join_group()
+            super().start_sharing()
+
+    @property
+    def _may_share(self) -> bool:
+        """Whether the next output is that of the next link, and the same for other subscribers."""
+        feed = self.feed
+        if self._output_key is None or feed.group is None or feed.group.size == 1 or feed.backlog or self._expanding:
+            return False
+        return self.is_streaming_changes and (self.options.squash_s is None or feed.at.next is feed.tail)
+
+    def texts(self, env: Env) -> list[bytes] | None:
+        if not self._may_share:
+            return super().texts(env)
+        for link in self.feed.take_links(1):
+            if (texts := link.cached(self._output_key)) is not None:
+                return texts
+            changes = link.changes if self.options.squash_s is None else squashed(link.changes)
+            return self._output_of(env, self.elements(changes), link)
+        return []
 
     def _is_visible(self, change: SharedChange) -> bool:
         """Whether a change may give the reader an element. The reader's fiber may be suspended within a function."""
@@ -107,16 +118,15 @@ class RowChangeFeed(FeedStream):
         raise NotImplementedError
 
     def _texts_of(self, link: ChangeLink) -> list[bytes]:
-        projection = self._projection
-        if projection is None:
+        if not self._is_literal or len(self.feed.channel.feeds) == 1:
             return self._serialize(link.changes)
-        cache = link.output
-        if cache is None:
-            cache = link.output = {}
-        texts = cache.get(projection)
+        texts = link.cached(self.options.format_key)
         if texts is None:
-            texts = cache[projection] = self._serialize(link.changes)
+            link.cache(self.options.format_key, texts := self._serialize(link.changes))
         return texts
+
+    def _known_output(self, link: ChangeLink) -> list[bytes] | None:
+        return self._texts_of(link) if self.feed.group is None else link.cached(self._output_key)
 
     def _serialize(self, changes: list[Any]) -> list[bytes]:
         if not self._is_literal:
@@ -132,50 +142,6 @@ class RowChangeFeed(FeedStream):
             return text
         kind = b"add" if change.old_text is None else b"remove" if change.new_text is None else b"change"
         return b'%b,"type":"%b"}' % (text[:-1], kind)
-
-    def body(self, max_rows: int, max_bytes: int) -> bytes | None:
-        """Returns a response body with all queued changes, b"" if none is visible, or None if evaluation is needed."""
-        feed = self.feed
-        at, tail = feed.at, feed.tail
-        count = tail.count - at.count
-        if (
-            count > max_rows
-            or count > feed.limit
-            or tail.size - at.size > max_bytes
-            or self.options.squash_s is not None
-            or self.operations
-            or not self._begun
-            or self._initial is not None
-            or feed.dropped_count
-            or feed.dropped_of_next
-            or feed.backlog
-            or feed.failure is not None
-        ):
-            return None
-        bodies, key = feed.channel.bodies, (at, self._projection, self.options.include_states)
-        body = bodies.get(key)
-        if body is None:
-            texts = self._all_texts(at, tail)
-            if texts is None:
-                return None
-            body = bodies[key] = partial_body(texts, self.notes()) if texts else b""
-        feed.at = tail
-        return body
-
-    def _all_texts(self, at: ChangeLink, tail: ChangeLink) -> list[bytes] | None:
-        """Returns the output of the links after `at` up to `tail`, or None if any of them needs evaluation."""
-        texts: list[bytes] = []
-        link = at
-        while link is not tail:
-            assert link.next is not None
-            link = link.next
-            if self._is_literal:
-                texts += self._texts_of(link)
-            elif self._projection is None or link.output is None or self._projection not in link.output:
-                return None
-            else:
-                texts += link.output[self._projection]
-        return texts
 
 
 class RangeFeed(RowChangeFeed):
@@ -195,17 +161,20 @@ class RangeFeed(RowChangeFeed):
         transformations: list[Operation],
         initial: Stream | None,
         view: Any,
-        projection: Hashable,
     ) -> None:
         is_literal = copies is None and not transformations
-        super().__init__(env, feed, options, is_literal, ALL_ROWS if is_literal else projection)
+        super().__init__(env, feed, options, is_literal)
         self._copies = copies
         self._transformations = transformations
         self._initial_rows = initial
         self._view = view  # the view that the initial rows are read from
 
+    @property
+    def reports_stored_rows(self) -> bool:
+        """Whether `old_val` and `new_val` are each null or the row as one write found and left it."""
+        return self.options.squash_s is None and all(one.kind == "filter" for one in self._transformations)
+
     def close(self) -> None:
-        self._initial = None
         self._release_view()
         super().close()
 
@@ -215,9 +184,8 @@ class RangeFeed(RowChangeFeed):
             view.close()
 
     def initial_chunks(self, env: Env) -> Any:
-        if self._initial_rows is None:
-            return None
-        return self._read_initial(env, self._initial_rows)
+        stream, self._initial_rows = self._initial_rows, None
+        return None if stream is None else self._read_initial(env, stream)
 
     def _read_initial(self, env: Env, stream: Stream) -> Any:
         live = env.data
@@ -241,7 +209,7 @@ class RangeFeed(RowChangeFeed):
 
     def elements(self, changes: list[Any]) -> Rows:
         if self._is_literal:
-            return [self.pair(change.old(), change.new()) for change in changes]
+            return [self.options.pair(change.old(), change.new()) for change in changes]
         out: Rows = []
         copies = self._copies
         for change in changes:
@@ -256,11 +224,11 @@ class RangeFeed(RowChangeFeed):
             new = self._transform(change.new()) if after and change.new_text is not None else None
             both = min(before, after)
             if both and not order.equal(old, new):
-                out += [self.pair(old, new)] * both
+                out += [self.options.pair(old, new)] * both
             if old is not None and before > both:
-                out += [self.pair(old, None)] * (before - both)
+                out += [self.options.pair(old, None)] * (before - both)
             if new is not None and after > both:
-                out += [self.pair(None, new)] * (after - both)
+                out += [self.options.pair(None, new)] * (after - both)
         return out
 
 
@@ -320,44 +288,13 @@ class PointFeed(RowChangeFeed):
     note = ATOM_FEED
 
     def __init__(self, env: Env, feed: Subscription, options: FeedOptions, key: bytes, row: bytes | None) -> None:
-        super().__init__(env, feed, options, True, ALL_ROWS)
+        super().__init__(env, feed, options, True)
         self._key = key
-        self._row = row
+        self._row = row if options.include_initial else None
 
     def initial_chunks(self, env: Env) -> Any:
-        return iter([[{"new_val": None if self._row is None else d.loads(self._row)}]])
+        row, self._row = self._row, None
+        return iter([[{"new_val": None if row is None else d.loads(row)}]])
 
     def elements(self, changes: list[Any]) -> Rows:
-        return [self.pair(change.old(), change.new()) for change in changes]
-
-
-# ---- sharing output ----------------------------------------------------------------------------------------------
-
-
-def is_shareable(root: Node) -> bool:
-    """Whether all queries of this shape with equal literals produce the same output for a change.
-
-    The output must depend on nothing but the shape, its literals and the change. When in doubt, a feed shares nothing.
-    """
-    if root.term != Term.CHANGES or not root.arguments:
-        return False
-    node = root.arguments[0]
-    while node.term != Term.TABLE:
-        if not has_trait(node.term, PASSES_CHANGES) or not _exposes_all_arguments(node):
-            return False
-        if any(part.determinism != ALWAYS for part in (*node.arguments[1:], *node.optargs.values())):
-            return False
-        node = node.arguments[0]
-    return True
-
-
-def _exposes_all_arguments(node: Node) -> bool:
-    """Whether a node exposes all of its term's arguments and optargs; some terms keep them private."""
-    arguments = node.raw[1] if len(node.raw) > 1 else []
-    optargs = node.raw[2] if len(node.raw) > 2 else {}
-    return len(node.arguments) == len(arguments) > 0 and set(node.optargs) == set(optargs)
-
-
-def projection_of(shape: Hashable, parameters: list[Any]) -> Hashable:
-    """The projection of a query of such a shape."""
-    return shape, d.dumps(parameters)
+        return [self.options.pair(change.old(), change.new()) for change in changes]

@@ -5,17 +5,19 @@ A feed stream never blocks; an empty chunk means that there are no changes yet. 
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
-from typing import Any
+from collections.abc import Callable, Hashable
+from typing import Any, Final, NamedTuple
 
+from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.context.responses import ATOM_FEED, INCLUDES_STATES, SEQUENCE_FEED
-from rewinddb.reql.feeds.channel import Subscription
-from rewinddb.reql.feeds.positions import Part
+from rewinddb.reql.context.responses import ATOM_FEED, INCLUDES_STATES, SEQUENCE_FEED, partial_body
+from rewinddb.reql.feeds.channel import ChangeLink, FeedGroup, Subscription
+from rewinddb.reql.feeds.positions import Position
 from rewinddb.reql.streams.row_sources import Operation, Rows, Stream
+
+MAX_SHARED_ELEMENTS: Final = 1000  # to which `concat_map` may expand one log entry
 
 
 def apply_to_row(env: Env, operations: list[Operation], row: Any) -> Rows:
@@ -34,14 +36,15 @@ def skipped_element(count: int) -> dict[str, str]:
     return {"error": f"Changefeed cache over array size limit, skipped {count} elements."}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FeedOptions:
+class FeedOptions(NamedTuple):
     """The optargs of `changes`.
 
     Attributes:
         squash_s: The minimum time between batches, or None for no squashing.
         resume_after: The position to resume from.
         heartbeat_s: The time between two elements that have only a position.
+        query: Equal for the feeds that share their output (`sharing`); None if this one shares nothing.
+        shared_depth: The operations whose path is at least this long are part of `query`.
     """
 
     squash_s: float | None
@@ -51,13 +54,22 @@ class FeedOptions:
     include_offsets: bool
     include_types: bool
     include_positions: bool = False
-    resume_after: tuple[Part, ...] | None = None
+    resume_after: Position | None = None
     heartbeat_s: float | None = None
+    query: Hashable = None
+    shared_depth: int = 0
 
     @property
     def format_key(self) -> tuple[bool, bool]:
         """The options that affect an element's format."""
         return self.include_types, self.include_positions
+
+    def pair(self, old: Any, new: Any) -> dict[str, Any]:
+        """One change as an element."""
+        element = {"old_val": old, "new_val": new}
+        if self.include_types:
+            element["type"] = "add" if old is None else "remove" if new is None else "change"
+        return element
 
 
 class FeedStream(Stream):
@@ -78,7 +90,12 @@ class FeedStream(Stream):
         return [self.note, INCLUDES_STATES] if self.options.include_states else [self.note]
 
     def close(self) -> None:
+        self._initial = None  # a generator refers back to the feed
+        self._expanding.clear()
         self.feed.close()
+
+    def start_sharing(self) -> None:
+        """Called once all operations are added, before the first batch."""
 
     @property
     def is_ready(self) -> bool:
@@ -134,12 +151,77 @@ class FeedStream(Stream):
     def _typed(self, element: dict[str, Any], type_name: str) -> dict[str, Any]:
         return {**element, "type": type_name} if self.options.include_types else element
 
-    def pair(self, old: Any, new: Any) -> dict[str, Any]:
-        """One change as an element."""
-        element = {"old_val": old, "new_val": new}
-        if self.options.include_types:
-            element["type"] = "add" if old is None else "remove" if new is None else "change"
-        return element
+
+class SharingFeed(FeedStream):
+    """A feed that caches its output on the links of its channel, for the other feeds of its query."""
+
+    def __init__(self, env: Env, feed: Subscription, options: FeedOptions) -> None:
+        super().__init__(env, feed, options)
+        self._output_key: Hashable = None  # of the output after all operations; None if that is private
+
+    def _join_group(self) -> FeedGroup:
+        options = self.options
+        squashes = options.squash_s is not None
+        return self.feed.join((options.query, squashes, options.include_offsets, *options.format_key))
+
+    def start_sharing(self) -> None:
+        if all(len(operation.path) >= self.options.shared_depth for operation in self.operations):
+            self._output_key = self.feed.group
+
+    def _output_of(self, env: Env, elements: Rows, link: ChangeLink | None) -> list[bytes]:
+        """Applies the operations, and caches the result on `link`. An error is not cached: each feed raises its own."""
+        texts = list(map(d.dumps, self._operate(env, elements, 0)))
+        while self._expanding and len(texts) < MAX_SHARED_ELEMENTS:
+            texts += map(d.dumps, self._expanded(env) or ())
+            env.maybe_yield()
+        if link is not None and not self._expanding:
+            link.cache(self._output_key, texts)
+        return texts
+
+    def body(self, max_rows: int, max_bytes: int) -> bytes | None:
+        """Returns a response body with all queued changes, b"" if none is visible, or None if evaluation is needed."""
+        feed = self.feed
+        at, channel, output_key = feed.at, feed.channel, self._output_key
+        tail = channel.tail
+        if (
+            output_key is None
+            or tail.count - at.count > feed.limit
+            or tail.size - at.size > max_bytes
+            or not self._begun
+            or self._initial is not None
+            or feed.dropped_count
+            or feed.dropped_of_next
+            or feed.backlog
+            or feed.failure is not None
+            or feed.is_heartbeat_due
+            or (at.next is not tail and self.options.squash_s is not None)
+        ):
+            return None
+        key = at, output_key, self.options.include_states, max_rows, max_bytes
+        body = channel.bodies.get(key)
+        if body is None:
+            body = self._build_body(at, max_rows, max_bytes)
+            if body is None:
+                return None
+            if len(channel.feeds) > 1:
+                channel.bodies[key] = body
+        feed.at = tail
+        return body
+
+    def _build_body(self, link: ChangeLink, max_rows: int, max_bytes: int) -> bytes | None:
+        texts: list[bytes] = []
+        while link.next is not None:
+            link = link.next
+            if (output := self._known_output(link)) is None:
+                return None
+            texts += output
+        if len(texts) > max_rows or sum(map(len, texts)) > max_bytes:
+            return None
+        return partial_body(texts, self.notes()) if texts else b""
+
+    def _known_output(self, link: ChangeLink) -> list[bytes] | None:
+        """Returns the output of a link, unless that needs evaluation."""
+        return link.cached(self._output_key)
 
 
 class PolledFeed(FeedStream):
@@ -215,5 +297,5 @@ class PolledFeed(FeedStream):
         for identity in after if self._is_append_only else {**before, **after}:
             old, new = before.get(identity), after.get(identity)
             if old is None or new is None or not order.equal(old, new):
-                out.append(self.pair(old, new))
+                out.append(self.options.pair(old, new))
         return out

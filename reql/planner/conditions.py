@@ -231,6 +231,11 @@ def function_condition(raw: Any, arity: int = 1) -> Condition:
     return UNKNOWN if function is None else function.condition(function.body)
 
 
+def is_analyzable(raw: Any) -> bool:
+    """Whether a raw term is a function of one row that is small enough."""
+    return _Function.of(raw) is not None
+
+
 def preconditions(raw: Any, arity: int) -> list[Any]:
     """The raw terms that a function requires before it looks at the row, which is its last argument."""
     function = _Function.of(raw, arity)
@@ -265,8 +270,8 @@ class _Function:
 
     @classmethod
     def of(cls, raw: Any, arity: int = 1) -> _Function | None:
-        arguments = _arguments(raw, Term.FUNC)
-        variables = _arguments(arguments[0], Term.MAKE_ARRAY) if len(arguments) == 2 else []
+        arguments = plain_arguments(raw, Term.FUNC)
+        variables = plain_arguments(arguments[0], Term.MAKE_ARRAY) if len(arguments) == 2 else []
         if len(variables) != arity or variables[-1].__class__ not in (int, float):
             return None
         function = cls(int(variables[-1]), arguments[1], arity)
@@ -284,7 +289,7 @@ class _Function:
             is_dependent = True
         elif raw[0] in (Term.VAR, Term.IMPLICIT_VAR):
             is_dependent = _variable_of(raw) in (None, self._variable)
-        elif raw[0] in (Term.AND, Term.OR) and (parts := _chained(raw, raw[0])):
+        elif raw[0] in (Term.AND, Term.OR) and (parts := chained_arguments(raw, raw[0])):
             is_dependent = False
         else:
             is_dependent = False
@@ -297,29 +302,29 @@ class _Function:
         return is_dependent
 
     def preconditions(self) -> list[Any]:
-        body = (_arguments(self.body, Term.DEFAULT) or [self.body])[0]
-        return list(takewhile(lambda part: id(part) not in self._dependent, _chained(body, Term.AND)))
+        body = (plain_arguments(self.body, Term.DEFAULT) or [self.body])[0]
+        return list(takewhile(lambda part: id(part) not in self._dependent, chained_arguments(body, Term.AND)))
 
     def condition(self, raw: Any) -> Condition:
-        if parts := _chained(raw, Term.AND):
+        if parts := chained_arguments(raw, Term.AND):
             return AllOf(tuple(map(self.condition, parts)))
-        if parts := _chained(raw, Term.OR):
+        if parts := chained_arguments(raw, Term.OR):
             return _any_of(tuple(map(self.condition, parts)))
-        if len(parts := _arguments(raw, Term.DEFAULT)) == 2 and id(parts[1]) not in self._dependent:
+        if len(parts := plain_arguments(raw, Term.DEFAULT)) == 2 and id(parts[1]) not in self._dependent:
             return Defaulted((self.condition(parts[0]),), parts[1])
-        if (parts := _arguments(raw, Term.HAS_FIELDS)) and (subject := self.subject(parts[0])) is not None:
+        if (parts := plain_arguments(raw, Term.HAS_FIELDS)) and (subject := self.subject(parts[0])) is not None:
             return presence_condition([literal(one) for one in parts[1:] if not _has_parameter(one)], subject)
         found: list[Condition] = []
         if len(parts := _unequal_terms(raw)) == 2:
-            if _arguments(parts[0], Term.MATCH) and id(parts[1]) not in self._dependent:
+            if plain_arguments(parts[0], Term.MATCH) and id(parts[1]) not in self._dependent:
                 return Defaulted((self.condition(parts[0]),), parts[1], is_null_test=True)
             found += self._compare(parts[0], Term.NE, parts[1]) + self._compare(parts[1], Term.NE, parts[0])
-        if len(parts := _arguments(raw, Term.MATCH)) == 2:
+        if len(parts := plain_arguments(raw, Term.MATCH)) == 2:
             found += self._compare(parts[0], Term.MATCH, parts[1])
         for operator, converse in _CONVERSES:
-            for left, right in pairwise(_arguments(raw, operator)):
+            for left, right in pairwise(plain_arguments(raw, operator)):
                 found += self._compare(left, operator, right) + self._compare(right, converse, left)
-        if sequence_and_values := _arguments(raw, Term.CONTAINS):
+        if sequence_and_values := plain_arguments(raw, Term.CONTAINS):
             sequence, *values = sequence_and_values
             for value in values:
                 found += self._compare(value, Term.CONTAINS, sequence)
@@ -330,7 +335,7 @@ class _Function:
         return found[0] if len(found) == 1 else AllOf(tuple(found))
 
     def _during(self, raw: Any) -> list[Comparison]:
-        arguments = _arguments(raw[:2], Term.DURING) if raw.__class__ is list else []
+        arguments = plain_arguments(raw[:2], Term.DURING) if raw.__class__ is list else []
         if len(arguments) != 3:
             return []
         time, start, end = arguments
@@ -345,7 +350,7 @@ class _Function:
         if id(operand) in self._dependent:
             return []
         found = [Comparison(subject, operator, operand)] if (subject := self.subject(raw_subject)) else []
-        parts = _arguments(raw_subject, Term.DEFAULT)
+        parts = plain_arguments(raw_subject, Term.DEFAULT)
         if len(parts) == 2 and id(parts[1]) not in self._dependent and (subject := self.subject(parts[0])):
             found.append(Comparison(subject, operator, operand, default=(parts[1],)))
         return found
@@ -358,7 +363,7 @@ class _Function:
         term = raw[0]
         if term.__class__ is not int or not has_trait(term, KEY_EXPRESSION):
             return None
-        parts = [self._subject_argument(argument) for argument in _arguments(raw, term)]
+        parts = [self._subject_argument(argument) for argument in plain_arguments(raw, term)]
         if not parts or any(part is None for part in parts):
             return None
         if term == Term.GET_FIELD and parts[-1].__class__ is Literal and parts[-1].kind is str:
@@ -380,16 +385,16 @@ def _any_of(parts: tuple[Condition, ...]) -> AnyOf:
 
 def _unequal_terms(raw: Any) -> list[Any]:
     """The arguments of `ne`, or of a negated `eq`."""
-    negated = _arguments(raw, Term.NOT)
-    return _arguments(negated[0], Term.EQ) if len(negated) == 1 else _arguments(raw, Term.NE)
+    negated = plain_arguments(raw, Term.NOT)
+    return plain_arguments(negated[0], Term.EQ) if len(negated) == 1 else plain_arguments(raw, Term.NE)
 
 
-def _chained(raw: Any, term: int) -> list[Any]:
-    """Like `_arguments`, but flattens `a.or(b).or(c)`, whatever its depth."""
+def chained_arguments(raw: Any, term: int) -> list[Any]:
+    """Like `plain_arguments`, but flattens `a.or(b).or(c)`, whatever its depth."""
     found: list[Any] = []
-    pending = _arguments(raw, term)[::-1]
+    pending = plain_arguments(raw, term)[::-1]
     while pending:
-        if len(found) <= MAX_TERMS and (inner := _arguments(pending[-1], term)):
+        if len(found) <= MAX_TERMS and (inner := plain_arguments(pending[-1], term)):
             pending[-1:] = inner[::-1]
         else:
             found.append(pending.pop())
@@ -408,11 +413,11 @@ def _unwrapped(raw: Any) -> Any:
 
 
 def _variable_of(raw: Any) -> int | None:
-    names = list(map(_unwrapped, _arguments(raw, Term.VAR)))
+    names = list(map(_unwrapped, plain_arguments(raw, Term.VAR)))
     return int(names[0]) if len(names) == 1 and names[0].__class__ in (int, float) else None
 
 
-def _arguments(raw: Any, term: int) -> list[Any]:
+def plain_arguments(raw: Any, term: int) -> list[Any]:
     """Returns the arguments of a raw term of this type that has neither optargs nor `r.args`, else []."""
     if raw.__class__ is not list or len(raw) < 2 or raw[0] != term or any(raw[2:]) or raw[1].__class__ is not list:
         return []

@@ -48,7 +48,7 @@ _STRICT: Final[dict[int, int]] = {Term.LE: Term.LT, Term.GE: Term.GT}
 _CLOSED: Final[dict[int, int]] = {Term.LT: Term.LE, Term.GT: Term.GE}
 _ABSENT_KEYS: Final = frozenset((NULL_KEY, MISSING_KEY))
 _ARRAY_KEY: Final = b"A"
-_SCALAR_KEYS: Final = (b"B", b"N", b"S")
+SCALAR_KEYS: Final = (b"B", b"N", b"S")
 _GAPLESS: Final = (prefix_range(b"B"), prefix_range(b"N"), prefix_range(b"PB"), (TIME_KEY, HIGHEST))
 """The ranges in which every value has a key: booleans, numbers, binaries, and times followed by strings."""
 
@@ -302,7 +302,7 @@ def scalar_fields(restricted: KeySets) -> Equalities:
     found: Equalities = {}
     for subject, keys in restricted.items():
         path = field_path(subject)
-        if path is not None and keys.only_key.startswith(_SCALAR_KEYS):
+        if path is not None and keys.only_key.startswith(SCALAR_KEYS):
             found[path] = keys.only_key
     return found
 

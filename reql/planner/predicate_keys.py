@@ -15,9 +15,11 @@ from rewinddb.reql.planner.conditions import (
     function_condition,
     has_alternatives,
     has_parameters,
+    is_analyzable,
     operands,
     preconditions,
 )
+from rewinddb.reql.planner.error_free import ErrorFreeTests
 from rewinddb.reql.planner.key_sets import NO_VALUE, KeySets, Operands, alternatives, key_sets
 from rewinddb.reql.runtime.values import DATUM_TYPES, Func
 from rewinddb.reql.syntax.ids import Term
@@ -28,10 +30,20 @@ from rewinddb.reql.syntax.registry import CONSTANT_NOW
 class FunctionCondition:
     """The condition of a compiled function whose last argument is the row. See `plan.RowFilter`."""
 
-    __slots__ = ("_condition", "_has_union", "_is_one_equality", "_nodes", "_preconditions", "_subjects", "is_lookup")
+    __slots__ = (
+        "_condition",
+        "_error_free",
+        "_has_union",
+        "_is_one_equality",
+        "_nodes",
+        "_preconditions",
+        "_subjects",
+        "is_lookup",
+    )
 
     def __init__(self, raw: Any, body: Node, arity: int) -> None:
         self._condition = condition = function_condition(raw, arity)
+        self._error_free: tuple[ErrorFreeTests, FunctionCondition] | None = None
         found = list(comparisons(condition))
         subjects = [one.subject for one in found if not has_parameters(one.subject)]
         parts = [part for subject in subjects for part in components(subject)]
@@ -51,6 +63,16 @@ class FunctionCondition:
         condition: FunctionCondition = body.condition or cls(func.raw, body, arity)
         body.condition = condition
         return condition
+
+    @classmethod
+    def error_free(cls, func: Func) -> tuple[ErrorFreeTests, FunctionCondition] | None:
+        """Returns a function's leading tests that cannot fail, and their condition."""
+        if (whole := cls.of(func)) is None or func.compiled_body is None:
+            return None
+        if whole._error_free is None and is_analyzable(func.raw):
+            tests = ErrorFreeTests(func.raw)
+            whole._error_free = tests, cls(tests.function, func.compiled_body, 1)
+        return whole._error_free
 
     def mentions(self, subjects: frozenset[Subject]) -> bool:
         """Whether it may restrict one of the subjects."""

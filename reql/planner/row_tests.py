@@ -19,9 +19,8 @@ from rewinddb.reql.planner.conditions import Subject, field_path, has_scalars_on
 from rewinddb.reql.planner.key_sets import KeySet, KeySets
 from rewinddb.reql.planner.plan import RowFilter
 from rewinddb.reql.planner.table_indexes import TableIndexes
-from rewinddb.reql.runtime.partial_decoding import NO_FIELDS, fields_read
+from rewinddb.reql.runtime.partial_decoding import NO_FIELDS, fields_read, is_worth_partial_decoding
 from rewinddb.reql.runtime.values import Func
-from rewinddb.reql.streams.stream_base import MIN_ROWS_FOR_PARTIAL_DECODING
 from rewinddb.reql.syntax.ids import Term
 
 
@@ -107,7 +106,7 @@ def _union(reads: Sequence[Fields | None]) -> Fields | None:
 
 def decoded_for(filters: Sequence[RowFilter], texts: list[bytes]) -> list[Any]:
     """Decodes at least the fields that the filters read."""
-    is_partial = len(texts) >= MIN_ROWS_FOR_PARTIAL_DECODING
+    is_partial = is_worth_partial_decoding(texts)
     return row_decoder(_union([one.reads() for one in filters]) if is_partial else None)(texts)
 
 

@@ -23,8 +23,11 @@ from rewinddb.reql.syntax.registry import has_trait
 from rewinddb.reql.syntax.traits import NAMES_FIELDS
 
 NO_FIELDS: Final[Fields] = frozenset()
+MIN_PARTIAL_ROWS: Final = 48  # planning a partial decoding can cost as much as decoding some rows
+MIN_PARTIAL_BYTES: Final = 32 << 10  # of a chunk with fewer rows
 MIN_CUT_ROWS: Final = 32
 MIN_CUT_BYTES: Final = 600  # skipping fewer bytes of a row is faster than cutting them off
+LEADING_BYTES: Final = 2048
 _split_row: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _ROW: Final = (int(Term.VAR), int(Term.IMPLICIT_VAR))
 
@@ -116,6 +119,10 @@ class PartialRows:
         return self._by_id.get(id(row))
 
 
+def is_worth_partial_decoding(texts: Sequence[bytes]) -> bool:
+    return len(texts) >= MIN_PARTIAL_ROWS or sum(map(len, texts)) >= MIN_PARTIAL_BYTES
+
+
 def decode_all(texts: Sequence[bytes]) -> list[Any]:
     return list(map(d.loads, texts))
 
@@ -133,17 +140,34 @@ def decoder(fields: Fields) -> Decode:
     decode = msgspec.json.Decoder(shape).decode
     decode_complete: Callable[[bytes], list[Any]] = msgspec.json.Decoder(list[complete]).decode
 
+    known_marker = b""  # finding one scans a whole row, which a chunk of a few large rows cannot afford each time
+
     def decode_fields(texts: Sequence[bytes]) -> list[Any]:
-        if len(texts) >= MIN_CUT_ROWS and (marker := _end_marker(texts[0], fields)):
+        nonlocal known_marker
+        marker = b""
+        if len(texts) >= MIN_CUT_ROWS:
+            marker = _end_marker(texts[0], fields)
+        elif texts and len(texts) * len(texts[0]) >= MIN_PARTIAL_BYTES:
+            marker = known_marker = _large_row_marker(texts[0], fields, known_marker)
+        if marker:
             # A cut within a nested object leaves invalid JSON, and one before a field that is read leaves that missing.
             with suppress(*UNDECODABLE):
                 return decode_complete(b"[%b}]" % b"},".join([text[: text.find(marker)] for text in texts]))
+            known_marker = b""
         try:
             return list(map(decode, texts))
         except UNDECODABLE:
             return decode_all(texts)
 
     return decode_fields
+
+
+def _large_row_marker(text: bytes, fields: Fields, known: bytes) -> bytes:
+    """Like `_end_marker`, but only for fields near the start of a row, and without a scan if `known` is there too."""
+    start = text[:LEADING_BYTES]
+    if known and known in start:
+        return known
+    return _end_marker(text, fields) if all(b'"%b":' % name.encode() in start for name in fields) else b""
 
 
 def _end_marker(text: bytes, fields: Fields) -> bytes:

@@ -17,16 +17,19 @@ from rewinddb.model.index_function import Decode, Fields
 from rewinddb.model.json_size import CHECK_JSON_SIZE, MAX_TEXT_BYTES
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError
-from rewinddb.reql.runtime.partial_decoding import NO_FIELDS, PartialRows, decode_all, decoder
+from rewinddb.reql.runtime.partial_decoding import (
+    NO_FIELDS,
+    PartialRows,
+    decode_all,
+    decoder,
+    is_worth_partial_decoding,
+)
 from rewinddb.reql.runtime.values import Value
 from rewinddb.reql.streams.operations import Operation, Rows
 from rewinddb.reql.syntax.chunk_size import FULL_CHUNKS, ChunkSize
 
 FIRST_CHUNK: Final = 16
 MAX_CHUNK: Final = 256
-MIN_ROWS_FOR_PARTIAL_DECODING: Final = (
-    48  # minimum chunk for partial decoding; planning it can cost as much as decoding some rows
-)
 
 INFINITE_STREAM_MESSAGE: Final = (
     "Cannot use an infinite stream with an aggregation function (`reduce`, `count`, etc.) or coerce it to an array."
@@ -172,12 +175,12 @@ class Stream(Value):
         decode = self._decode
         if decode is None:
             decode = decode_all
-            if len(texts) >= FIRST_CHUNK:
+            if len(texts) >= FIRST_CHUNK or is_worth_partial_decoding(texts):
                 self._decode = self._decoder()
                 self._growth = prod(operation.growth(env) for operation in self.operations)
                 if self._decode is decode_all:
                     self._prefilter = self._plan_prefilter()
-                if len(texts) >= MIN_ROWS_FOR_PARTIAL_DECODING:
+                if is_worth_partial_decoding(texts):
                     decode = self._decode
         self._is_size_bounded = bool(texts) and self._growth * max(map(len, texts)) < MAX_TEXT_BYTES
         if self._is_size_bounded:
@@ -185,7 +188,7 @@ class Stream(Value):
         outer, env.stored = env.stored, None
         try:
             begin = 0
-            if self._prefilter is not None and len(texts) >= MIN_ROWS_FOR_PARTIAL_DECODING:
+            if self._prefilter is not None and is_worth_partial_decoding(texts):
                 begin, texts = self._apply_prefilter(env, *self._prefilter, texts)
             rows = decode(texts)
             known = PartialRows(rows, texts)
@@ -336,9 +339,9 @@ class Stream(Value):
         if decode is None:
             self.terminal_reads = reads
             decode = decode_all
-            if len(texts) >= FIRST_CHUNK:
+            if len(texts) >= FIRST_CHUNK or is_worth_partial_decoding(texts):
                 self._decode = self._decoder()
-                if len(texts) >= MIN_ROWS_FOR_PARTIAL_DECODING:
+                if is_worth_partial_decoding(texts):
                     decode = self._decode
         rows = decode(texts)
         left = self._operate(env, rows, 0)

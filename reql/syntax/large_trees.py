@@ -5,24 +5,19 @@ children before their parents. When the query is over, the list is emptied from 
 node, because the list still holds its children.
 
 The garbage collector would scan the new objects in steps of 0.1 s, and all of them in a full collection. So the parser
-and the compiler collect in small steps themselves, and full collections are postponed until the tree is freed.
+and the compiler have them collected and frozen in small steps (`garbage_collector`).
 """
 
 from __future__ import annotations
 
-import gc
 from collections import deque
 from typing import Final
-from weakref import WeakSet
 
 from rewinddb.reql.syntax.nodes import Node
 
 LARGE_TERMS: Final = 20_000
-MAX_POSTPONED_TICKS: Final = 300  # a cursor can keep its tree indefinitely
-_NEVER: Final = 1 << 30
 
 _DISCARDED: Final[deque[list[Node]]] = deque()
-_IN_USE: Final[WeakSet[LargeTree]] = WeakSet()
 
 
 class LargeTree:
@@ -30,7 +25,6 @@ class LargeTree:
 
     def __init__(self) -> None:
         self.nodes: list[Node] = []
-        _IN_USE.add(self)
 
     def __del__(self, discarded: deque[list[Node]] = _DISCARDED) -> None:  # bound here: it also runs at exit
         discarded.append(self.nodes)
@@ -45,33 +39,3 @@ def free_nodes(count: int) -> bool:
         if not nodes:
             _DISCARDED.popleft()
     return bool(_DISCARDED)
-
-
-class _Collector:
-    """Steers the process's garbage collector."""
-
-    def __init__(self) -> None:
-        self._thresholds: tuple[int, int, int] | None = None  # the usual ones, while full collections are postponed
-        self._ticks = 0  # since the last step
-
-    def is_postponing(self) -> bool:
-        return self._thresholds is not None
-
-    def step(self) -> None:
-        """Moves the newest objects to the oldest generation, and postpones the collection of that."""
-        if self._thresholds is None:
-            self._thresholds = gc.get_threshold()
-            gc.set_threshold(*self._thresholds[:2], _NEVER)
-        self._ticks = 0
-        gc.collect(1)
-
-    def tick(self) -> None:
-        """Call every second."""
-        self._ticks += 1
-        is_needed = self._ticks == 1 or (bool(_IN_USE or _DISCARDED) and self._ticks < MAX_POSTPONED_TICKS)
-        if self._thresholds is not None and not is_needed:
-            gc.set_threshold(*self._thresholds)
-            self._thresholds = None
-
-
-COLLECTOR: Final = _Collector()

@@ -142,6 +142,8 @@ def _lift_term(raw: list[Any], parameters: _Lifted, names: dict[int, int]) -> No
         optargs = raw[2]
         if optargs.__class__ is dict:
             _lift_members(optargs, parameters, names)
+            if "resume_after" in optargs and optargs["resume_after"].__class__ is str:  # each subscriber has its own
+                _lift(optargs, "resume_after", parameters)
         elif optargs.__class__ is list:
             _lift_term(optargs, parameters, names)
 

@@ -11,24 +11,23 @@ from typing import Any
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlCompileError, ReqlOpFailedError, ReqlQueryLogicError, ReqlResourceLimitError
-from rewinddb.model.key_splits import Range
-from rewinddb.model.keys import bound_key, key_range, prefix_range, primary_key_bytes
+from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.succession import succession_of
 from rewinddb.model.users import HISTORY
 from rewinddb.reql.compilation.compiler import Compiler
-from rewinddb.reql.compilation.index_functions import index_function
+from rewinddb.reql.compilation.index_functions import shared_index_function
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.prefetch import prefetch_rows
 from rewinddb.reql.context.responses import ATOM_FEED, SEQUENCE_FEED
 from rewinddb.reql.feeds.channel import Subscription
 from rewinddb.reql.feeds.hub import Selector, hub_of
-from rewinddb.reql.feeds.limit import MAX_STEPS, LimitFeed, SliceOrder
-from rewinddb.reql.feeds.positions import Part, parse_position, refusal
+from rewinddb.reql.feeds.limit import MAX_STEPS, LimitFeed
+from rewinddb.reql.feeds.positions import Position, parse_position, refusal
+from rewinddb.reql.feeds.ranking import SliceOrder
 from rewinddb.reql.feeds.resumable import ResumablePointFeed, ResumableRangeFeed
-from rewinddb.reql.feeds.routing import Route, make_route
 from rewinddb.reql.feeds.row_feeds import PointFeed, RangeFeed
+from rewinddb.reql.feeds.sharing import SharedPart
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, PolledFeed, apply_to_row
-from rewinddb.reql.planner.key_sets import Equalities
 from rewinddb.reql.runtime.values import SingleSelection, as_bool, as_datum, as_integer, as_number, as_string
 from rewinddb.reql.streams.row_sources import Stream, as_stream, slice_stream
 from rewinddb.reql.syntax.ids import Term
@@ -45,9 +44,9 @@ from rewinddb.reql.tables.stored_tables import (
     SystemTableRows,
     TableScan,
 )
+from rewinddb.reql.terms.feed_routes import key_ranges, route_of
 from rewinddb.reql.terms.http import HttpPages
 from rewinddb.reql.terms.live import LIVE, LiveRead, is_live
-from rewinddb.reql.terms.sequences import Filter
 from rewinddb.reql.terms.slices import SliceStream
 from rewinddb.reql.terms.union import FeedUnion, UnionStream
 
@@ -78,13 +77,17 @@ CHANGES_OPTARGS: dict[str, Any] = {
 
 def changes(env: Env, value: Any, *, path: Path, **optargs: Any) -> Any:
     """An endless stream of {old_val, new_val} for the rows that `value` selects."""
-    options = _options(env, optargs)
+    options = _options(env, optargs, env.shared_parts.get(path) if env.shared_parts else None)
     if isinstance(value, SingleSelection):
         return _with_path(_row_feed(env, value, options), (*path, 0))
     stream = as_stream(env, value)
     if isinstance(stream, UnionStream):
         _refuse_earlier_position(options.resume_after, "a union")
-        return FeedUnion([_stream_feed(env, part, options, path) for part in _union_inputs(stream)], path)
+        feeds: list[Stream] = [
+            _stream_feed(env, part, options._replace(query=options.query and (options.query, number)), path)
+            for number, part in enumerate(_union_inputs(stream))
+        ]
+        return FeedUnion(feeds, path)
     return _with_path(_stream_feed(env, stream, options, path), path)
 
 
@@ -139,7 +142,7 @@ def _with_path(feed: FeedStream, path: Path) -> FeedStream:
     return feed
 
 
-def _options(env: Env, optargs: dict[str, Any]) -> FeedOptions:
+def _options(env: Env, optargs: dict[str, Any], shared: SharedPart | None = None) -> FeedOptions:
     if "at" in env.options or "view" in env.options:
         fail("The rows of a snapshot do not change: run this query without `at` and `view`.")
     squash = optargs.get("squash", False)
@@ -158,7 +161,7 @@ def _options(env: Env, optargs: dict[str, Any]) -> FeedOptions:
     if "resume_after" in optargs:
         if optargs.get("include_initial"):
             fail("Cannot use both `resume_after` and `include_initial`.", "resume_after")
-        resume_after = parse_position(optargs["resume_after"], env.world.cluster_id)
+        resume_after = parse_position(optargs["resume_after"])
         if squash_s is not None:
             _refuse_earlier_position(resume_after, "`squash`")
     heartbeat_s = optargs.get("heartbeat")
@@ -174,11 +177,13 @@ def _options(env: Env, optargs: dict[str, Any]) -> FeedOptions:
         include_positions=bool(optargs.get("include_positions") or resume_after or heartbeat_s),
         resume_after=resume_after,
         heartbeat_s=heartbeat_s,
+        query=None if shared is None else shared.key(env),
+        shared_depth=0 if shared is None else shared.depth,
     )
 
 
-def _refuse_earlier_position(position: tuple[Part, ...] | None, feature: str) -> None:
-    if position is not None and position[0].source is None:
+def _refuse_earlier_position(position: Position | None, feature: str) -> None:
+    if position is not None and position.parts[0].source is None:
         raise refusal(f"the position is from an earlier version of RewindDB, and could skip changes with {feature}")
 
 
@@ -236,7 +241,7 @@ def _first_rows_feed(env: Env, stream: SliceStream, count: int, options: FeedOpt
         raise ReqlOpFailedError(NO_SYSTEM_LIMITS)
     if isinstance(source, UnionStream):
         for part in _union_inputs(source):
-            _stream_feed(env, part, options, path).close()
+            _stream_feed(env, part, options._replace(query=None), path).close()
         raise ReqlQueryLogicError("Cannot call `changes` on a slice of a union.", source.path)
     if not isinstance(source, (*STORED_READS, FailingStream)) or _is_empty(source):
         raise ReqlQueryLogicError(EAGER, _innermost(stream, path))
@@ -275,8 +280,6 @@ def _range_feed(env: Env, stream: Any, options: FeedOptions) -> FeedStream:
     # No yield between subscribing and taking the view, so the view holds exactly what the feed will not report.
     view = env.own(env.data.view()) if options.include_initial else None
     initial = stream if view is not None else None
-    # An index may be redefined before the next query. Routes include its ID, so those feeds use another channel.
-    projection = None if isinstance(stream, IntersectingRows) else env.projection
     index_id = 0 if isinstance(stream, (TableScan, PrimaryKeyLookup)) else stream.index.index_id
     resumable = partial(ResumableRangeFeed, table=source.table, index_id=index_id)
     return (resumable if options.include_positions else RangeFeed)(
@@ -287,32 +290,7 @@ def _range_feed(env: Env, stream: Any, options: FeedOptions) -> FeedStream:
         transformations=list(operations),
         initial=initial,
         view=view,
-        projection=projection,
     )
-
-
-def route_of(stream: Any, operations: list[Any]) -> Route | None:
-    """Returns the route of a feed on a stored stream, or None if any change of the table may concern it."""
-    equalities: Equalities = {}
-    for operation in operations:
-        if not isinstance(operation, Filter):
-            break
-        equalities |= operation.equalities()
-    if isinstance(stream, (IndexScan, IndexLookup)):
-        compile_index = partial(index_function, stream.source.table, stream.index)
-        return make_route(equalities, _key_ranges(stream), stream.index.index_id, compile_index)
-    if isinstance(stream, PrimaryKeyLookup) or (isinstance(stream, TableScan) and stream.part.bounded):
-        return make_route(equalities, _key_ranges(stream))
-    return make_route(equalities, [key_range(d.MINVAL, d.MAXVAL)]) if equalities else None
-
-
-def _key_ranges(stream: TableScan | IndexScan | PrimaryKeyLookup | IndexLookup) -> list[Range]:
-    """Returns the ranges that a stream reads from its index. A key that is given twice has two."""
-    is_primary = isinstance(stream, (TableScan, PrimaryKeyLookup))
-    if isinstance(stream, (PrimaryKeyLookup, IndexLookup)):
-        return [prefix_range(bound_key(key, is_primary)) for key in stream.keys]
-    part = stream.part
-    return [key_range(part.low, part.high, part.low_open, part.high_open, is_primary)]
 
 
 def _copies(stream: Any) -> Callable[[bytes, bytes | None], int] | None:
@@ -323,7 +301,7 @@ def _copies(stream: Any) -> Callable[[bytes, bytes | None], int] | None:
     if isinstance(stream, TableScan):
         if not stream.part.bounded:
             return None
-        [(low, high)] = _key_ranges(stream)
+        [(low, high)] = key_ranges(stream)
         return lambda key, text: low <= key < high
     if isinstance(stream, PrimaryKeyLookup):
         key_counts = Counter(primary_key_bytes(key) for key in stream.keys)
@@ -331,9 +309,9 @@ def _copies(stream: Any) -> Callable[[bytes, bytes | None], int] | None:
     if isinstance(stream, IntersectingRows):
         copies_of, _ = stream.matcher()
         return lambda key, text: 0 if text is None else copies_of(d.loads(text))
-    function = index_function(stream.source.table, stream.index)
+    function = shared_index_function(stream.index)
     decode = function.decoder(function.fields)
-    ranges = _key_ranges(stream)
+    ranges = key_ranges(stream)
 
     def copies(key: bytes, text: bytes | None) -> int:
         if text is None:
@@ -359,17 +337,13 @@ def _limit_feed(env: Env, stream: Any, operations: list[Any], count: int, option
     source: StoredTable = stream.source
     _prepare(env, source)
     stream.prefetch(env)  # nothing should yield between subscribing and reading
-    options = replace(options, queue_size=max(options.queue_size, MAX_STEPS))  # few changes concern the first rows
+    options = options._replace(queue_size=max(options.queue_size, MAX_STEPS))  # few changes concern the first rows
     feed = _subscribe(env, source, options, route_of(stream, operations))
-    return LimitFeed(env, feed, options, SliceOrder(stream, operations, count), env.projection)
+    return LimitFeed(env, feed, options, SliceOrder(stream, operations, count))
 
 
 def _prepare(env: Env, source: StoredTable) -> None:
-    """Prepares the read for a feed of a stored table.
-
-    As in RethinkDB, feeds run on the leader even in "outdated" mode, because other servers see a change only after the
-    write is acknowledged.
-    """
+    """Prepares the read for a feed of a stored table. As in RethinkDB, it is current even in "outdated" mode."""
     if env.read_mode == "outdated":
         env.read_mode, env.read_prepared = "single", False
     source.prepare_read(env)

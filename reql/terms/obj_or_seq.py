@@ -5,7 +5,9 @@ Each term is written once, as a function of one object. This module extends it t
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Callable, Sequence
+from functools import partial
 from math import inf
 from typing import Any, Final
 
@@ -319,11 +321,11 @@ def _gather_names(spec: Any, names: set[str]) -> bool:
 class ForEachObject(Operation):
     """Applies the term to every row of a stream. `func` is its single-row form, which `changes` inspects."""
 
-    __slots__ = ("_body", "_env", "_for_object", "_leading", "_plan", "presence")
+    __slots__ = ("__weakref__", "_body", "_env", "_for_object", "_leading", "_plan", "presence")
 
     def __init__(self, plan: ObjectTermPlan, env: Env, leading: tuple[Any, ...]) -> None:
-        func = NativeFunc(env, self._one, 1, plan.path, plan.row_determinism)
-        super().__init__(plan.poly, plan.path, func)
+        one = partial(ForEachObject._one, weakref.proxy(self))  # a bound method would keep `env` alive in a cycle
+        super().__init__(plan.poly, plan.path, NativeFunc(env, one, 1, plan.path, plan.row_determinism))
         self._plan = plan
         self._env = env
         self._leading = leading
@@ -335,6 +337,12 @@ class ForEachObject(Operation):
     def keeps_rows(self) -> bool:  # type: ignore[override]
         """Whether the term is a filter."""
         return self._plan.poly == FILTER
+
+    @property
+    def names(self) -> list[str] | None:
+        """Its arguments, if they are all constant field names."""
+        names = [*self._leading, *(node.constant for node in self._plan.nodes[1:])]
+        return names if all(name.__class__ is str for name in names) else None
 
     def reads(self) -> Fields | None:
         """The fields that its arguments name."""

@@ -104,6 +104,11 @@ class Predicate:
         return read
 
     @property
+    def is_pattern(self) -> bool:
+        """Whether it matches rows against a constant object."""
+        return self._pattern is not None
+
+    @property
     def keeps_all_objects(self) -> bool:
         """Whether it is constantly true or the empty pattern."""
         if self._pattern is not None:

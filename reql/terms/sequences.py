@@ -11,7 +11,6 @@ from rewinddb.model.errors import Path, ReqlCompileError, ReqlError
 from rewinddb.model.index_function import Fields
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.planner.key_sets import Equalities, scalar_fields
 from rewinddb.reql.planner.plan import Plan
 from rewinddb.reql.planner.rewrites import Rule
 from rewinddb.reql.runtime.partial_decoding import fields_read
@@ -215,12 +214,12 @@ def concat_map(env: Env, value: Any, func: Func, *, path: Path) -> Any:
 class Filter(Operation):
     """Filters rows. `func` is the condition; the optional `default` decides after a non-existence error."""
 
-    __slots__ = ("_predicate", "default")
+    __slots__ = ("default", "predicate")
     keeps_rows = True
 
     def __init__(self, predicate: Predicate, path: Path, default: Func | None = None) -> None:
         super().__init__("filter", path, predicate.func)
-        self._predicate = predicate
+        self.predicate = predicate
         self.default = default
 
     @property
@@ -228,16 +227,12 @@ class Filter(Operation):
         return not any(func.determinism & ~CONSTANT_NOW for func in (self.func, self.default) if func is not None)
 
     def apply(self, env: Env, rows: Rows) -> Rows:
-        return self._predicate.keep(rows)
+        return self.predicate.keep(rows)
 
     def reads(self) -> Fields | None:
-        if self.default is None or self._predicate.keeps_missing:
-            return self._predicate.reads()
+        if self.default is None or self.predicate.keeps_missing:
+            return self.predicate.reads()
         return None  # an error from the default prints the whole row
-
-    def equalities(self) -> Equalities:
-        """Returns field values that every row that passes has."""
-        return scalar_fields(self._predicate.key_sets())
 
 
 @special(

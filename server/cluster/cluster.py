@@ -62,9 +62,7 @@ log = logging.getLogger("rewinddb.server")
 TICK_INTERVAL_S: Final = 1.0
 SHUTDOWN_TRANSFER_TIMEOUT_S: Final = 3.0
 POLL_INTERVAL_S: Final = 0.02
-OLD_LEADER_TIMEOUT_S: Final = (
-    2.0  # after a leader change, queries forwarded to a silent old leader fail after this time
-)
+OLD_LEADER_TIMEOUT_S: Final = 2.0  # after a leader change, the old leader's unresolved writes fail after this time
 STEP_DOWN_INTERVAL_S: Final = 5.0
 REMOVED_LINK_GRACE_S: Final = 1.0  # keeps the link to a removed member open so that it learns of its removal
 
@@ -72,6 +70,11 @@ REMOVED_ERROR: Final = RewindError(
     "This server was removed from its cluster.",
     "It can rejoin only as a new member, with an empty data directory and an invitation.",
 )
+
+
+def old_leader_silence_s(election_timeout_s: float) -> float:
+    """After a leader change, the queries forwarded to the old leader fail if it sends no status for this long."""
+    return max(OLD_LEADER_TIMEOUT_S, TICK_INTERVAL_S + election_timeout_s)
 
 
 class Links(Protocol):
@@ -149,7 +152,9 @@ class Cluster:
         propose: Callable[[list[Effect]], Deferred[None]],
         on_removed: Callable[[RewindError], None],
         longest_sync_ms: Callable[[], float] = lambda: 0.0,
+        election_timeout_s: float = 0.0,
     ) -> None:
+        self._silence_s = old_leader_silence_s(election_timeout_s)
         self.me = me
         self.cluster_id = me.cluster_id
         self.member_id = me.member_id
@@ -412,15 +417,13 @@ class Cluster:
             self._send_status()  # so that the leader lists a newly started member as ready
             if before is not None and before != self.member_id:
                 self._reactor.callLater(
-                    OLD_LEADER_TIMEOUT_S, self._abandon_forwarded, before, self._forwarder.forwarded_count
+                    self._silence_s, self._abandon_forwarded, before, self._forwarder.forwarded_count
                 )
         if before == self.member_id and now != self.member_id:
             self._reactor.callLater(OLD_LEADER_TIMEOUT_S, self._node.fail_waiters, self._node.core.raft_term)
 
     def _abandon_forwarded(self, leader: int, forwarded_count: int) -> None:
-        is_silent = (
-            self._member_statuses.of(leader, OLD_LEADER_TIMEOUT_S) is None
-        )  # a live one still serves its streams
+        is_silent = self._member_statuses.of(leader, self._silence_s) is None  # a live one still serves its streams
         if is_silent and self._node.leader_id != leader:
             self._forwarder.abandon(leader, forwarded_count)
 
@@ -507,6 +510,13 @@ class Cluster:
         else:
             log.info("transferring leadership to member %d: %s", successor, reason)
             self.transfer_to(successor)
+
+    def prepare_pause(self) -> bool:
+        """Returns whether this member can pause without causing an election. If not, it steps down."""
+        if not self._node.is_leader or self.is_sole_voter:
+            return True
+        self.step_down("it has to collect its garbage")
+        return False
 
     def _successor(self) -> int | None:
         followers = self._follower_progress()

@@ -11,7 +11,7 @@ from typing import Any, Final
 from rewinddb.consensus.core import Role
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import NotLeader, ReqlOpIndeterminateError
-from rewinddb.proxy.query_analysis import accepts_outdated
+from rewinddb.proxy.query_analysis import CHANGES_MARKER, accepts_outdated
 from rewinddb.reql.context.responses import DeferredResponse, Evaluator, QueryContext, Response
 from rewinddb.server.data.replica import Replica
 
@@ -50,6 +50,8 @@ class ClusterEvaluator:
                 raise ReqlOpIndeterminateError(
                     "Leadership was lost after a part of this query was done.  The rest was not done."
                 ) from None
-            raise
+            if CHANGES_MARKER not in body:
+                raise
         finally:
             self._writers.discard(fiber)  # the fiber may go on to wait for a changefeed
+        return self._start_on_follower(body, context)  # a feed is current even in "outdated" mode

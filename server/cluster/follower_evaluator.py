@@ -1,4 +1,4 @@
-"""Runs reads of stored tables on a follower, after the leader has confirmed that its data is current.
+"""Runs reads and feeds of stored tables on a follower, after the leader has confirmed that its data is current.
 
 Invariant: names, permissions and rows are looked up only after the confirmation. NotLeader is raised before any side
 effect, so the whole query can be forwarded.
@@ -18,7 +18,7 @@ from rewinddb.proxy.query_analysis import BEYOND_READS, is_table_read, root_has_
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.atomic import split_atomic_option
 from rewinddb.reql.context.deferred_reads import read_after
-from rewinddb.reql.context.env import World
+from rewinddb.reql.context.env import Data, RetainedLog, World
 from rewinddb.reql.context.responses import DeferredRead, DeferredResponse, QueryContext, Response
 from rewinddb.reql.execution.evaluator import (
     MAX_CACHED_QUERY_BYTES,
@@ -28,8 +28,10 @@ from rewinddb.reql.execution.evaluator import (
 )
 from rewinddb.reql.syntax.nodes import constant_node
 from rewinddb.reql.syntax.query_parser import parse_query
+from rewinddb.server.cluster.follower_feeds import FollowerFeeds
 from rewinddb.server.data.ports import FiberWaiter, LiveRows
 from rewinddb.server.data.read_only_data import ReadOnlyData
+from rewinddb.storage.replaced_rows import NO_ENTRY
 
 _FOR_THE_LEADER: Final = CompiledQuery(constant_node(None, (), None), Compiler())
 """Cached in place of the shapes that a follower does not run."""
@@ -39,16 +41,39 @@ def _leader_required() -> NotLeader:
     return NotLeader("only the leader can run this query", "Try again shortly.")
 
 
+class _FollowerLog:
+    """Implements `RetainedLog` for the replays that need nothing but this member's log and replaced rows."""
+
+    def __init__(self, local: RetainedLog) -> None:
+        self.log_first_index = local.log_first_index
+        self.read_log = local.read_log
+        self.replaced = local.replaced
+
+    def prepare_replay(self, log_index: int, is_inherited: bool) -> None:
+        replaced_from, _ = self.replaced(0, NO_ENTRY)
+        if log_index < max(self.log_first_index(), replaced_from):
+            raise _leader_required()
+
+
 class ConfirmedData(ReadOnlyData):
     """Implements the evaluator's `Data` interface for queries whose read index is applied."""
 
-    def __init__(self, rows: LiveRows, reads: FollowerReads, fibers: FiberWaiter) -> None:
+    def __init__(self, live: Data, rows: LiveRows, reads: FollowerReads, fibers: FiberWaiter) -> None:
         super().__init__(rows)
         self.catalog = rows.catalog
         self.view = rows.view
         self._rows = rows
         self._reads = reads
         self._fibers = fibers
+        self._live = live
+
+    @property
+    def applied_index(self) -> int:
+        return self._live.applied_index
+
+    @property
+    def retained(self) -> RetainedLog:
+        return _FollowerLog(self._live.retained)
 
     def prepare_read(self, read_mode: str) -> None:
         """Confirms a "majority" read again with a quorum. The mode is known only once the query runs."""
@@ -75,12 +100,15 @@ class _NoSystemTables:
 class FollowerEvaluator(ReqlEvaluator):
     """Raises NotLeader for the queries that the leader must run. `world` is that of the server's main evaluator."""
 
-    def __init__(self, world: World, rows: LiveRows, reads: FollowerReads, fibers: FiberWaiter) -> None:
+    def __init__(
+        self, world: World, rows: LiveRows, reads: FollowerReads, feeds: FollowerFeeds, fibers: FiberWaiter
+    ) -> None:
         confirmed: Any = copy(world)
-        confirmed.data = ConfirmedData(rows, reads, fibers)
+        confirmed.data = ConfirmedData(world.data, rows, reads, fibers)
         confirmed.system = _NoSystemTables()
         super().__init__(confirmed)
         self._reads = reads
+        self._feeds = feeds
         self._live = world.data
 
     def try_inline(self, body: bytes, context: QueryContext) -> DeferredRead | None:
@@ -101,8 +129,22 @@ class FollowerEvaluator(ReqlEvaluator):
         shape, parameters = self._cache.get(body) or self._parse_and_compile(body, fibers.maybe_yield)
         if shape is _FOR_THE_LEADER:
             raise _leader_required()
+        if shape.may_wait_forever:
+            return self._open_feed(shape, parameters, context)
         fibers.wait_for(self._reads.confirm)
         return self._run(shape, parameters, context, None)
+
+    def _open_feed(self, shape: CompiledQuery, parameters: list[Any], context: QueryContext) -> Response:
+        self._feeds.confirm()
+        response = self._run(shape, parameters, context, None)
+        assert isinstance(response, Response)
+        if response.cursor is not None and response.notes:
+            try:
+                self._feeds.wait_until_announced()
+            except BaseException:
+                response.cursor.close()
+                raise
+        return response
 
     def _check_atomic(self, body: bytes, context: QueryContext) -> None:
         """Refuses an atomic query with the reason, which a leader of an older version could not give."""

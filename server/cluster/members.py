@@ -21,7 +21,8 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.digits import parse_port
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import DeleteSystem, PutSystem
-from rewinddb.model.features import GATED_FEATURES, JOB_FEATURES
+from rewinddb.model.features import GATED_FEATURES, JOB_FEATURES, LOG_STRETCHES
+from rewinddb.model.stretches import StretchList
 from rewinddb.server.system_tables.server_info import SERVERS
 
 MEMBERS: Final = "members"
@@ -43,6 +44,7 @@ FEATURES: Final = (
     "packed rows",
     CUT_OVERS,
     CONFIRMS_RELEASE,
+    LOG_STRETCHES,
     *GATED_FEATURES,
     *JOB_FEATURES,
 )
@@ -100,6 +102,14 @@ def read_member_documents(catalog: Catalog, cluster_id: str) -> dict[int, Member
 
 
 _FIELDS: Final = frozenset(Member.__dataclass_fields__)
+
+
+def stretch_list(catalog: Catalog, cluster_id: str) -> StretchList:
+    def are_supported() -> bool:
+        members = current_members(catalog, cluster_id).values()
+        return len(members) == 1 or all(LOG_STRETCHES in member.features for member in members)
+
+    return StretchList(catalog, cluster_id, are_supported)
 
 
 def delete_foreign_members(catalog: Catalog, cluster_id: str) -> list[Effect]:

@@ -34,7 +34,7 @@ from rewinddb.proxy.forward import Forwarder
 from rewinddb.reql.context.env import World
 from rewinddb.reql.context.responses import Evaluator
 from rewinddb.server import VERSION
-from rewinddb.server.cluster import departure
+from rewinddb.server.cluster import departure, follower_feeds
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.cluster_evaluator import ClusterEvaluator
 from rewinddb.server.cluster.data_loss_guard import DataLossGuard
@@ -82,7 +82,7 @@ still allows 100 MiB/s at a round-trip time of 10 ms.
 LOW_DISK_SEGMENTS: Final = 4  # the leader steps down when there is room for fewer WAL segments than this
 POLL_INTERVAL_S: Final = 0.05
 CHECKS_LOGINS: Final = "forwarded logins"
-LINK_FEATURES: Final = (FORMAT, CHECKS_LOGINS, departure.LINK_FEATURE)
+LINK_FEATURES: Final = (FORMAT, CHECKS_LOGINS, departure.LINK_FEATURE, follower_feeds.LINK_FEATURE)
 MAX_RENAME_ATTEMPTS: Final = 20  # attempts, one per second; there may be no leader yet
 
 
@@ -202,6 +202,7 @@ class ClusterService:
         evaluator: Evaluator,
         world: World,
         replica: Replica,
+        feeds: follower_feeds.FollowerFeeds,
         fibers: FiberPool,
         server_info: Callable[[], ServerInfo],
         propose: Callable[[list[Effect]], Deferred[None]],
@@ -213,7 +214,7 @@ class ClusterService:
         """
         self._node = node
         node.follower_reads.newest_soft = lambda: replica.newest_soft
-        on_follower = FollowerEvaluator(world, self._machine.store, node.follower_reads, fibers)
+        on_follower = FollowerEvaluator(world, self._machine.store, node.follower_reads, feeds, fibers)
         local_evaluator = ClusterEvaluator(evaluator, on_follower, node, replica, fibers)
         identity = self._directory.identity
         channel = LinkChannel(self.links)
@@ -224,6 +225,7 @@ class ClusterService:
             leader=lambda: node.leader_id,
             silent_ms=lambda: node.silent_ms,
             pool=fibers,
+            feed_order=feeds,
             catalog=self._machine.catalog,
         )
         probe = LatencyProbe(node, self._timers)
@@ -255,8 +257,11 @@ class ClusterService:
             indexes_waiting=lambda: len(self._machine.indexes_waiting),
             propose=propose,
             on_removed=self._on_fatal,
+            election_timeout_s=self._settings.cluster.election_timeout_ms / 1000,
             longest_sync_ms=lambda: self._slow_leader.longest_sync_ms(),
         )
+        self.cluster.add_handler(follower_feeds.WATCH, feeds.on_watch)
+        self.cluster.add_handler(follower_feeds.WATCHED, feeds.on_watched)
         forwarder.expects_leader = lambda: not self.cluster.is_stopping or self.cluster.has_staying_quorum
         self._renamer = MemberRenamer(
             self.cluster, self._directory, self._settings.server.name and server_name(self._settings)

@@ -18,14 +18,14 @@ from typing import Any, Final, TypeVar
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, encode
+from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, decode_stored, encode
 from rewinddb.model.effect_types import RawEffect, SingleRowEffect, SystemEffect, TableEffect
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError, ReqlOpIndeterminateError
 from rewinddb.model.lineage import with_lineage_effects
-from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, WritingQuery, catalog_mark
+from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, OriginReader, WritingQuery, catalog_mark
 from rewinddb.model.table_definition import lifted_warnings
 from rewinddb.reql.context.commit import Subscribe
-from rewinddb.reql.context.env import CatalogChange, Data
+from rewinddb.reql.context.env import CatalogChange, Data, RetainedLog
 from rewinddb.reql.context.forwarding_data import ForwardingData
 from rewinddb.reql.context.historical_permissions import with_permission_effects
 from rewinddb.reql.context.responses import DoneCallback
@@ -217,7 +217,8 @@ class Replica:
         )
         self.unique_builds = UniqueBuilds(self, fibers)
         self.finish_unique = self.unique_builds.finish
-        self.admin = self.retained = self
+        self.admin = self
+        self.retained: RetainedLog = self
         self._bind(log, rows, pending, gate)
 
     def _bind(self, log: ReplicatedLog, rows: LiveRows, pending: PendingRows, gate: CommitGate) -> None:
@@ -242,6 +243,9 @@ class Replica:
     @property
     def applied_index(self) -> int:
         return self._log.applied_index
+
+    def prepare_replay(self, log_index: int, is_inherited: bool) -> None:
+        """The local log needs no preparation."""
 
     def log_first_index(self) -> int:
         """The oldest retained entry; without a log, the one after the applied index."""
@@ -450,7 +454,11 @@ class Replica:
 
     def is_shared(self, log_index: int) -> bool:
         """Whether the entry that is being applied holds writes of several queries."""
-        return log_index in self._shared
+        if self._log.can_serve or self.past is None:
+            return log_index in self._shared
+        [(_, payload)] = self.read_log(log_index, log_index, 0)  # another leader has proposed it
+        effects = decode_stored(payload).effects if len(payload) < 4 * MAX_BATCH_BYTES else []
+        return 1 < len(effects) <= MAX_BATCH_ROWS and len(OriginReader().read(log_index, effects)) == len(effects)
 
     def drop(self) -> None:
         """Discards the pending writes, which may never be applied. Call when leadership is lost."""

@@ -12,8 +12,6 @@ from typing import Any, Final
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.server.host import log_output
 
-GC_THRESHOLDS: Final = (50_000, 5, 200)
-"""A generation 1 collection scans 250,000 objects, a 10 ms pause. Higher thresholds give longer pauses."""
 RECURSION_LIMIT: Final = 16_000  # frames; a query term takes up to seven
 GIL_SWITCH_INTERVAL_S: Final = 0.001
 """The GIL switch interval. Each system call of the reactor restarts the other threads' wait, so at Python's default of

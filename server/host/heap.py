@@ -6,11 +6,11 @@ The settings apply to the whole process and must be made before it starts thread
 from __future__ import annotations
 
 import ctypes
-import gc
 import time
 from collections.abc import Callable
 from typing import Final
 
+from rewinddb.garbage_collector import COLLECTOR
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.server.host.cpu import cpu_wait_s
@@ -62,7 +62,6 @@ class HeapTrimmer:
     Args:
         used_bytes: Returns the process's memory use.
         cpu_time_s: Returns the time that the server's thread has spent running or waiting for a CPU.
-        is_postponed: Whether a full collection would take too long at present.
     """
 
     def __init__(
@@ -71,9 +70,7 @@ class HeapTrimmer:
         seconds: MonotonicClock = monotonic_seconds,
         cpu_time_s: Callable[[], float] = lambda: time.thread_time() + cpu_wait_s(),
         release: Callable[[], object] | None = None,
-        is_postponed: Callable[[], bool] = lambda: False,
     ) -> None:
-        self._is_postponed = is_postponed
         self._used_bytes = used_bytes
         self._seconds = seconds
         self._cpu_time_s = cpu_time_s
@@ -96,8 +93,8 @@ class HeapTrimmer:
         if cpu_time_s - cpu_before_s >= IDLE_UTILIZATION * (now_s - sampled_s):
             if used - self._bytes_after_release >= BUSY_GROWTH_BYTES and now_s - released_s >= BUSY_INTERVAL_S:
                 self._trim(used)
-        elif is_due and not self._is_postponed():
-            gc.collect()
+        elif is_due:
+            COLLECTOR.on_idle()
             self._trim(used)
 
     def _trim(self, used: int) -> None:

@@ -17,7 +17,7 @@ SERVER_FEEDS: Final = "own"  # represents the server's own feeds in a set of rea
 
 
 class WatchedTables:
-    """The reference-counted set of tables that have changefeeds in the server or in any reader."""
+    """The reference-counted set of tables that have changefeeds in the server, a reader or another member."""
 
     def __init__(self) -> None:
         self.tables: set[int] = set()
@@ -47,7 +47,7 @@ class DelayedResponses:
     def __init__(
         self,
         tables: WatchedTables,
-        on_changes: Callable[[int, int, Iterable[RowChange]], None],
+        on_changes: Callable[[int, int, Sequence[RowChange]], None],
         server_pending_delivery: Callable[[int], Callbacks | None],
         request_delivery: Callable[[Any, int], object],
         before: Callable[[int], object],
@@ -59,6 +59,11 @@ class DelayedResponses:
         self._before_delivery = before
         self._watching: dict[Any, frozenset[int]] = {}
         self._pending: dict[int, tuple[set[Any], Callbacks]] = {}
+
+    @property
+    def table_ids(self) -> Iterable[int]:
+        """The tables on which readers have feeds."""
+        return (table_id for tables in self._watching.values() for table_id in tables)
 
     def watch(self, reader: Any, tables: Iterable[int]) -> None:
         """Sets the tables on which a reader has feeds."""

@@ -14,6 +14,7 @@ from typing import Any
 
 from rewinddb import open_files
 from rewinddb.conf.settings import Settings
+from rewinddb.garbage_collector import COLLECTOR
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import DropTable, SystemEffect, named
@@ -30,7 +31,7 @@ from rewinddb.proxy.query_log import QueryLog
 from rewinddb.reql.context.permissions import affects_permissions
 from rewinddb.reql.context.responses import Evaluator
 from rewinddb.reql.feeds.hub import FeedHub
-from rewinddb.reql.syntax.large_trees import COLLECTOR, free_nodes
+from rewinddb.reql.syntax.large_trees import free_nodes
 from rewinddb.server.data.world import QueryDefaults
 from rewinddb.server.host.cpu import TimeSliceTuner, cpu_wait_s, start_cpu_timer
 from rewinddb.server.host.heap import HeapTrimmer
@@ -80,6 +81,7 @@ class DriverService:
         forwarders: Returns those that run queries for other processes.
         others: The connections of the other processes.
         feed_target: See `Clients`.
+        prepare_pause: See `GarbageCollector.tick`.
     """
 
     def __init__(
@@ -99,6 +101,7 @@ class DriverService:
         feed_target: Callable[[], SendConnection | None] | None = None,
         auth_servers: AuthServers = NO_AUTH_SERVERS,
         forwarders: Callable[[], Iterable[Forwarder]] = tuple,
+        prepare_pause: Callable[[], bool] = lambda: True,
     ) -> None:
         self._site = server_info
         self._feeds = feeds
@@ -127,8 +130,8 @@ class DriverService:
             self.clients.users.cancel_overdue_queries,
             self.clients.logins.tick,
             self.slices.update,
-            COLLECTOR.tick,
-            HeapTrimmer(memory.used_bytes, is_postponed=COLLECTOR.is_postponing).tick,
+            lambda: COLLECTOR.tick(len(self.clients.connections) + feeds.open_count, prepare_pause),
+            HeapTrimmer(memory.used_bytes).tick,
             self._free_large_queries,
         )
         """Periodic tasks, to be called about every second."""

@@ -6,7 +6,7 @@ driver before the response to its write, as on the server itself.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -59,7 +59,7 @@ class ReaderFeeds:
         self._is_following = False
         self._follow_log = follow
 
-    def on_changes(self, log_index: int, time_ms: int, changes: Iterable[RowChange]) -> None:
+    def on_changes(self, log_index: int, time_ms: int, changes: Sequence[RowChange]) -> None:
         """The state machine's change listener."""
         self.hub.on_changes(log_index, time_ms, changes)
         pending_delivery = self.hub.when_delivered(log_index)

@@ -22,8 +22,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from rewinddb.conf.settings import Settings
+from rewinddb.garbage_collector import COLLECTOR
 from rewinddb.server.host import log_output
-from rewinddb.server.host.event_loop import GC_THRESHOLDS, GIL_SWITCH_INTERVAL_S, RECURSION_LIMIT, install_reactor
+from rewinddb.server.host.event_loop import GIL_SWITCH_INTERVAL_S, RECURSION_LIMIT, install_reactor
 from rewinddb.server.host.heap import limit_malloc_arenas
 from rewinddb.server.readers.channel import MessageKind, ReaderChannel
 from rewinddb.server.readers.messages import ReaderSetup
@@ -92,9 +93,7 @@ class ReaderProcess:
         self._reader = Reader(
             setup, settings, self.channel, self._passing, self._page, self._reactor, self._loop, self._auth_servers
         )
-        gc.freeze()
-        gc.set_threshold(*GC_THRESHOLDS)
-        gc.enable()
+        COLLECTOR.start()
         self._loop.add_reader(self._passing.fileno(), self._receive_connection)
         self._reader.begin()
 

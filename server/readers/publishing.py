@@ -112,11 +112,12 @@ class StatePublisher:
         self._slots[SOFT] = log_index
 
     def leadership_changed(self, is_stopping: bool) -> None:
-        """Publishes the lease, and fails the readers' feeds if this server is no longer the leader."""
+        """Publishes the lease, and ends the readers' feeds if this server has stepped down in order to stop."""
         self.publish_lease()
         if not self._server.node.is_leader:
             self._slots[SOFT] = 0
-            self.fail_feeds(is_stopping)
+            if is_stopping:
+                self.fail_feeds(is_stopping)
 
     def fail_feeds(self, is_stopping: bool) -> None:
         self.running.broadcast(MessageKind.FAIL_FEEDS, is_stopping)

@@ -141,7 +141,7 @@ class Compactor:
     def _store(self, group: Sequence[SliceName], entries: list[StoredEntry]) -> SliceName:
         merged, vault = merged_name(group), self._vault
         content = ArchivedSegment(self._cluster_id, entries)
-        sealed = seal(merged.name, encode_segment(content), vault.keyring, vault.level)
+        sealed = seal(merged.name, encode_segment(content), vault.keyring, vault.level, is_log=True)
         self._guard.verify()
         if self._listing.has(merged):
             self._listing.delete([merged])  # it is damaged, or its parts would not have been chosen

@@ -28,9 +28,8 @@ def seal_records(vault: Vault, cluster_id: str, records: Sequence[Record], befor
     segment = SliceName(records[0].log_index, records[-1].log_index, times[0], max(times))
     packed = sum(len(record.payload) for record in records if is_packed(record.payload))
     level = 0 if 2 * packed > sum(len(record.payload) for record in records) else vault.level  # compressed already
-    return segment, seal(
-        segment.name, encode_segment(ArchivedSegment(cluster_id, entries)), vault.keyring, level
-    ).stored
+    content = encode_segment(ArchivedSegment(cluster_id, entries))
+    return segment, seal(segment.name, content, vault.keyring, level, is_log=True).stored
 
 
 def store_segment(vault: WritableVault, segment: SliceName, stored: bytes, is_new: bool = False) -> None:

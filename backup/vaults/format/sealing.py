@@ -47,6 +47,7 @@ HASH_BYTES: Final = 16
 DEFAULT_LEVEL: Final = 2  # of zstd; level 3 takes twice the time and makes rows of JSON no smaller
 FAST_WINDOW_LOG: Final = 18
 FAST_HASH_LOG: Final = 15
+SEGMENT_WINDOW_LOG: Final = 25  # covers a merged log segment; zstd shrinks it to the size of the content
 MIN_OBJECT_BYTES: Final = 14 + HASH_BYTES + 1  # minimum size of a valid object
 MAX_OBJECT_BYTES: Final = 1 << 30  # uncompressed; checked before decompression
 _CONTENT_KEY: Final = hashlib.blake2b(b"rewinddb contents, version 1", digest_size=32).digest()
@@ -125,15 +126,23 @@ def read_key_file(path: Path) -> Keyring:
 
 
 def seal(
-    name: str, content: bytes | bytearray, keyring: Keyring, level: int = DEFAULT_LEVEL, threads: int = 0
+    name: str,
+    content: bytes | bytearray,
+    keyring: Keyring,
+    level: int = DEFAULT_LEVEL,
+    threads: int = 0,
+    is_log: bool = False,
 ) -> Sealed:
-    """Seals `content` for storage under `name`. `level` (0 for no compression) and `threads` are passed to zstd."""
+    """Seals `content` for storage under `name`. `level` (0 for no compression) and `threads` are passed to zstd.
+
+    `is_log` says that it may hold several versions of a row, far apart.
+    """
     flags = 0
     body: bytes | bytearray = content
     if level:
         flags |= ZSTD
         body = zstandard.ZstdCompressor(
-            compression_params=_compression_parameters(level, len(content), threads)
+            compression_params=_compression_parameters(level, len(content), threads, is_log)
         ).compress(content)
     if not keyring.encrypts:
         return _with_hash(name, MAGIC + bytes((VERSION, flags)) + NO_KEY, body)
@@ -145,12 +154,14 @@ def seal(
     return _with_hash(name, head + nonce, ChaCha20Poly1305(key).encrypt(nonce, body, head + name.encode()))
 
 
-def _compression_parameters(level: int, size: int, threads: int) -> zstandard.ZstdCompressionParameters:
+def _compression_parameters(level: int, size: int, threads: int, is_log: bool) -> zstandard.ZstdCompressionParameters:
     """Returns zstd parameters.
 
     Fast levels use tables that fit the CPU cache, which saves 1/7 of the time and makes JSON rows 1/30 larger.
     """
     window = {"window_log": FAST_WINDOW_LOG, "hash_log": FAST_HASH_LOG} if level <= DEFAULT_LEVEL else {}
+    if is_log and size > 1 << FAST_WINDOW_LOG:
+        window["window_log"] = SEGMENT_WINDOW_LOG
     return zstandard.ZstdCompressionParameters.from_level(level, source_size=size, threads=threads, **window)
 
 

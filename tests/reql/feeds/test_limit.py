@@ -9,7 +9,7 @@ import pytest
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
-from rewinddb.reql.feeds import limit
+from rewinddb.reql.feeds import ranking
 from tests.reql.feeds.test_subscribers import CONTINUE, Driver, Server, T
 
 SEQUENCE, LIMIT, STATES = 1, 3, 5
@@ -212,7 +212,7 @@ def test_replaying_the_steps_matches_the_query(
     server: Server, seed: int, kind: str, margin: int, squash: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A small margin forces frequent rereads of the table, and a large one almost none."""
-    monkeypatch.setattr(limit, "MARGIN", margin)
+    monkeypatch.setattr(ranking, "MARGIN", margin)
     rng = random.Random(seed)
     count, max_id = rng.randint(1, 5), rng.choice([6, 30])
     server.write(M.index_create("b", r.row["a"][0]))

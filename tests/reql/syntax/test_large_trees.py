@@ -1,11 +1,8 @@
 """A query with very many terms lets other queries run while it is parsed, evaluated and freed."""
 
-import gc
-
 import pytest
 
-from rewinddb.reql.syntax import large_trees
-from rewinddb.reql.syntax.large_trees import LARGE_TERMS, MAX_POSTPONED_TICKS, LargeTree, free_nodes
+from rewinddb.reql.syntax.large_trees import LARGE_TERMS, free_nodes
 from rewinddb.reql.syntax.shapes import MAX_ITEMS, lift
 from tests.reql.conftest import SmallWorld
 
@@ -30,19 +27,3 @@ def test_large_query_yields_while_it_runs_and_is_freed_in_slices(monkeypatch):
     assert world.run([24, [[102, [[103, []]]], sums(LARGE_TERMS)]]) == 3 * LARGE_TERMS
     assert len(events) - events.index("running") > 20
     assert sum(1 for _ in iter(lambda: free_nodes(1000), False)) > 20
-
-
-@pytest.mark.parametrize("is_kept", [False, True])
-def test_full_collections_are_postponed_until_the_tree_is_freed_or_for_a_limited_time(monkeypatch, is_kept):
-    monkeypatch.setattr(large_trees, "_IN_USE", type(large_trees._IN_USE)())
-    collector, usual, tree = large_trees._Collector(), gc.get_threshold(), LargeTree()
-    collector.step()
-    for _ in range(MAX_POSTPONED_TICKS - 1 if is_kept else 3):
-        collector.tick()
-    assert collector.is_postponing() and gc.get_threshold()[2] > 1_000_000
-    if not is_kept:
-        del tree
-        while free_nodes(1 << 20):
-            pass
-    collector.tick()
-    assert not collector.is_postponing() and gc.get_threshold() == usual

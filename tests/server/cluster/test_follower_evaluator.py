@@ -28,7 +28,7 @@ class Follower:
         world.run(T.index_wait())
         self.confirmations = []
         self.catch_up = lambda: None
-        self.evaluator = FollowerEvaluator(world, world.machine.store, self, world.fibers)
+        self.evaluator = FollowerEvaluator(world, world.machine.store, self, None, world.fibers)
 
     def can_confirm(self):
         return True
@@ -123,7 +123,8 @@ def test_majority_read_needs_a_quorum(follower):
     [
         (T.insert({}), {}),
         (T.get(1).do(lambda row: T.get(2).delete()), {}),
-        (T.changes(), {}),
+        (T.count().changes(live=True), {}),
+        (r.db("rethinkdb").table("jobs").changes(), {}),
         (T.index_status(), {}),
         (T.filter(r.row["a"] < r.now()), {}),
         (r.expr(1), {}),

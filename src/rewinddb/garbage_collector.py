@@ -1,0 +1,100 @@
+"""Decides when a serving process runs Python's garbage collector, so that no pause grows with its number of clients.
+
+A collection stops all threads, and a long one costs a leader its office. So the survivors of collections are frozen,
+which exempts them from later ones. Reference counting still frees them, and connections and feeds leave no cycles.
+
+A frozen cycle that dies is a leak. The whole heap is therefore collected while it is small, or once it has doubled
+without more clients. A leader transfers its leadership before the latter.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+from collections.abc import Callable
+from typing import Final
+
+THRESHOLDS: Final = (50_000, 5, 200)  # a generation 1 collection scans 250,000 objects of a large query in 10 ms
+MAX_UNFROZEN: Final = 10_000  # objects; fewer are scanned again, so that a quiet process freezes nothing
+CLIENTS_PER_STEP: Final = 256
+FEW_CLIENTS: Final = 500
+SMALL_HEAP: Final = 400_000  # objects, including those from startup
+DOUBLED_TICKS: Final = 60  # for which the heap must stay doubled, since a large query doubles it too
+MAX_TRANSFER_TICKS: Final = 30
+
+
+class GarbageCollector:
+    """The policy of one process. A client is a connection or a feed."""
+
+    def __init__(self) -> None:
+        self._is_started = False
+        self._has_frozen = False  # since the last collection of the whole heap
+        self._new_clients = 0  # since the last step
+        self._clients = 0
+        self._usual_clients = self._usual_blocks = 0  # when the heap was last collected, or had more clients than ever
+        self._doubled_ticks = 0
+
+    def start(self) -> None:
+        """Call when the process begins to serve. The objects from its startup live as long as it does."""
+        gc.freeze()
+        gc.set_threshold(*THRESHOLDS)
+        gc.enable()
+        self._is_started, self._usual_blocks = True, sys.getallocatedblocks()
+
+    def note_client(self) -> None:
+        """Counts a new client. Python's thresholds count net allocations, and miss clients that replace others."""
+        self._new_clients += 1
+        if self._new_clients >= CLIENTS_PER_STEP:
+            self.step()
+
+    def step(self) -> None:
+        """Collects the newest objects, and freezes the survivors if they are many."""
+        self._new_clients = 0
+        if not self._is_started:
+            return
+        _, young_collections, older_collections = gc.get_count()
+        if young_collections > 1 or older_collections:  # too many to count, and Python has scanned most of them
+            gc.collect(0)
+        elif len(gc.get_objects()) < MAX_UNFROZEN:
+            return
+        else:
+            gc.collect()
+            if len(gc.get_objects()) < MAX_UNFROZEN // 2:
+                return
+        gc.freeze()
+        self._has_frozen = True
+
+    def tick(self, clients: int, prepare_pause: Callable[[], bool]) -> None:
+        """Call every second. `prepare_pause` returns whether a long pause does no harm, and otherwise works on that."""
+        self._clients = clients
+        self.step()
+        if not self._has_frozen:
+            return
+        blocks = sys.getallocatedblocks()
+        if clients > max(self._usual_clients, FEW_CLIENTS) * 1.1:
+            self._usual_clients, self._usual_blocks = clients, max(blocks, self._usual_blocks)
+        self._doubled_ticks = self._doubled_ticks + 1 if blocks >= 2 * self._usual_blocks else 0
+        overdue_ticks = self._doubled_ticks - DOUBLED_TICKS
+        if overdue_ticks >= 0 and (overdue_ticks >= MAX_TRANSFER_TICKS or self._is_small() or prepare_pause()):
+            self._collect_all()
+
+    def on_idle(self) -> None:
+        """Frees the garbage of a period of load, as far as a short pause allows."""
+        self.step()
+        if self._has_frozen and self._is_small():
+            self._collect_all()
+        else:
+            gc.collect()
+
+    def _is_small(self) -> bool:
+        return self._clients < FEW_CLIENTS and gc.get_freeze_count() < SMALL_HEAP  # counting visits each object
+
+    def _collect_all(self) -> None:
+        gc.unfreeze()
+        gc.collect()
+        gc.freeze()
+        self._has_frozen, self._doubled_ticks = False, 0
+        self._usual_clients, self._usual_blocks = self._clients, sys.getallocatedblocks()
+
+
+COLLECTOR: Final = GarbageCollector()
