@@ -18,7 +18,7 @@ from integration.kit.faults.small_disk import is_supported
 from integration.kit.readers import BY_READERS
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
-from rewinddb.server.cluster.cluster import OLD_LEADER_TIMEOUT_S
+from rewinddb.server.cluster.cluster import old_leader_silence_s
 
 
 @pytest.fixture
@@ -231,7 +231,7 @@ def test_leadership_transfer_does_not_interrupt_a_multi_write_query(cluster_of):
         assert r.table("t").count().run(conn) == 5 * done
 
 
-def test_feeds_and_streams_fail_and_reopen_after_leader_loss(cluster_of):
+def test_forwarded_feeds_and_streams_fail_and_reopen_after_leader_loss(cluster_of):
     cluster = cluster_of(3)
     leader = cluster.leader()
     follower = cluster.followers()[0]
@@ -243,9 +243,10 @@ def test_feeds_and_streams_fail_and_reopen_after_leader_loss(cluster_of):
         assert next(feed)["new_val"] == {"id": "first"}
         rows = r.table("t").merge({"at": r.now()}).run(other, max_batch_rows=10)  # `now` needs the leader
         assert next(rows)["id"] is not None
+        forwarded = r.table("t").merge({"at": r.now()}).changes().run(conn)
         leader.kill()
         with pytest.raises(errors.ReqlOpFailedError):
-            next(feed)
+            next(forwarded)
         with pytest.raises(errors.ReqlOpFailedError):
             list(rows)
         cluster.leader()
@@ -267,20 +268,27 @@ def test_stopping_the_leader_closes_its_feed_connections(cluster_of):
 
 
 def test_streams_survive_a_leadership_transfer(cluster_of):
+    """The old leader goes on serving the feed of the system table, although it pauses just when its silence counts."""
     cluster = cluster_of(3)
-    successor, third = cluster.followers()
-    with third.connect() as conn, third.connect() as other:
+    leader, (successor, third) = cluster.leader(), cluster.followers()
+    with third.connect() as conn, third.connect() as other, leader.connect() as direct, successor.connect() as new:
+        r.table_create("t").run(conn)
+        feeds = [r.table("t").changes().run(one) for one in (conn, direct, new)]
         databases = r.db("rethinkdb").table("db_config").changes().run(conn)
         r.db_create("first").run(other)
         assert next(databases)["new_val"]["name"] == "first"
         command(successor, "member", "transfer-leadership", successor.name)
-        with pytest.raises(errors.ReqlTimeoutError):
-            databases.next(wait=OLD_LEADER_TIMEOUT_S + 1)
-        r.db_create("second").run(other)
+        silence_s = old_leader_silence_s(LONG_ELECTION_MS / 1000)
+        for wait_s, then in ((silence_s - 1.4, leader.pause), (1.5, leader.resume), (1, lambda: None)):
+            with pytest.raises(errors.ReqlTimeoutError):
+                databases.next(wait=wait_s)
+            then()
+        r.expr([r.db_create("second"), r.table("t").insert({"id": 1})]).run(other)
         assert databases.next(wait=DEADLINE_S)["new_val"]["name"] == "second"
+        assert [feed.next(wait=DEADLINE_S)["new_val"] for feed in feeds] == [{"id": 1}] * 3
 
 
-def test_feed_ends_when_its_link_breaks(cluster_of):
+def test_only_a_forwarded_feed_ends_when_its_link_breaks(cluster_of):
     """Each direction between two servers has its own connection, and the other one stays up."""
     cluster = cluster_of(3)
     leader, follower = cluster.leader(), cluster.followers()[0]
@@ -289,12 +297,12 @@ def test_feed_ends_when_its_link_breaks(cluster_of):
         feed = r.table("t").changes().run(conn)
         r.table("t").insert({"id": 1}).run(direct)
         assert next(feed)["new_val"] == {"id": 1}
+        forwarded = r.table("t").merge({"at": r.now()}).changes().run(conn)
         cluster.proxies.snap(leader.id, follower.id)
         with pytest.raises(errors.ReqlOpFailedError):
-            feed.next(wait=DEADLINE_S)
-        again = r.table("t").changes().run(conn)
+            forwarded.next(wait=DEADLINE_S)
         r.table("t").insert({"id": 2}).run(direct)
-        assert again.next(wait=DEADLINE_S)["new_val"] == {"id": 2}
+        assert feed.next(wait=DEADLINE_S)["new_val"] == {"id": 2}
 
 
 def test_partitioned_leader_serves_no_stale_reads_or_writes(cluster_of):

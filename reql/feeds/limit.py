@@ -66,6 +66,8 @@ class LimitFeed(SharingFeed):
         if self._output_key is None or self._expanding or not self.is_streaming_changes:
             return super().texts(env)
         elements, link = self._take_elements(env)
+        if not elements:
+            return []
         texts = None if link is None else link.cached(self._output_key)
         return self._output_of(env, elements, link) if texts is None else texts
 

@@ -458,7 +458,7 @@ def _zip_row(row: Any) -> Any:
 def zip_(env: Env, value: Any, *, path: Path) -> Any:
     """Merges both sides of a join."""
     stream = as_stream(env, value)
-    if isinstance(stream, EqJoin) and not stream.operations:
+    if isinstance(stream, EqJoin) and not stream.operations and not stream.is_infinite:  # a feed may form no cycle
         stream.zip = RowOperation("zip", path, stream.zipped)
         return materialize_if_array(env, stream.add(stream.zip))
     return materialize_if_array(env, stream.add(RowOperation("zip", path, _zipped)))

@@ -74,7 +74,7 @@ REMOVED_ERROR: Final = RewindError(
 
 def old_leader_silence_s(election_timeout_s: float) -> float:
     """After a leader change, the queries forwarded to the old leader fail if it sends no status for this long."""
-    return max(OLD_LEADER_TIMEOUT_S, TICK_INTERVAL_S + election_timeout_s)
+    return max(OLD_LEADER_TIMEOUT_S, 2 * election_timeout_s)
 
 
 class Links(Protocol):

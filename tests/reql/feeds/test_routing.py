@@ -141,12 +141,34 @@ def test_routed_feeds_report_what_unrouted_feeds_do(queries, rounds):
         lambda n: T.filter(lambda row: (row["id"] > 0) & (row["nested"]["c"] == n)),
         lambda n: T.get_all("x", index="tags").filter({"a": n}),
         lambda n: T.get_all(n, index="a").filter({"b": "x"}),
+        lambda n: T.filter((r.row["a"] == n) | (r.row["id"] == n)),
+        lambda n: T.filter(lambda row: r.expr([n, None]).contains(row["a"])),
+        lambda n: T.has_fields("a").filter(lambda row: row["tags"].contains(n)),
     ],
 )
 def test_write_wakes_only_the_feed_that_it_concerns(selection):
+    check_only_one_is_woken(lambda n: selection(n).changes())
+
+
+@pytest.mark.parametrize(
+    "feed_of",
+    [
+        lambda n: T.changes().filter(r.row["new_val"]["a"] == n).limit(5),
+        lambda n: T.changes().filter({"new_val": {"nested": {"c": n}}}),
+        lambda n: T.changes().filter((r.row["new_val"]["a"] == n) | (r.row["old_val"]["a"] == n)),
+        lambda n: T.changes().filter(r.row["new_val"]["tags"].contains(n) & (r.row["new_val"]["id"] + 1 > 0)),
+        lambda n: T.changes().filter(r.row["old_val"].eq(None))["new_val"].filter({"a": n}),
+        lambda n: T.get_all("x", index="tags").union(T.get_all(0)).changes().filter(r.row["new_val"]["a"] == n),
+    ],
+)
+def test_filter_after_changes_routes_too(feed_of):
+    check_only_one_is_woken(feed_of)
+
+
+def check_only_one_is_woken(feed_of):
     world, woken = indexed_world(), []
     for n in range(20, 25):
-        assert world.start(selection(n).changes()).cursor.listen(lambda n=n: woken.append(n)) is None
+        assert world.start(feed_of(n)).cursor.listen(lambda n=n: woken.append(n)) is None
     world.run(T.insert({"id": 22, "a": 22, "b": "x", "tags": [22, "x"], "nested": {"c": 22}}))
     world.deliver()
     assert woken == [22]

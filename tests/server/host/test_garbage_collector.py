@@ -1,0 +1,57 @@
+"""When the whole heap is collected."""
+
+import gc
+import sys
+import weakref
+
+import pytest
+
+from rewinddb import garbage_collector
+from rewinddb.garbage_collector import CLIENTS_PER_STEP, DOUBLED_TICKS, MAX_UNFROZEN, GarbageCollector
+
+
+class Cycle:
+    def __init__(self):
+        self.itself = self
+
+
+def frozen_garbage(collector):
+    cycles = [Cycle() for _ in range(2 * MAX_UNFROZEN)]
+    for _ in range(CLIENTS_PER_STEP):
+        collector.note_client()
+    assert len(gc.get_objects()) < MAX_UNFROZEN
+    return weakref.ref(cycles[0])
+
+
+def idle_process_collects_everything_only_with_few_clients(collector, monkeypatch):
+    monkeypatch.setattr(garbage_collector, "SMALL_HEAP", sys.maxsize)
+    garbage = frozen_garbage(collector)
+    for clients in (10_000, 10):
+        assert garbage() is not None
+        collector.tick(clients, lambda: True)
+        collector.on_idle()
+    assert garbage() is None
+
+
+def doubled_heap_is_collected_after_stepping_down(collector, monkeypatch):
+    garbage, blocks = frozen_garbage(collector), sys.getallocatedblocks()
+    for factor, clients, may_pause in ((1, 10_000, True), (3, 30_000, True), (7, 30_000, False)):
+        monkeypatch.setattr(sys, "getallocatedblocks", (factor * blocks).__int__)
+        for _ in range(DOUBLED_TICKS + 1):
+            collector.tick(clients, may_pause.__bool__)
+        assert garbage() is not None
+    collector.tick(30_000, lambda: True)
+    assert garbage() is None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "case", [idle_process_collects_everything_only_with_few_clients, doubled_heap_is_collected_after_stepping_down]
+)
+def test_frozen_garbage_is_freed(case, monkeypatch):
+    thresholds, collector = gc.get_threshold(), GarbageCollector()
+    collector.start()
+    try:
+        case(collector, monkeypatch)
+    finally:
+        gc.set_threshold(*thresholds)
