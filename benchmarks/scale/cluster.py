@@ -9,7 +9,7 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -19,7 +19,7 @@ from rethinkdb import r
 
 from benchmarks import app_user
 from benchmarks.closed_loop import encode, run
-from benchmarks.scale.serving import RETHINKDB, REWINDDB, Endpoint, in_turns, products
+from benchmarks.scale.serving import RETHINKDB, Endpoint, in_turns, products
 from integration.kit.clusters import Cluster
 from integration.kit.rethinkdb_process import RethinkDB
 from integration.kit.waiting import wait_until
@@ -31,7 +31,6 @@ TARGETS: Final = {"the leader": (0,), "one follower": (1,), "all three": (0, 1, 
 
 @contextmanager
 def _rewinddb(directory: Path) -> Iterator[list[Endpoint]]:
-    """Starts a cluster with an empty table. Yields its members, the leader first."""
     with closing(Cluster(directory, is_proxied=False, election_timeout_ms=None)) as cluster:
         members = [cluster.grow(MEMBERS).leader(), *cluster.followers()]
         with members[0].connect() as conn:
@@ -41,7 +40,6 @@ def _rewinddb(directory: Path) -> Iterator[list[Endpoint]]:
 
 @contextmanager
 def _rethinkdb(directory: Path) -> Iterator[list[Endpoint]]:
-    """Like `_rewinddb`."""
     members: list[RethinkDB] = []
     with ExitStack() as stack:
         for number in range(MEMBERS):
@@ -54,6 +52,11 @@ def _rethinkdb(directory: Path) -> Iterator[list[Endpoint]]:
             primary = TABLE.config()["shards"][0]["primary_replica"].run(conn)
         members.sort(key=lambda member: member.folder.name != primary)
         yield [Endpoint(member.port, member.process.pid) for member in members]
+
+
+def running_cluster(product: str, directory: Path) -> AbstractContextManager[list[Endpoint]]:
+    """Yields three members with default settings, the leader first, and with the empty `TABLE`."""
+    return _rethinkdb(directory) if product == RETHINKDB else _rewinddb(directory)
 
 
 def _measure(
@@ -77,9 +80,8 @@ def _measure(
 def cluster(rows: int, client_counts: Sequence[int], seconds: float, rounds: int) -> None:
     """Measures point gets through the members of a cluster of three."""
     gets = [encode(TABLE.get(key)) for key in range(rows)]
-    starters = {REWINDDB: _rewinddb, RETHINKDB: _rethinkdb}
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
-        clusters = {name: stack.enter_context(starters[name](Path(directory))) for name in products()}
+        clusters = {name: stack.enter_context(running_cluster(name, Path(directory))) for name in products()}
         for members in clusters.values():
             with app_user.connect(members[0].port) as conn:
                 TABLE.insert(r.range(rows).map(lambda key: {"id": key, "text": "x" * 200})).run(conn)
