@@ -82,6 +82,8 @@ def restore(cluster, conn, rng):
 def test_feeds_agree_with_unoptimized_ones_on_the_leader(cluster, rng, event):
     rng.seed(f"{rng.random()} {event.__name__}")
     queries, compared = [(SUBQUERY, SUBQUERY), *(random_feed(rng) for _ in range(15))], []
+    if event is change_leader:  # a query with `r.now()` is forwarded, and so ends with its leader
+        queries = [pair for pair in queries if "r.now" not in str(pair[0])]
     with ExitStack() as stack:
         writers = [stack.enter_context(member.connect()) for member in cluster.members]
         r.expr([T.grant(user, {"read": True}) for user in USERS]).run(writers[0])
@@ -97,9 +99,7 @@ def test_feeds_agree_with_unoptimized_ones_on_the_leader(cluster, rng, event):
             return [(query, feed, reference) for query, feed, reference in compared if feed != reference]
 
         def compare():
-            wait_until(
-                lambda: not differences(), lambda: f"equal feeds: {differences()[:1]}", pause_s=0.01, deadline_s=8
-            )
+            wait_until(lambda: not differences(), lambda: f"equal feeds: {differences()[:1]}", pause_s=0.01)
 
         for step in range(40):
             if step == 25:

@@ -164,7 +164,7 @@ class LogTime:
     # -- maintaining the clock
 
     def leadership_changed(self) -> None:
-        """Call when this server gains or loses leadership."""
+        """Call when this server is elected, before it timestamps an entry."""
         if self._node.is_leader:
             self.clock.on_elected(self._uptime(), newest_timestamp_ms(self._store, self._store.last_index()))
 

@@ -379,8 +379,7 @@ class ReaderSupervisor:
     def hand_off(self, connection: socket.socket) -> bool:
         """Passes a new connection to the reader with the fewest, if the server has more than that reader.
 
-        A server that is not the leader keeps the connection. Its changefeeds and writes go to the leader, and across
-        several processes a write response could overtake its change.
+        A server that is not the leader keeps the connection, since its readers would have to forward most queries.
         """
         if not self._slots[LEASE]:
             return False

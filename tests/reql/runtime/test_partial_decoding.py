@@ -154,3 +154,13 @@ def test_long_rows_are_not_cut_inside_a_string():
     rows = [{"a": 1, ":": "x" * MIN_CUT_BYTES}] * MIN_CUT_ROWS + [{"a": 2, "b,": ":"}, {":0,": 3}]
     assert decoder(frozenset("a"))(list(map(orjson.dumps, rows))) == [{"a": 1}] * MIN_CUT_ROWS + [{"a": 2}, {}]
     assert _end_marker(orjson.dumps(rows[0]), frozenset("a")) == b""
+
+
+def test_few_large_rows_of_changing_shapes_are_decoded_in_part():
+    large = "x" * 40_000
+    rows = [{"n": 1, "z": large}, {"a": {"b": 0, "z": 0}, "n": 2, "z": large}, {"a": large, "n": 3}, {"z": large}]
+    decode = decoder(frozenset("n"))
+    for first in rows:
+        for second in rows:
+            expected = [{name: row[name] for name in row if name == "n"} for row in (first, second)]
+            assert decode([orjson.dumps(first), orjson.dumps(second)]) == expected

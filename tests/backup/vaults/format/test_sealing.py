@@ -134,3 +134,11 @@ def test_each_line_is_a_passphrase_and_the_last_one_encrypts(tmp_path, monkeypat
     assert ring.ids == [key_id(sealing.key_from_passphrase(phrase)).hex() for phrase in phrases]
     assert ring.current()[1].startswith(b" new .")
     assert not load_keyring({}).encrypts
+
+
+def test_log_segment_stores_distant_versions_of_a_row_once():
+    rows = [random.Random(seed).randbytes(50_000).hex().encode() for seed in range(5)]
+    content = b"".join(b'{"count":%d,"text":"%b"}' % (count, rows[count % 5]) for count in range(50))
+    stored = seal("log/a", content, Keyring(), is_log=True).stored
+    assert len(stored) < len(seal("log/a", content, Keyring()).stored) / 4
+    assert sealing.unseal("log/a", stored, Keyring()) == content

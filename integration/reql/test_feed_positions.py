@@ -1,0 +1,116 @@
+"""A changefeed position is accepted wherever the history before it is the same, and nowhere else."""
+
+import itertools
+import shutil
+
+import pytest
+from rethinkdb import errors, r
+
+from integration.app.test_failover import TABLE, follow, on, primary, promote, put, url  # noqa: F401  (fixtures)
+from integration.kit.releases import Release
+from integration.kit.vaults import shipped
+
+# ruff: noqa: F811
+
+
+def position(conn, query=TABLE):
+    [heartbeat] = query.changes(heartbeat=60).limit(1).run(conn)
+    return heartbeat["position"]
+
+
+def missed(conn, after, query=TABLE):
+    """Returns the key, the old author and the new author of each replayed change."""
+    feed = query.changes(resume_after=after, heartbeat=60).run(conn)
+    changes = itertools.takewhile(lambda item: "old_val" in item, feed)
+    rows = [(change["old_val"] or {}, change["new_val"] or {}) for change in changes]
+    feed.close()
+    return [((old or new)["id"], old.get("by"), new.get("by")) for old, new in rows]
+
+
+def assert_refused(conn, after):
+    with pytest.raises(errors.ReqlRuntimeError, match=r"^Cannot resume the changefeed"):
+        missed(conn, after)
+
+
+def test_position_of_writes_that_a_rollback_lost_is_refused(start, tmp_path):
+    server = start()
+    conn = server.connect()
+    r.table_create("t").run(conn)
+    kept = position(conn)
+    assert server.stop() == 0
+    shutil.copytree(tmp_path / "data", tmp_path / "snapshot")
+    server = start()
+    conn = server.connect()
+    put(conn, "lost", 0)
+    lost = position(conn)
+    assert server.stop() == 0
+    shutil.rmtree(tmp_path / "data")
+    (tmp_path / "snapshot").rename(tmp_path / "data")
+
+    conn = start().connect()
+    for key in range(20):
+        put(conn, "later", key)
+    assert_refused(conn, lost)
+    assert missed(conn, kept) == [(key, None, "later") for key in range(20)]
+
+
+def test_positions_survive_two_switchovers_and_erasures_apply(primary, follow):
+    conn, second = primary.connect(), follow("second")
+    put(conn, "old", 1)
+    start = position(conn)
+    put(conn, "first", 1)
+    put(conn, "secret", 2)
+    current = position(conn)
+    on(primary, "demote")
+    _, conn = promote(second)
+    put(conn, "second", 1)
+    assert missed(conn, current) == [(1, "first", "second")]
+    assert missed(conn, start) == [(1, "old", "first"), (2, None, "secret"), (1, "first", "second")]
+
+    on(conn, "erase", "test.t", "2")
+    expected = [(1, "old", "first"), (1, "first", "second"), (2, None, None)]
+    assert missed(conn, start) == expected
+    third = follow("third")
+    on(conn, "demote")
+    _, conn = promote(third)
+    assert missed(conn, start) == expected
+
+
+def test_position_of_writes_that_a_failover_lost_is_refused(primary, follow):
+    conn, standby = primary.connect(), follow("standby")
+    kept = position(conn)
+    put(conn, "archived", 0)
+    shipped(conn)
+    r.db("rethinkdb").table("vaults").delete().run(conn)
+    put(conn, "lost", 0)
+    lost = position(conn)
+    primary.kill()
+
+    _, conn = promote(standby)
+    for key in range(1, 20):
+        put(conn, "later", key)
+    assert_refused(conn, lost)
+    assert missed(conn, kept) == [(0, None, "archived"), *((key, None, "later") for key in range(1, 20))]
+
+
+def test_positions_of_version_0_5_0_survive_the_upgrade(start):
+    release = Release("2b62f65e").install()
+    queries = [TABLE, TABLE.get(1), TABLE.filter({"id": 1}), TABLE.get_all(1).union(TABLE.get_all(2))]
+    server = start(command=release)
+    conn = server.connect()
+    r.table_create("t").run(conn)
+    positions = [position(conn, query) for query in queries]
+    put(conn, "before", 1)
+    assert server.stop() == 0
+
+    server = start()
+    conn, expected = server.connect(), [(1, None, "before"), (1, "before", "after")]
+    newer = position(conn)
+    put(conn, "after", 1)
+    for query, after in zip(queries, positions, strict=True):
+        assert missed(conn, after, query) == expected
+    assert server.stop() == 0
+
+    conn = start(command=release).connect()
+    assert missed(conn, positions[0]) == expected
+    assert_refused(conn, newer)
