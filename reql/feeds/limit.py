@@ -135,5 +135,6 @@ def _links_after(link: ChangeLink, count: int) -> list[ChangeLink]:
     links = []
     while link.count < count:
         assert link.next is not None
-        links.append(link := link.next)
+        link = link.next
+        links.append(link)
     return links

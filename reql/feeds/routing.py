@@ -45,12 +45,12 @@ class KeySpace(NamedTuple):
     """What routing keys consist of. They are computed once per change for each key space that has feeds.
 
     Attributes:
-        index: None for the primary index.
+        index_function: None for the primary index.
         shape: Rows of another shape reach all its feeds, whose filters may fail on them.
     """
 
     fields: tuple[RoutedField, ...] = ()
-    index: IndexFunction | None = None
+    index_function: IndexFunction | None = None
     shape: RowShape = ANY_SHAPE
 
 
@@ -131,10 +131,12 @@ class Router:
         self._by_range: dict[Range, dict[FeedChannel, None]] = {}
         paths = [*(field.path for field in space.fields), *space.shape.objects, *space.shape.arrays]
         fields = frozenset(path[0] if path else d.PTYPE_KEY for path in paths)
-        if space.index is None:
+        if space.index_function is None:
             self._decode = row_decoder(fields)
         else:
-            self._decode = row_decoder(None if space.index.fields is None else fields | space.index.fields)
+            self._decode = row_decoder(
+                None if space.index_function.fields is None else fields | space.index_function.fields
+            )
 
     def add(self, channel: FeedChannel, ranges: Iterable[Range]) -> None:
         self.channels[channel] = None
@@ -154,7 +156,7 @@ class Router:
 
     def concerned(self, texts: list[bytes], primary_keys: list[bytes]) -> list[Iterable[FeedChannel]]:
         """Returns the channels that each row concerns, possibly with repetitions."""
-        rows, index = self._decode(texts), self._space.index
+        rows, index = self._decode(texts), self._space.index_function
         index_keys = [[key] for key in primary_keys] if index is None else index.keys_of(rows)
         return list(map(self._channels_of, rows, index_keys))
 

@@ -55,7 +55,7 @@ def route_of(stream: Any, operations: list[Operation]) -> Route | None:
     """Returns the route of a feed on a stored stream, or None if any change of the table may concern it."""
     route = _ALL_ROWS
     if isinstance(stream, (IndexScan, IndexLookup)):
-        route = _route({KeySpace(index=shared_index_function(stream.index)): key_ranges(stream)})
+        route = _route({KeySpace(index_function=shared_index_function(stream.index)): key_ranges(stream)})
     elif isinstance(stream, PrimaryKeyLookup) or (isinstance(stream, TableScan) and stream.part.bounded):
         route = _route({KeySpace(): key_ranges(stream)})
     for operation in operations:
@@ -175,7 +175,7 @@ def _restricted(route: Route, cases: list[Values], shape: RowShape = ANY_SHAPE) 
                 prefix + (NULL_KEY if key == MISSING_KEY else key) for prefix in prefixes for key in case[field]
             ]
         for space, ranges in route:
-            narrowed = found.setdefault(KeySpace(fields + space.fields, space.index, shape), [])
+            narrowed = found.setdefault(KeySpace(fields + space.fields, space.index_function, shape), [])
             narrowed += [(prefix + low, prefix + high) for prefix in prefixes for low, high in ranges]
     return _route(found) if 0 < len(found) <= MAX_CASES else route
 

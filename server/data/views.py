@@ -57,7 +57,7 @@ class ViewData(ReadOnlyData):
     def retained(self) -> ViewData:
         return self
 
-    read_log = replaced = ReadOnlyData.reject
+    prepare_replay = read_log = replaced = ReadOnlyData.reject
 
     def log_first_index(self) -> int:
         """The entry after the snapshot, since a view has no log."""
