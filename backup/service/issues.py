@@ -170,9 +170,22 @@ class BackupIssues:
             if not any(inventory.is_missing(vault) or inventory.has_lost_all(vault) for vault in vaults):
                 text = "There are vaults, but none is known to hold a backup of the whole server."
                 yield Issue("backup_too_old", "all", False, text, {"age": None})
-        elif age_s > self._max_age_s:
+            return
+        if age_s > self._max_age_s:
             text = f"The newest backup of the whole server is {format_duration(age_s)} old."
             yield Issue("backup_too_old", "all", True, text, {"age": round(age_s)})
+        for vault in vaults:
+            if self._awaits_first_backup(vault):
+                text = (
+                    f"Vault {vault.name} holds no backup of the whole server, so a server cannot be restored from it. "
+                    f"Take one: `rewinddb backup --vault {vault.name}`."
+                )
+                yield Issue("backup_too_old", f"vault {vault.name}", False, text, {"age": None, "vault": vault.name})
+
+    def _awaits_first_backup(self, vault: VaultDocument) -> bool:
+        inventory = self._inventory
+        has_own_issue = inventory.is_missing(vault) or inventory.has_lost_all(vault)
+        return not vault.pause and not has_own_issue and inventory.newest_s(vault) is None
 
     def _job_issues(self) -> Iterator[Issue]:
         now_ms, seen = self._documents.now_ms(), set()

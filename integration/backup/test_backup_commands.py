@@ -49,6 +49,7 @@ def test_backup_goes_to_the_named_vaults(shop, tmp_path):
     assert len({image["image"] for image in row["images"]}) == 1 and row["rows"] == ROWS
     assert [len(list((tmp_path / name / "images").glob("*/manifest"))) for name in ("third", "near")] == [1, 1]
     assert not (tmp_path / "far" / "images").exists()
+    assert "Vault far holds no backup of the whole server" in command("status", "-c", port)[0]
     _, why = command("backup", "-c", port, "--vault", "near", "--vault", "nowhere", expect=1)
     assert "Vault `nowhere` does not exist" in why
 

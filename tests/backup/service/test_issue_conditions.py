@@ -63,6 +63,13 @@ def test_missing_or_old_backup_is_reported_on_the_leader(server):
     assert server.kinds(max_age_s=HOUR_S) == []
 
 
+def test_second_vault_without_a_backup_is_a_warning(server):
+    server.add_backup("a")
+    server.add_vault("far")
+    [issue] = server.issues(max_age_s=HOUR_S)
+    assert (issue.kind, issue.is_critical, issue.info["vault"]) == ("backup_too_old", False, "far")
+
+
 def test_jobs_dated_far_in_the_future_are_ignored(server):
     future = Timestamp.at(server.now_ms + 10**10)
     server.add_backup("good", finished=future)
