@@ -353,10 +353,7 @@ def test_table_dropped_during_its_backup(filled):
     SYSTEM.table("backups").insert({"id": "b", "databases": ["mydb"]}).run(conn)
     r.db_drop("mydb").run(conn)
     row = wait_until(lambda: next(iter(SYSTEM.table("backups").filter(~r.row["finished"].eq(None)).run(conn)), None))
-    if row["state"] == "successful":
-        assert row["rows"] == 5002
-    else:
-        assert "does not exist" in row["error"]
+    assert row["rows"] == 5002 if row["state"] == "successful" else "does not exist" in row["error"]
     done(conn)
     done(conn, "backup_tasks", task="verify", depth="rows")
 

@@ -8,6 +8,7 @@ import re
 import subprocess
 import sys
 import tempfile
+from collections import ChainMap
 from pathlib import Path
 
 from rethinkdb import r
@@ -43,29 +44,63 @@ def read_state(conn):
     return state
 
 
+def replicated_part(state):
+    """A proxy's drivers read its source. A replica has other IDs, no passwords, and grants with the same effect."""
+    part = {key: value for key, value in state.items() if key[0] in ("database", "index", "row")}
+    users, tables, grants = (
+        [one for key, one in state.items() if key[0] == kind] for kind in ("user", "table", "grant")
+    )
+    granted = {(one["user"], one.get("database"), one.get("table")): one["permissions"] for one in grants}
+    for table in tables:
+        db, name = table["db"], table["name"]
+        part["table", db, name] = table | {"id": None, "shards": None}
+        for user in (one["id"] for one in users):
+            effective = ChainMap(*(granted.get((user, *scope), {}) for scope in ((db, name), (db, None), (None, None))))
+            part["grant", user, db, name] = [right for right in ("read", "write", "config") if effective.get(right)]
+    return part
+
+
 def healthy_vaults(conn):
-    """The vaults that archive, unless the server reports an issue with its backups, or has no base backup yet."""
-    for issue in SYSTEM.table("current_issues").run(conn):
+    """The vaults that archive and have a base backup, and that no critical issue of the backups concerns."""
+    vaults = list(SYSTEM.table("vaults").filter({"state": "ok", "pause": False}).run(conn))
+    for issue in _locally(SYSTEM.table("current_issues").coerce_to("array")).run(conn):
         is_about_backups = issue["type"].startswith(("backup_", "cluster_"))
         if (is_about_backups and issue["critical"]) or issue["type"] == "backup_too_old":
-            return []
-    return list(SYSTEM.table("vaults").filter({"state": "ok", "pause": False}).run(conn))
+            vaults = [vault for vault in vaults if issue["info"].get("vault") not in (None, vault["name"])]
+    return vaults
 
 
-def check_recovery(server, conn, **login):
+def _locally(query):
+    """A proxy does not forward a query that names `vaults`."""
+    return r.expr([SYSTEM.table("vaults").count(), query])[1]
+
+
+def _is_forwarding(conn):
+    servers = SYSTEM.table("server_config")["id"].coerce_to("array")
+    return set(servers.run(conn)) != set(_locally(servers).run(conn))
+
+
+def check_recovery(server, conn, password=""):
     """Restores each healthy vault and compares it with the server. Returns how many it has checked."""
+    if not healthy_vaults(conn):
+        return 0
+    compared = dict
+    if _is_forwarding(conn):
+        compared = replicated_part
+        password = password if _locally(SYSTEM.table("users").get("admin")["password"]).run(conn) else ""
 
     def compare():
-        expected = read_state(conn)
+        served = read_state(conn)
         wait_until(lambda: all(vault["gap"] == 0 for vault in healthy_vaults(conn)), "the archiver")
-        vaults = healthy_vaults(conn)
-        found = [line for one in vaults for line in _differences(one, expected, _restored_state(server, one, login))]
-        if found and read_state(conn) != expected:  # as by row expiry, or a job
+        vaults, found = healthy_vaults(conn), []
+        for vault in vaults:
+            found += _differences(vault, compared(served), compared(_restored_state(server, vault, password)))
+        if found and read_state(conn) != served:  # as by row expiry, or a job
             return None
         assert not found, "\n".join(["A healthy vault restores other data:", *found[:REPORTED_DIFFERENCES]])
         return [len(vaults)]
 
-    return wait_until(compare, "a pause in the writes", tolerate=())[0] if healthy_vaults(conn) else 0
+    return wait_until(compare, "a pause in the writes", tolerate=())[0]
 
 
 def _differences(vault, expected, restored):
@@ -95,12 +130,12 @@ def _access_flags(vault, variables, directory):
     return [f"{flag}={value}" for flag, value in flags.items() if value]
 
 
-def _restored_state(server, vault, login):
+def _restored_state(server, vault, password):
     variables = server.environment  # may have the store's address and credentials
     with tempfile.TemporaryDirectory(prefix="rewinddb-recovery-") as name:
         directory = Path(name)
         command = [*RESTORE, *_access_flags(vault, variables, directory), "--data-dir", directory / "data"]
         done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
         assert done.returncode == 0, f"The healthy vault {vault['name']} does not restore:\n{done.stdout}{done.stderr}"
-        with ServerProcess(directory / "data", "--no-http") as restored, restored.connect(**login) as conn:
+        with ServerProcess(directory / "data", "--no-http") as restored, restored.connect(password=password) as conn:
             return read_state(conn)

@@ -21,8 +21,7 @@ while "exit" not in sys.argv:
 """
 TESTS = f"""
 import sys, threading
-from integration.kit.vaults import until
-from integration.kit.clusters import wait_until
+from integration.kit.waiting import wait_until
 from integration.kit.server_watch import expect_exit, expect_traceback
 from rewinddb.app.server_process import ServerProcess
 
@@ -35,7 +34,7 @@ def test_requested_exits():
 def test_declared():
     expect_exit("code 0"), expect_traceback("ZeroDivisionError")
     server = serve("traceback", "exit")
-    until(lambda: not server.is_running)
+    wait_until(lambda: not server.is_running)
 
 def test_thread():
     thread = threading.Thread(target=lambda: 1 / 0)
@@ -52,10 +51,6 @@ def test_wait_until():
     with serve("exit"):
         wait_until(lambda: False, "nothing", deadline_s=1e6)
 
-def test_until():
-    with serve("exit"):
-        until(lambda: False, deadline_s=1e6)
-
 def test_after_failures():
     pass
 """
@@ -67,4 +62,4 @@ def test_background_errors_fail_their_test_and_end_its_waits(tmp_path):
     command = [sys.executable, "-m", "pytest", *options, "-p", "integration.conftest", str(tmp_path)]
     output = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=DEADLINE_S, check=False).stdout
     failed = set(re.findall(r"^(?:FAILED|ERROR) \S*::test_(\w+)", output, re.MULTILINE))
-    assert failed == {"thread", "traceback", "unclean_stop", "wait_until", "until"}, output
+    assert failed == {"thread", "traceback", "unclean_stop", "wait_until"}, output
