@@ -16,7 +16,7 @@ import secrets
 import socket
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -27,8 +27,10 @@ from twisted.internet.task import LoopingCall
 from rewinddb.app.feature_gate import FeatureGate
 from rewinddb.app.inherited import NOTHING_INHERITED, Inherited
 from rewinddb.app.storage_files import open_storage, rocks_settings
+from rewinddb.app.storage_startup import check_files
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.lifecycle import create_checkpoint_manager
+from rewinddb.backup.service.documents import VAULTS, VaultDocument
 from rewinddb.backup.service.erasure.local_purge import PurgePorts
 from rewinddb.backup.service.erasure.service import ErasureService
 from rewinddb.backup.service.startup import create_backup_service
@@ -100,6 +102,8 @@ from rewinddb.server.host.periodic_tasks import PeriodicTasks
 from rewinddb.server.host.ports import reachable_addresses
 from rewinddb.server.host.tls import certificate_issues, load_certificate
 from rewinddb.server.host.work_threads import WorkThreads, in_daemon_thread
+from rewinddb.server.integrity.comparison import COMPARISONS
+from rewinddb.server.integrity.service import IntegrityPorts, IntegrityService
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerLauncher
 from rewinddb.server.monitoring.audit_log import AuditLog
@@ -183,7 +187,16 @@ class Assembly:
         self.memory: QueryMemory = memory.process if self.publisher is None else memory.shared(self.publisher.page)
         self.audit = self._open_audit_log()
         self.rocks = rocks_settings(directory, memory.own_cache_bytes, settings.storage.compression)
-        self.machine: Machine = open_storage(directory, self.rocks, self._machine_listeners(), watched.tables)
+        kept = CheckpointDirectory(directory)
+        opening = partial(open_log, directory, segment_bytes=settings.log.segment_bytes, loop=loop, older=kept)
+        self.files = files = check_files(directory, kept, opening)
+        self.store = files.store
+        # A compaction that meets damage stops all writes, and a single server needs one before it can serve reads.
+        is_single = not self.inherited.is_branch and self.store.initial_state()[1].voters == (
+            directory.identity.member_id,
+        )
+        rocks = replace(self.rocks, compacts=not files.record.is_open and not (is_single and self.store.last_index()))
+        self.machine: Machine = open_storage(files.rows, rocks, self._machine_listeners(), watched.tables)
         limits = LiveLimits(settings.limits.live_rows, settings.limits.live_bytes, settings.limits.live_memory_bytes)
         self.feeds.live = self.live = LiveQueries(self.machine, watched, self.fibers, self.timers, limits)
         self.feeds.stretches = stretch_list(self.machine.catalog, directory.identity.cluster_id)
@@ -191,8 +204,6 @@ class Assembly:
         self.dropped_space = DroppedSpaceCollector(
             self.machine, monotonic_seconds, partial(in_daemon_thread, self.reactor.callFromThread, "compaction")
         )
-        kept = CheckpointDirectory(directory)
-        self.store = open_log(directory, self.machine, settings.log.segment_bytes, loop, kept)
         self.log_time = LogTime(directory.path / CLOCK_FILE, self.store)
         self.checkpoints = create_checkpoint_manager(
             settings.checkpoints,
@@ -525,6 +536,9 @@ class Assembly:
         rows_per_second = self.settings.limits.expiry_rows_per_second
         self._expiry = RowExpiry(self.replica, self.fibers, self.disk, self.log_time.retention_ms, rows_per_second)
 
+        self.integrity = self._create_integrity(context)
+        context.cluster.is_out_of_space = lambda: self.space.is_short or self.store.is_out_of_space
+
         self.jobs_table = self._add_monitoring(context)
         context.issues.add(paused_issues)
         self._audit = ConstraintAudit(self.replica, self.fibers, lambda: self.node.core.raft_term)
@@ -542,6 +556,21 @@ class Assembly:
             self.backups.scheduler.clock_step_effects,
         )
 
+    def _create_integrity(self, context: ServerContext) -> IntegrityService:
+        def vaults() -> Iterable[VaultDocument]:
+            return context.documents.all(VAULTS).values()
+
+        ports = IntegrityPorts(
+            checkpoints=self.checkpoints,
+            retention=self.log_retention,
+            vaults=lambda: [vault.access.as_plain() for vault in vaults()],
+            archived_index=lambda: min((vault.noted_index for vault in vaults()), default=0),
+            close_past_states=self.time_travel.evict_all,
+            stop_readers=(lambda: None) if self.readers is None else self.readers.restart,
+            on_fatal=self._on_fatal,
+        )
+        return IntegrityService(context, self.cluster_service, self.files.record, ports)
+
     def _end_feeds(self) -> None:
         self.feeds.fail_all()
         if self.publisher is not None:
@@ -555,6 +584,7 @@ class Assembly:
         self.backups.undos.conflicts.forget_all()
 
     def _unlink_copies(self) -> None:
+        self.integrity.files_replaced()
         self._close_snapshots()
         if self.readers is not None:
             self.readers.renew_checkpoints()
@@ -584,6 +614,7 @@ class Assembly:
         """Yields the issues that concern only this server."""
         yield from self.log_time.issues()
         yield from [*self.space.issues()] or disk_issues(self.context.cluster)
+        yield from self.integrity.issues()
         yield from certificate_issues()
         if self._unused_data is not None and not self.machine.catalog.tables:
             yield self._unused_data
@@ -613,6 +644,7 @@ class Assembly:
             self._follower_feeds.tick,
             self.branches.tick,
             self.erasures.tick,
+            self.integrity.tick,
             self.feeds.poll,
             self.views.drop_idle,
             self.replica.transactions.tick,
@@ -696,7 +728,9 @@ class Assembly:
         """Called after a snapshot has replaced the applied state."""
         if self.readers is not None:
             self.readers.restart()
-        self.checkpoints.replaced()
+        if not self.cluster_service.snapshots.is_refilling:
+            self.checkpoints.replaced()
+        self.integrity.files_replaced()
         self.erasures.member.list_changed()
         self.succession.on_document()
         self.views.close_all()
@@ -726,6 +760,10 @@ class Assembly:
             self.replication.protect()
         elif collection == ERASURE_LIST.name:
             self.erasures.member.list_changed()
+        elif collection == COMPARISONS.name:
+            self.integrity.comparison_changed()
+        elif collection == VAULTS.name:
+            self.integrity.vaults_changed()
         elif collection == SUCCESSION.name:
             self.succession.on_document()
         elif collection == SOURCES.name:

@@ -54,6 +54,8 @@ class Lifecycle:
             await self._start_web(server.web)
         await server.cluster_service.wait_for_data_loss_check()
         server.succession.fence.sync()
+        if not server.inherited.is_branch:
+            server.integrity.start(server.files.unreadable)
         server.node.start()
         server.cluster_service.start()
         await server.cluster_service.wait_until_caught_up()
@@ -87,6 +89,7 @@ class Lifecycle:
         if server.readers is not None:
             server.readers.begin()
         await server.branches.begin()
+        server.integrity.update_compactions()
         server.is_started = True
 
     async def _write_initial_data(self) -> None:
@@ -195,7 +198,7 @@ class Lifecycle:
                 helper.close()
         server.views.close_all()
         server.time_travel.close_all()
-        close_storage(server.directory, server.machine)
+        close_storage(server.machine)
 
     def reopen(self) -> None:
         """Makes branches and reader processes reopen their log files and certificates."""
@@ -221,6 +224,7 @@ class Lifecycle:
 
     def _stop_tasks(self) -> None:
         server = self._server
+        server.integrity.stop()
         server.context.documents.queues.stop()
         server.cutover.stop()
         server.replication.stop()

@@ -8,14 +8,18 @@ from __future__ import annotations
 
 import logging
 import shutil
+from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from rewinddb.backup.recovery.reading.checkpoints import CHECKPOINTS_DIR as CHECKPOINTS
+from rewinddb.model.errors import RewindError, StorageDamaged
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.data.disk_space import disk_usage, memtable_bytes, reserved_bytes
 from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.integrity.records import DamageRecord
+from rewinddb.storage.checking import stored_index
 from rewinddb.storage.machine import Machine, MachineListeners
 from rewinddb.storage.replaced_rows import REPLACED_NAME
 from rewinddb.storage.rocks import RocksEngine, RocksReader
@@ -36,29 +40,29 @@ def rocks_settings(directory: DataDirectory, cache_bytes: int, compression: str)
 
 
 def open_storage(
-    directory: DataDirectory,
+    rows: Path,
     rocks: RocksSettings,
     listeners: MachineListeners | None = None,
     watched: set[int] | None = None,
 ) -> Machine:
     """Opens the storage engine and its state machine. Raises RewindError."""
-    engine = RocksEngine(directory.rows, rocks)
+    engine = RocksEngine(rows, rocks)
     machine = Machine(engine, index_function, listeners=listeners, watched=watched, time_slice_s=APPLY_TIME_SLICE_S)
     try:
-        machine.replaced.load(directory.rows / REPLACED_NAME, machine.applied_index)
+        machine.replaced.load(rows / REPLACED_NAME, machine.applied_index)
     except (OSError, msgspec.MsgspecError) as error:
-        log.warning(
-            "could not read the cache file %s; continuing without it: %s", directory.rows / REPLACED_NAME, error
-        )
+        log.warning("could not read the cache file %s; continuing without it: %s", rows / REPLACED_NAME, error)
     return machine
 
 
-def close_storage(directory: DataDirectory, machine: Machine) -> None:
+def close_storage(machine: Machine) -> None:
     """Closes the storage engine, which must no longer be in use."""
+    assert isinstance(machine.engine, RocksEngine)
+    cache = machine.engine.directory / REPLACED_NAME
     try:
-        machine.replaced.save(directory.rows / REPLACED_NAME, machine.engine.applied_index)
+        machine.replaced.save(cache, machine.engine.applied_index)
     except OSError as error:
-        log.warning("could not write the cache file %s: %s", directory.rows / REPLACED_NAME, error)
+        log.warning("could not write the cache file %s: %s", cache, error)
     machine.engine.close()
 
 
@@ -67,18 +71,20 @@ def free_disk_space(directory: DataDirectory) -> None:
 
     Checkpoints are deleted first, since only point-in-time recovery needs them. Then WAL segments that are durably
     applied are deleted, oldest first and no more than startup needs. A vault that lacks them needs a new base backup,
-    and a member gets a snapshot.
+    and a member gets a snapshot. Neither is deleted if the rows are damaged, since their repair may need both.
     """
     free, disk_bytes = disk_usage(directory.path)
     if free >= reserved_bytes(disk_bytes):
         return
-    if (directory.path / CHECKPOINTS).exists():
-        shutil.rmtree(directory.path / CHECKPOINTS)
-        log.error("the disk was full: deleted this server's checkpoints so that it can start")
     files = OsFiles()
     for name in files.names(directory.log):
         if is_spare(name):
             files.remove(directory.log / name)
+    if _is_damaged(directory):
+        return
+    if (directory.path / CHECKPOINTS).exists():
+        shutil.rmtree(directory.path / CHECKPOINTS)
+        log.error("the disk was full: deleted this server's checkpoints so that it can start")
     target_bytes = reserved_bytes(disk_bytes) * RESERVE_MULTIPLE
     if disk_usage(directory.path)[0] >= target_bytes or not (directory.rows / "CURRENT").exists():
         return
@@ -97,3 +103,13 @@ def free_disk_space(directory: DataDirectory) -> None:
             removed,
             segments[0].first_index,
         )
+
+
+def _is_damaged(directory: DataDirectory) -> bool:
+    if DamageRecord.read(directory).damage_of(directory) is not None:
+        return True
+    try:
+        applied_index = stored_index(directory.rows)
+    except RewindError as error:  # even reading takes a little space
+        return isinstance(error, StorageDamaged)
+    return any(oldest.first_index > applied_index + 1 for oldest in list_segments(OsFiles(), directory.log)[:1])

@@ -73,6 +73,7 @@ JOBS: Final = {
     "purge_vault": "rewinddb.backup.service.erasure.vault_jobs",
     "prepare_branch": "rewinddb.branches.prepare.job",
     "diff_branches": "rewinddb.branches.diff.job",
+    "check_storage": "rewinddb.server.integrity.check",
 }
 """Maps the tag of each request to the module that has a handler of that name."""
 

@@ -29,6 +29,7 @@ from rewinddb.cli.options import (
     pop_connection_params,
 )
 from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, Output, RestoreProgressBar, format_rate
+from rewinddb.cli.storage import verify_storage
 from rewinddb.cli.suggested_commands import complete_commands
 from rewinddb.cli.vault_arguments import (
     OpenedVault,
@@ -255,10 +256,15 @@ class VaultTask:
     help="manifest: manifests and sizes; files: also all checksums; rows: also rebuild and compare the rows. [files]",
 )
 @click.option("--part", metavar="K/N", help="Check only part K of N of the objects.")
+@click.option(
+    "--storage", is_flag=True, help="Instead of vaults, read the files of all members and compare their rows."
+)
 @vault_options
 @client_options
-def verify(depth: str, part: str | None, **flags: Any) -> None:
-    """Check the integrity of base backups and the archived log."""
+def verify(depth: str, part: str | None, storage: bool, **flags: Any) -> None:
+    """Check the integrity of base backups and the archived log, or of the servers' storage."""
+    if storage:
+        verify_storage(flags, has_vault_options=part is not None or depth != "files")
 
     def run_locally(opened: OpenedVault, progress: RestoreProgressBar) -> object:
         from rewinddb.backup import vault_jobs

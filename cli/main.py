@@ -41,6 +41,7 @@ SECTIONS: dict[str, dict[str, Subcommand]] = {
         "member": Subcommand("members", "member", "Add, promote or remove cluster members."),
         "alerts": Subcommand("alerts", "alerts", "Manage notifications about issues."),
         "log": Subcommand("main", "log", "Show or verify the write-ahead log in a data directory."),
+        "repair": Subcommand("storage", "repair", "Rebuild the damaged rows of a stopped server."),
         "version": Subcommand("main", "version", "Print the version."),
     },
     "Queries": {
@@ -53,7 +54,7 @@ SECTIONS: dict[str, dict[str, Subcommand]] = {
         "backup": Subcommand("backup", "backup", "Take a base backup."),
         "backups": Subcommand("backup", "backups", "List backups and the time ranges that can be restored."),
         "schedule": Subcommand("vault", "schedule", "Schedule backups and checks."),
-        "verify": Subcommand("backup", "verify", "Check the integrity of backups."),
+        "verify": Subcommand("backup", "verify", "Check the integrity of backups, or of the servers' storage."),
         "drill": Subcommand("backup", "drill", "Test a restore in a temporary directory."),
         "consolidate": Subcommand("backup", "consolidate", "Merge incremental backups into a full one."),
         "hold": Subcommand("backup", "hold", "Exempt a backup from retention."),

@@ -20,9 +20,9 @@ from rewinddb.cli.click_classes import SectionedCommand, SectionedGroup
 from rewinddb.cli.options import client_options, pop_connection_params
 from rewinddb.cli.output import EXIT_FAILED, EXIT_OK, Output, format_table, terminal_width
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.formatting import format_size
+from rewinddb.model.formatting import format_size, format_time
 from rewinddb.model.suggestions import did_you_mean
-from rewinddb.server.cluster.health import DISK_LOW, UNREACHABLE
+from rewinddb.server.cluster.health import DAMAGED, DISK_LOW, UNREACHABLE
 
 MAX_CLOCK_SKEW_MS: Final = 5000
 MAX_ISSUES_PER_TYPE: Final = 5
@@ -91,9 +91,25 @@ def status(**flags: Any) -> None:
     if processes:
         lines += ["", *format_table(PROCESS_COLUMNS, map(_process_cells, processes))]
     lines += [row["description"] for row in restorable if "." not in row["id"]]  # the other rows are for single tables
+    lines += format_storage(members)
     lines += [f"Warning: {warning}" for warning in warnings]
     is_healthy = not problems and not any(issue["critical"] for issue in issues or ())
     output.done([*lines, *problems, *format_issues(issues)], document, EXIT_OK if is_healthy else EXIT_FAILED)
+
+
+def format_storage(members: Sequence[Row]) -> Iterator[str]:
+    """Describes the last checks, by the member that is furthest behind, and repaired damage."""
+
+    def oldest(*times: Row | None) -> str:
+        seconds = min(one["epoch_time"] if one else 0 for one in times)
+        return format_time(1000 * seconds) if seconds else "none yet"
+
+    if known := [row for row in members if "storage" in row]:
+        scrub, comparison = (oldest(*(row["storage"][name] for row in known)) for name in ("scrubbed", "compared"))
+        yield f"Last complete scrub: {scrub}.{f' Last comparison of the members: {comparison}.' if members[1:] else ''}"
+    for row in known:
+        if (finding := row["storage"]["finding"]) and row["health"] != DAMAGED:
+            yield f"{_label(row)} found damage in {finding['file']} at {oldest(finding['time'])}. It is repaired."
 
 
 def vault_warnings(vaults: Sequence[Row]) -> Iterator[str]:
@@ -138,7 +154,7 @@ def cluster_problems(members: Sequence[Row], contacted: Row | None, *, has_leade
         if reachable < quorum:
             yield "If the others are permanently lost, restart a survivor with `rewinddb serve --as-new-cluster`."
     for row in members:
-        if row["health"] in (UNREACHABLE, DISK_LOW):
+        if row["health"] in (UNREACHABLE, DISK_LOW, DAMAGED):
             yield f"{_label(row)}: {row['health']}."
         ahead_ms = row.get("clock_ahead_ms", 0)
         if has_leader and abs(ahead_ms) > MAX_CLOCK_SKEW_MS:

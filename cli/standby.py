@@ -47,6 +47,7 @@ def _format_status(found: control.StandbyStatus) -> Iterator[str]:
     if found.lag_seconds is not None:
         delay = f", with a delay of {format_duration(found.delay_seconds)}" if found.delay_seconds else ""
         yield f"lag: {found.lag_seconds:.1f} s{delay}"
+        yield f"last complete scrub: {found.scrubbed or 'none yet'}"
 
 
 @standby.command(epilog="Exit codes: 0 promoted, 1 refused or failed, 2 usage error.")

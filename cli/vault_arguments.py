@@ -94,6 +94,10 @@ class VaultArguments:
     def is_url(self) -> bool:
         return self.vault is not None and "/" in self.vault  # names have no slash
 
+    @property
+    def is_given(self) -> bool:
+        return any(one is not None for one in (self.vault, self.key, self.passphrase_file, self.options))
+
     def as_flags(self) -> str:
         """Formats the secret files as options of `vault add`."""
         files = {"key-file": self.key, "passphrase-file": self.passphrase_file, "options-file": self.options}

@@ -127,6 +127,7 @@ class Storage:
     cache_bytes: int | Literal["auto"] = field(default="auto", metadata={"low": 8 * MIB, "high": 1 << 46})
     compression: Literal["lz4", "zstd"] = "lz4"
     flush_interval_ms: int = integer(60_000, 100, 3_600_000)
+    scrub_bytes_per_second: int = integer(8 * MIB, 0, 1 << 46)
 
 
 @dataclass(frozen=True, slots=True)

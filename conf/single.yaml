@@ -103,6 +103,9 @@ storage:
   # How often applied rows are flushed to the storage engine's files. This bounds the log replay after a crash;
   # unflushed rows are safe in the log.
   flush_interval_ms: 60_000
+  # The rate at which the scrub reads all rows, checkpoints and log to find damage, after each start and then daily.
+  # The weekly comparison of the members has the same rate. 0 disables both.
+  scrub_bytes_per_second: 8_388_608
 
 log:
   # The size of one WAL segment file.

@@ -44,7 +44,7 @@ from rewinddb.consensus.messages import (
 from rewinddb.consensus.raftlog import Storage
 from rewinddb.consensus.reads import ReadState
 from rewinddb.consensus.state import RaftConfig, RaftState, Role, log
-from rewinddb.consensus.tracker import Membership, Progress
+from rewinddb.consensus.tracker import Membership, Progress, Tracker
 from rewinddb.model.errors import NotLeader, Overloaded
 
 __all__ = ["RaftConfig", "RaftCore", "RaftStatus", "Ready", "Role", "SoftState", "Storage"]
@@ -125,7 +125,7 @@ class RaftCore(RaftState):
             self.hold_votes_ticks -= 1
         if self.role is Role.LEADER:
             self._tick_leader()
-        elif self.election_elapsed >= self.election_timeout and self.is_promotable:
+        elif self.election_elapsed >= self.election_timeout + self.campaign_delay_ticks and self.is_promotable:
             self.election_elapsed = 0
             candidate.on_hup(self, _HUP)
 
@@ -258,6 +258,19 @@ class RaftCore(RaftState):
     def apply_conf_change(self, change: ConfChange) -> ConfState:
         """Applies a committed change. Returns the new configuration, to be stored with the applied index."""
         return reconfigure.apply_conf_change(self, change)
+
+    def skip_applying(self, snapshot: Snapshot) -> None:
+        """Reports that the applied state is now a snapshot's, whose entry is committed and synced in this log.
+
+        The log and the vote stay. The caller discards its unapplied entries, and gets the later ones again.
+        """
+        if self.role is not Role.FOLLOWER:
+            self.become_follower(self.raft_term, NO_MEMBER)
+        self.log.applied_to(snapshot.index, self.log.applying_bytes)
+        self.log.applying = snapshot.index
+        if self.log.snapshot is None:  # otherwise a later snapshot has set the membership
+            fresh = Tracker(self.tracker.max_inflight, self.tracker.max_inflight_bytes)
+            reconfigure.switch_to(self, *confchange.restore(fresh, self.log.last_index, snapshot.conf))
 
     # -- outputs
 

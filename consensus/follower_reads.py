@@ -37,6 +37,7 @@ class ReadingNode(Protocol):
     core: RaftCore
     applied_index: int
     revealed_index: int
+    is_paused: bool
 
     @property
     def can_serve(self) -> bool: ...
@@ -108,6 +109,7 @@ class FollowerReads:
         core = self._core
         return (
             not self._is_stopped
+            and not self._node.is_paused
             and core.leader_id not in (NO_MEMBER, core.id)
             and core.raft_term != self._unsupported_term
             and (core.raft_term, self._node.applied_index) >= self._lagging_until

@@ -46,6 +46,10 @@ _KINDS: Final = {FIRST_ENTRY_KIND + kind: kind for kind in EntryKind}
 _record: Final[Callable[[tuple[int, int, int, bytes]], Record]] = partial(tuple.__new__, Record)  # twice as fast
 
 
+class StateBehindLog(Corrupt):
+    """The applied state ends before the log begins."""
+
+
 class SegmentRetainer(Protocol):
     """Retains released segments for readers of past states."""
 
@@ -80,15 +84,21 @@ class LogStore:
         syncs: AsyncSyncer | None = None,
         older: SegmentRetainer | None = None,
     ) -> None:
-        opened = open_log(directory, files)
+        def needs_restart(state: LogState) -> bool:
+            return installed is not None and installed.index == applied_index and _needs_restart(state, installed)
+
+        def check(state: LogState) -> None:
+            if not needs_restart(state) and not state.first_index - 1 <= applied_index <= state.last_index:
+                raise (StateBehindLog if applied_index < state.first_index - 1 else Corrupt)(
+                    f"The log in {directory} has entries {state.first_index} to {state.last_index},"
+                    f" but the stored data is as of entry {applied_index}: part of the log or of the data is lost.",
+                    DAMAGE_HINT,
+                )
+
+        opened = open_log(directory, files, check)
         log_state = opened.log_state
-        is_behind = installed is not None and installed.index == applied_index and _needs_restart(log_state, installed)
-        if not is_behind and not log_state.first_index - 1 <= applied_index <= log_state.last_index:
-            raise Corrupt(
-                f"The log in {directory} has entries {log_state.first_index} to {log_state.last_index},"
-                f" but the stored data is as of entry {applied_index}: part of the log or of the data is lost.",
-                DAMAGE_HINT,
-            )
+        is_behind = needs_restart(log_state)
+        self.on_unreadable: Callable[[], object] = lambda: None  # called on any thread when a read fails
         self.directory = directory
         self._older = older
         self.on_failure: Callable[[RewindError], None] | None = None  # called on any thread
@@ -158,7 +168,11 @@ class LogStore:
 
     def read_synced(self, low: int, high: int, max_bytes: int) -> list[Entry]:
         """Reads entries from disk; all must be synced. May be called from any thread. Raises Corrupt."""
-        records = self._reader.read(low, high, max_bytes)
+        try:
+            records = self._reader.read(low, high, max_bytes)
+        except (Corrupt, FileNotFoundError):
+            self.on_unreadable()
+            raise
         found = [Entry(index, raft_term, _KINDS[kind], data) for kind, raft_term, index, data in records]
         return limit_entries(found, max_bytes)
 

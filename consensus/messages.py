@@ -24,6 +24,9 @@ STORAGE: Final = (1 << 63) - 1
 UNLIMITED: Final = 1 << 62
 """A size or count that no log can reach."""
 
+REFILL_CONTEXT: Final = b"refill"
+"""Marks a SNAPSHOT message that replaces only the receiver's rows. It bypasses the core on both sides."""
+
 Natural = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 
 

@@ -30,6 +30,7 @@ from rewinddb.consensus.flusher import Flusher
 from rewinddb.consensus.follower_reads import FollowerReads
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import (
+    REFILL_CONTEXT,
     ConfChange,
     ConfState,
     Entry,
@@ -41,7 +42,7 @@ from rewinddb.consensus.messages import (
 )
 from rewinddb.consensus.ports import Done, NoPeers, Reactor, Snapshots, StateMachine, Transport
 from rewinddb.consensus.waiters import DelayHook, EntryWaiters, ReadWaiters, as_indeterminate
-from rewinddb.model.errors import LeadershipLost, NotLeader, Overloaded, RewindError, Unfinished
+from rewinddb.model.errors import LeadershipLost, NotLeader, Overloaded, RewindError, StorageDamaged, Unfinished
 
 __all__ = ["NoPeers", "Node", "Reactor", "Snapshots", "StateMachine", "Transport"]
 
@@ -55,6 +56,7 @@ APPLY_BYTES: Final = 1 << 20  # entries applied per call; a backlog takes severa
 TIME_SLICE_S: Final = 0.005  # time slice after which the node yields to the reactor
 STALL_RETRY_S: Final = 0.005
 LEADERSHIP_LOST: Final = "Leadership was lost before this was known to be committed."
+PAUSED: Final = "This server's storage is damaged, so it does not apply the log."
 _NORMAL: Final = EntryKind.NORMAL
 _LEADER: Final = Role.LEADER
 _READ_KINDS: Final = (Kind.READ_INDEX, Kind.READ_INDEX_REPLY)
@@ -108,10 +110,10 @@ class Node:
         self.flusher = Flusher(
             flush_policy or FlushPolicy(),
             flush=lambda: in_thread(machine.flush),
-            release=store.release_before,
+            release=lambda index: None if self.is_paused else store.release_before(index),
             slowest=lambda: self.slowest_match,
             seconds=reactor.seconds,
-            on_failure=self.fail,
+            on_failure=self.storage_failed,
         )
         max_bytes = min(config.max_committed_bytes, APPLY_BYTES)
         self.core = RaftCore(replace(config, applied=machine.applied_index, max_committed_bytes=max_bytes), store)
@@ -133,6 +135,10 @@ class Node:
         self._unapplied: deque[Ready] = deque()  # committed entries that wait for a stalled state machine
         self._is_retry_due = False
         self.is_installing = False  # a snapshot is replacing the data
+        self.is_paused: bool = False  # it votes and appends, but neither applies nor releases the log
+        self.damage: StorageDamaged | None = None  # has ended all applying to the present rows
+        self.on_damage: Callable[[StorageDamaged], object] = self.fail
+        self._refill: Snapshot | None = None  # received, and waiting for the log to reach it
         self._last_leader_contact_s = reactor.seconds()  # when a leader was last heard from
         self._ticker: Any = None
         self._stopping: Deferred[None] | None = None
@@ -246,9 +252,13 @@ class Node:
         """
         self._waiters.fail_up_to_term(raft_term, LeadershipLost(why))
 
+    def fail_reads(self, why: str) -> None:
+        """Fails the reads that wait for entries which this member cannot apply, so that they try the leader."""
+        self._reads.fail(NotLeader(why))
+
     def read_index(self, done: Done) -> None:
         """Calls `done(None)` once the applied state includes everything committed before this call."""
-        if not self._is_running:
+        if not self._is_running or self.is_paused:
             error = self._not_running_error()
             self._soon(lambda: done(error))
             return
@@ -257,6 +267,9 @@ class Node:
 
     def on_message(self, message: Message) -> None:
         if message.kind in _READ_KINDS and self.follower_reads.on_message(message):
+            return
+        if message.snapshot is not None and message.context == REFILL_CONTEXT:
+            self._guard(self._receive_refill, message.snapshot)
             return
         self._guard(self.core.step, message)
         if message.sender == self.core.leader_id:
@@ -281,13 +294,13 @@ class Node:
         self._is_open = False
 
     def resume_proposals(self) -> None:
-        self._is_open = self._is_running and self._stopping is None
+        self._is_open = self._is_running and self._stopping is None and not self.is_paused
 
     # -- lifecycle
 
     def start(self) -> None:
         """Starts the node. A single-member group elects itself immediately."""
-        self._is_running = self._is_open = True
+        self._is_running, self._is_open = True, not self.is_paused
         membership = self.core.tracker.membership
         if self.core.is_promotable and set(membership.voters) == {self.core.id} and not membership.is_joint:
             self.core.campaign()
@@ -312,7 +325,7 @@ class Node:
             self._reactor.callLater(DRAIN_STEP_S, self._drain, stopped, until)
             return
         self._shut_down(LeadershipLost("This server is being stopped."))
-        flushed = succeed(None) if self.failed is not None else self.flush()
+        flushed = succeed(None) if self.failed is not None or self.damage is not None else self.flush()
         closed = flushed.addCallback(lambda _: self._in_thread(self._close_store))
         closed.addCallbacks(lambda _: stopped.callback(None), stopped.errback)
 
@@ -342,6 +355,8 @@ class Node:
         self.follower_reads.stop()
 
     def _not_running_error(self) -> RewindError:
+        if self.is_paused and self._is_running:
+            return NotLeader(PAUSED)
         return self.failed or NotLeader(f"This member is {'shutting down' if self._is_running else 'not running'}.")
 
     # -- the loop
@@ -361,6 +376,11 @@ class Node:
         self._reads.tick()
         self.core.tick()
         self.follower_reads.tick()
+        if self.is_paused:
+            self.fail_waiters(self.core.raft_term, PAUSED)
+            self.fail_reads(PAUSED)
+        if self._refill is not None:
+            self._try_refill(self._refill)
 
     def _guard(self, call: Callable[..., object], *args: Any) -> None:
         """Runs a step of the core, and handles the `Ready` that follows."""
@@ -400,7 +420,11 @@ class Node:
             if now >= until:
                 self._schedule_iteration()
                 return
-        if self.flusher.in_progress is None and self.flusher.policy.is_due(self.applied_index, now):
+        if (
+            self.flusher.in_progress is None
+            and self.flusher.policy.is_due(self.applied_index, now)
+            and not self.is_paused
+        ):
             self.flusher.flush()
 
     def _handle(self, ready: Ready) -> None:
@@ -465,7 +489,7 @@ class Node:
     def _apply_committed(self) -> None:
         """Applies committed entries. If the state machine is stalled, retries after a delay."""
         unapplied = self._unapplied
-        while unapplied and self._is_running:
+        while unapplied and self._is_running and not self.is_paused:
             ready = unapplied[0]
             entries = ready.committed_entries
             try:
@@ -474,6 +498,9 @@ class Node:
                 if not self._is_retry_due:
                     self._is_retry_due = True
                     self._reactor.callLater(0 if isinstance(stall, Unfinished) else STALL_RETRY_S, self._retry)
+                return
+            except StorageDamaged as error:
+                self.storage_failed(error)
                 return
             unapplied.popleft()
             self._applied(ready, entries)
@@ -526,9 +553,71 @@ class Node:
         self._store.restart_after(snapshot)
         self.applied_index = snapshot.index
         self._pending.append((ready, self._store.append(ready.entries, ready.hard_state, self._synced)))
-        self._waiters.fail_up_to_index(snapshot.index)
-        self._reads.applied(snapshot.index)
+        self._rows_replaced(snapshot.index)
+
+    def _rows_replaced(self, log_index: int) -> None:
+        self._waiters.fail_up_to_index(log_index)
+        self._reads.applied(log_index)
         self.follower_reads.release_applied()
+        self.damage = None
+        self.resume_applying()
+
+    # -- damaged rows
+
+    @property
+    def is_refilling(self) -> bool:
+        """Whether a snapshot has arrived that is about to replace the rows."""
+        return self._refill is not None or self.is_installing
+
+    def storage_failed(self, error: Exception) -> None:
+        """Pauses applying until a snapshot replaces the rows, if they are damaged. Any other error is fatal."""
+        if not isinstance(error, StorageDamaged):
+            self.fail(error)
+        elif self.damage is None:
+            self.damage = error
+            self.pause_applying()
+            self.on_damage(error)
+
+    def pause_applying(self) -> None:
+        self.is_paused, self._is_open = True, False
+
+    def resume_applying(self) -> None:
+        """Has no effect if applying has failed, or while the rows are being replaced."""
+        if self.is_paused and self.damage is None and not self.is_installing:
+            self.is_paused = False
+            self.resume_proposals()
+            self._guard(self._apply_committed)
+
+    def _receive_refill(self, snapshot: Snapshot) -> None:
+        assert self._snapshots is not None
+        if self._refill is None:
+            self._refill = snapshot
+            self._try_refill(snapshot)
+        elif snapshot != self._refill:
+            self._snapshots.discard(snapshot)
+
+    def _try_refill(self, snapshot: Snapshot) -> None:
+        """Swaps the rows once the snapshot's entry is committed and on disk here, so that the log leads on from it."""
+        assert self._snapshots is not None
+        log = self.core.log
+        if self.is_installing or log.snapshot is not None or self.flusher.in_progress is not None:
+            return
+        if not self.is_paused or snapshot.index < self._machine.applied_index:
+            self._refill = None
+            self._snapshots.discard(snapshot)
+        elif snapshot.index <= log.appliable_index(allow_unstable=False) and not self.core.is_leader:
+            self._refill, self.is_installing = None, True
+            self._snapshots.refill(snapshot, partial(self._guard, self._refilled, snapshot))
+
+    def _refilled(self, snapshot: Snapshot, error: Exception | None) -> None:
+        self.is_installing = False
+        if error is not None:
+            raise error
+        self._unapplied.clear()
+        self.core.skip_applying(snapshot)
+        self._store.save_conf_state(snapshot.index, snapshot.conf)
+        self.applied_index = snapshot.index
+        self._rows_replaced(snapshot.index)
 
     # -- flushing and log release
 

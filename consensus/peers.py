@@ -70,6 +70,7 @@ class PeerLink:
             wait_s=self._wait_s,
             sent=self._sent,
             later=links.reactor.callLater,
+            on_rejected=lambda reason: links.on_snapshot_rejected(reason),
         )
         self._limiter = CatchUpLimiter()
         self._held: deque[Message] = deque()
@@ -279,6 +280,7 @@ class PeerLinks:
         self.on_incoming_lost = on_incoming_lost or (lambda _member: None)
         self.on_other_cluster = on_other_cluster or (lambda _hello: None)
         self.on_dismissed = on_dismissed or (lambda _reason: None)
+        self.on_snapshot_rejected: Callable[[str], object] = lambda _reason: None
         self.unauthenticated: set[IncomingConnection] = set()
         self.incoming: dict[int, IncomingConnection] = {}
         self._tls = tls

@@ -25,7 +25,8 @@ class StateMachine(Protocol):
         """Applies (log_index, payload) pairs in order. An empty payload only advances `applied_index`.
 
         Raises Overloaded when stalled, or Unfinished to yield to the event loop. It is then called again with the same
-        entries and must skip those already applied, including through a snapshot. Any other error is fatal.
+        entries and must skip those already applied, including through a snapshot. StorageDamaged pauses applying,
+        and any other error is fatal.
         """
 
     def flush(self) -> int:
@@ -54,6 +55,12 @@ class Snapshots(Protocol):
 
     def install(self, snapshot: Snapshot, done: Done) -> None:
         """Durably replaces the applied state with a snapshot that has been received, then calls `done`."""
+
+    def refill(self, snapshot: Snapshot, done: Done) -> None:
+        """Like `install`, for a snapshot whose entry is in the log, so that no restart may discard that."""
+
+    def discard(self, snapshot: Snapshot) -> None:
+        """Deletes a received snapshot that is not needed."""
 
 
 class Reactor(Protocol):

@@ -36,6 +36,10 @@ def send_append(raft: RaftState, to: int, even_if_empty: bool = True) -> bool:
             entries = raft_log.read_from(progress.next, raft.config.max_message_bytes)
     except (Compacted, Unavailable):
         return send_snapshot(raft, to, progress)
+    except (Corrupt, FileNotFoundError):
+        if progress.next > raft_log.applied:
+            raise
+        return send_snapshot(raft, to, progress)  # the applied state replaces a damaged part of the log
     if not entries and not even_if_empty:
         return False
     raft.messages.append(

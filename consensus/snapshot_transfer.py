@@ -22,7 +22,7 @@ from typing import Final, Protocol
 import msgspec
 
 from rewinddb.consensus.link_protocol import LinkBroken
-from rewinddb.consensus.messages import Kind, Message, Natural, Snapshot
+from rewinddb.consensus.messages import REFILL_CONTEXT, Kind, Message, Natural, Snapshot
 from rewinddb.model.errors import RewindError
 from rewinddb.model.undecodable import UNDECODABLE
 
@@ -145,7 +145,9 @@ class SnapshotSender:
 
     Args:
         write: Sends an encoded transfer message on the link.
-        report: Called exactly once for each call of `start`, with whether the snapshot was delivered.
+        report: Called exactly once for each call of `start`, with whether the snapshot was delivered. A refill is not
+            reported, since the core did not send it.
+        on_rejected: Receives the reason if the receiver refuses a snapshot, or if it cannot be read.
         wait_s: Returns how long to wait before sending more (rate limit).
         sent: Called with the size of each chunk sent.
         later: Schedules a call after a delay.
@@ -162,6 +164,7 @@ class SnapshotSender:
         wait_s: Callable[[], float] = float,
         sent: Callable[[int], object] = float,
         later: Callable[[float, Callable[[], None]], object] | None = None,
+        on_rejected: Callable[[str], object] = str,
     ) -> None:
         self._contents = contents
         self._write = write
@@ -171,6 +174,7 @@ class SnapshotSender:
         self._wait_s = wait_s
         self._sent = sent
         self._later = later
+        self._on_rejected = on_rejected
         self._is_paused = False
         self._current: _Transfer | None = None
         self._is_linked = False
@@ -245,6 +249,7 @@ class SnapshotSender:
         elif isinstance(part, SnapshotFailed):
             _log.warning("member %x rejected a snapshot: %s", transfer.message.to, part.reason[:500])
             self._end(False)
+            self._on_rejected(part.reason)
         else:
             self._end(True)
 
@@ -263,6 +268,7 @@ class SnapshotSender:
                 data = transfer.source.read(transfer.sent, min(self._chunk_bytes, size - transfer.sent))
             except OSError as error:
                 _log.warning("a snapshot for member %x cannot be read: %s", transfer.message.to, error)
+                self._on_rejected(str(error))
                 data = b""
             if not data:
                 self._end(False)
@@ -279,7 +285,8 @@ class SnapshotSender:
         transfer, self._current = self._current, None
         if transfer is not None:
             transfer.source.close()
-            self._report(delivered)
+            if transfer.message.context != REFILL_CONTEXT:
+                self._report(delivered)
 
 
 class SnapshotReceiver:

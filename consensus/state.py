@@ -160,6 +160,7 @@ class RaftState:
         self.heartbeat_elapsed = 0
         self.election_timeout = config.election_ticks
         self.hold_votes_ticks = 0
+        self.campaign_delay_ticks = 0  # added to the election timeout, so that a fitter member wins if it can
         hard_state, _ = storage.initial_state()
         if hard_state != EMPTY_HARD_STATE:
             if not self.log.committed <= hard_state.commit <= self.log.last_index:

@@ -151,9 +151,17 @@ class FolderGone(RewindError):
 
 
 class Corrupt(RewindError):
-    """Stored bytes do not match their checksum or format; nothing is skipped, the server stops."""
+    """Stored bytes do not match their checksum or format. Nothing is skipped."""
 
     is_of_source = True
+
+
+class StorageDamaged(Corrupt):
+    """A file of the storage engine is missing or damaged. `file` is its name, or "" if that is unknown."""
+
+    def __init__(self, message: str, hint: str = "", file: str = "") -> None:
+        super().__init__(message, hint)
+        self.file = file
 
 
 class DiskFull(RewindError):

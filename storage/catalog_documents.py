@@ -31,6 +31,9 @@ from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.storage.engine import Reader, WriteSet, scan
 from rewinddb.storage.layout import CATALOG_HIGH, CATALOG_LOW
 
+TABLES_LOW: Final = b"c2"
+TABLES_HIGH: Final = b"c3"  # the indexes follow
+INDEXES_HIGH: Final = b"c4"
 NEXT_ID_KEY: Final = b"c9"
 
 _ENCODER: Final = msgspec.msgpack.Encoder(order="deterministic")

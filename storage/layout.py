@@ -30,6 +30,7 @@ OMITTED_LOW: Final = b"o"
 OMITTED_HIGH: Final = b"p"
 READY_LOW: Final = b"y"
 READY_HIGH: Final = b"z"
+STARTUP_RANGES: Final = ((CATALOG_LOW, CATALOG_HIGH), (COUNTS_LOW, OMITTED_HIGH), (READY_LOW, READY_HIGH))
 UNUSED_PREFIX: Final = b"~"  # no value is stored from here on
 PREFIX_BYTES: Final = 5  # of rows and of secondary index entries
 

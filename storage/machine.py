@@ -36,8 +36,17 @@ from rewinddb.model.effect import (
     expand_packed,
     packed_contents,
 )
-from rewinddb.model.effect_types import CreateIndex, CreateTable, DropDatabase, DropIndex, DropTable, RawEffect, named
-from rewinddb.model.errors import Corrupt, Overloaded, Unfinished
+from rewinddb.model.effect_types import (
+    CreateIndex,
+    CreateTable,
+    DropDatabase,
+    DropIndex,
+    DropTable,
+    PutSystem,
+    RawEffect,
+    named,
+)
+from rewinddb.model.errors import Corrupt, Overloaded, RewindError, Unfinished
 from rewinddb.model.index_function import IndexFunction, lists_omitted_rows
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.storage import catalog_documents
@@ -64,6 +73,8 @@ PART_BYTES: Final = 4 << 20
 PREFETCH_EFFECTS: Final = 8  # from this many effects, an entry's old rows are prefetched
 LARGE_EFFECTS: Final = 1024  # an entry with more row effects, as of a large atomic query, is applied in time slices
 STEP_EFFECTS: Final = 128  # effects of a large entry between two checks of the time
+BARRIER_COLLECTION: Final = "storage_comparisons"
+"""A change of these system documents is reported to listeners before any later entry is applied."""
 
 
 _DecodedBatch = tuple[int, list[Effect]]
@@ -135,6 +146,7 @@ class Machine:
         self.between_steps: Callable[[], object] | None = None  # called about every half millisecond
         self.on_switch: Callable[[], object] = lambda: None  # called once `engine` is another one
         self.time_slice_s = time_slice_s
+        self.checkpoint_refusal = ""  # if set, why the rows must not be copied
         self.catalog = Catalog()
         self.dropped: dict[bytes, int] = {}  # row counts by dropped key prefix; whoever frees their space clears it
         self._clock = clock
@@ -313,6 +325,7 @@ class Machine:
                 new = None
             else:
                 self._change_catalog(log_index, time_ms, effect)
+                rows, ranges = self._staged.rows, self._staged.ranges
                 ahead.clear()  # it may have dropped the rows
                 continue
             table_id = effect[1]
@@ -503,6 +516,8 @@ class Machine:
                     self._drop_table(table.table_id)
             case DropIndex(table_id, index_id):
                 self._drop_sindex(table_id, index_id)
+            case PutSystem(collection) if collection == BARRIER_COLLECTION:
+                self._seal(log_index - 1)  # an entry that has a sealed part is written at its end
         self.catalog.apply(effect)
         match named(effect):
             case CreateTable(table_id):
@@ -622,6 +637,8 @@ class Machine:
 
     def checkpoint(self, directory: Path) -> int:
         """Writes a checkpoint to a new directory and returns its log index. Blocks, so run it in a thread."""
+        if self.checkpoint_refusal:
+            raise RewindError(self.checkpoint_refusal)
         if self.has_partial_entry:
             raise Overloaded("storage has entries to write before a checkpoint can be taken")
         return self.engine.checkpoint(directory)

@@ -49,13 +49,15 @@ from rocksdict import (
     WriteOptions,
 )
 
-from rewinddb.model.errors import Corrupt, DiskFull, FolderInUse, NoSpace, Overloaded, RewindError
+from rewinddb.model.errors import Corrupt, DiskFull, FolderInUse, NoSpace, Overloaded, RewindError, StorageDamaged
 from rewinddb.storage.compactions import COMPACTIONS, lower_priority
+from rewinddb.storage.damage import ENGINE_FAILED, SUSPICIONS, damaged_file
 from rewinddb.storage.disk_latency import DiskLatency
 from rewinddb.storage.engine import StoredFile, WriteSet, scan
 from rewinddb.storage.engine_caches import EngineCaches
 from rewinddb.storage.index_lookups import is_lookup
 from rewinddb.storage.layout import OMITTED_HIGH, OMITTED_LOW, UNUSED_PREFIX
+from rewinddb.storage.manifest import CURRENT, is_complete
 from rewinddb.storage.prefetch import Prefetcher
 from rewinddb.storage.rocks_options import (
     DEFAULT_SETTINGS,
@@ -88,6 +90,8 @@ MAX_REVERSE_SKIPS: Final = 100  # tombstones in one step, after which a reverse 
 INGEST_FILES: Final = SLOWDOWN_FILES // 2  # level 0 file count up to which a running engine ingests more
 PAUSES_S: Final = (0.001, 0.002, 0.004)  # how long a write waits for a stall to pass
 
+DAMAGE_HINT: Final = "`rewinddb status` shows how a server with damaged storage is repaired."
+
 PROPERTIES: Final = {
     "live_bytes": "rocksdb.estimate-live-data-size",
     "file_bytes": "rocksdb.total-sst-files-size",
@@ -112,6 +116,9 @@ def convert_error(error: Exception) -> RewindError:
     text = str(error)
     if "Too many internal keys skipped" in text:
         return _TooManySkips(text)
+    if (file := damaged_file(text)) is not None:
+        SUSPICIONS.report(file)
+        return StorageDamaged(f"{ENGINE_FAILED}{text.rstrip('.')}.", DAMAGE_HINT, file)
     if "Write stall" in text:
         return Overloaded("the storage engine is behind with its compactions")
     if "No space left" in text:  # RocksDB keeps its memtables, polls for space every few seconds, and resumes
@@ -120,12 +127,24 @@ def convert_error(error: Exception) -> RewindError:
         return DiskFull(f"the storage engine cannot write: {text}", "Free disk space, then start the server again.")
     if "lock" in text.lower() and ("Resource temporarily unavailable" in text or "No locks available" in text):
         return FolderInUse(f"the storage directory is in use by another process: {text}")
-    return Corrupt(f"the storage engine failed: {text}", "Restore this server from its peers or from a backup.")
+    return Corrupt(f"{ENGINE_FAILED}{text}", "Check the disk and the limits of the server's process.")
+
+
+def damage_error(file: Path, problem: str) -> RewindError:
+    """The error for damage that RocksDB itself overlooks."""
+    return convert_error(Exception(f"Corruption: {file} {problem}"))
+
+
+def has_database(directory: Path) -> bool:
+    """Whether a directory has any part of a database that a new one would destroy."""
+    return (directory / CURRENT).exists() or any(directory.glob("*.sst"))
 
 
 def _open(
     directory: Path, settings: RocksSettings, access: AccessType | None = None, cache: Cache | None = None
 ) -> Rdict:
+    if not (directory / CURRENT).exists() and (access is not None or has_database(directory)):
+        raise damage_error(directory / CURRENT, "is missing")
     options = database_options(settings, cache)
     families = {"default": options}  # otherwise `settings` would apply only to a new database
     try:
@@ -333,6 +352,12 @@ class RocksReader:
 
         return next_rows
 
+    def files(self) -> list[StoredFile]:
+        return [
+            StoredFile(one["start_key"], one["end_key"], one["size"], one["name"], one["level"], one["num_deletions"])
+            for one in self._db.live_files()
+        ]
+
     def close(self) -> None:
         self._get = _closed
         self._db.close()
@@ -423,6 +448,7 @@ class RocksEngine(RocksReader):
         self._tombstones = TombstoneRanges()
         self.get = self._caches.rows.get  # type: ignore[method-assign]  # bound directly to save a call per read
         self._pause = pause
+        self._compacts = settings.compacts
         self._is_open = True
         directory.mkdir(parents=True, exist_ok=True)
         db = _open(directory, settings, cache=self._caches.blocks)
@@ -627,22 +653,37 @@ class RocksEngine(RocksReader):
                     # or it would block holding the GIL
                     raise Overloaded("the storage engine is behind with its compactions")
                 Checkpoint(self._db).create_checkpoint(str(directory))
-            return self.applied_index
+            log_index = self.applied_index
         except Overloaded:
             raise
         except Exception as error:
             raise convert_error(error) from error
         finally:
             self._lock.release()
+        for manifest in directory.glob("MANIFEST-*"):  # copied without being read
+            if not is_complete(manifest.read_bytes()):
+                raise damage_error(self.directory / manifest.name, "does not match its checksums")
+        return log_index
 
     def block_checkpoints(self) -> AbstractContextManager[object]:
         return self._lock
 
-    def files(self) -> list[StoredFile]:
-        return [
-            StoredFile(one["start_key"], one["end_key"], one["size"], one["name"], one["level"], one["num_deletions"])
-            for one in self._db.live_files()
-        ]
+    def allow_compactions(self, is_allowed: bool) -> None:
+        if is_allowed == self._compacts:
+            return
+        self._compacts = is_allowed
+        try:
+            self._db.set_options({"disable_auto_compactions": str(not is_allowed).lower()})
+        except Exception as error:  # the option applies even if its file cannot be written
+            log.info("the storage engine could not record its options: %s", error)
+
+    def report_background_error(self) -> None:
+        """Passes the error of a failed compaction to `convert_error`. RocksDB reveals it only to a write."""
+        with self._lock:
+            try:
+                self._db.write(WriteBatch(raw_mode=True))
+            except Exception as error:
+                log.info("a flush or compaction has failed: %s", convert_error(error).message)
 
     def sizes(self) -> dict[str, int]:
         return {name: self._db.property_int_value(rocks_name) or 0 for name, rocks_name in PROPERTIES.items()}

@@ -16,7 +16,7 @@ cache, and later syncs skip them.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
@@ -95,19 +95,22 @@ def _end_hint(directory: Path) -> str:
     return f"{DAMAGE_HINT} With no other member and no backup, delete {name} to start with the remaining entries."
 
 
-def open_log(directory: Path, files: Files | None = None) -> OpenedLog:
+def open_log(
+    directory: Path, files: Files | None = None, check: Callable[[LogState], object] = lambda state: None
+) -> OpenedLog:
     """Scans the log in `directory` (created if missing), truncates a torn tail and syncs the rest.
 
-    The caller must have exclusive use of the directory. Raises Corrupt, DiskFull or SyncFailed.
+    `check` may raise to refuse the log before any byte of it changes. The caller must have exclusive use of the
+    directory. Raises Corrupt, DiskFull or SyncFailed.
     """
     files = files or OsFiles()
     try:
-        return _open_log(directory, files)
+        return _open_log(directory, files, check)
     except OSError as error:
         raise fatal_error(error, directory) from error
 
 
-def _open_log(directory: Path, files: Files) -> OpenedLog:
+def _open_log(directory: Path, files: Files, check: Callable[[LogState], object]) -> OpenedLog:
     files.make_directory(directory)
     files.sync_directory(directory)  # the previous process may have exited between a rename and its sync
     synced = read_synced_end(files, directory)
@@ -115,6 +118,8 @@ def _open_log(directory: Path, files: Files) -> OpenedLog:
     spares = [directory / name for name in sorted(files.names(directory)) if is_spare(name)]
     opened = OpenedLog(directory, None, [], spares, LogState(), synced)
     stop_reason = StopReason.END
+    if not segments:
+        check(opened.log_state)
     for position, segment in enumerate(segments):
         is_last = position == len(segments) - 1
         handle = files.open(segment.path, writable=is_last)
@@ -122,6 +127,8 @@ def _open_log(directory: Path, files: Files) -> OpenedLog:
             decoded = (_read_last if is_last else decode_file)(files, handle, segment.number)
             has_header = add_segment(opened, segment, decoded, is_last)
             data = b"" if has_header else read_all(files, handle)
+            if is_last:
+                check(opened.log_state)
             if has_header and is_last:
                 _repair_tail(files, handle, opened, segment, decoded)
         finally:

@@ -134,6 +134,12 @@ def group_of(head: bytes) -> int:
     return group
 
 
+def record_end(data: bytes, offset: int) -> int:
+    """Where the record at `offset` ends according to its header, which is not checked."""
+    length: int = _HEADER.unpack_from(data, offset)[2]
+    return offset + HEADER_BYTES + length
+
+
 def find_later(data: bytes, segment: int, bad: int) -> int | None:
     """The offset of a valid record whose group starts after `bad`, or None.
 

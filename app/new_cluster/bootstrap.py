@@ -36,6 +36,7 @@ class BootstrapRequest(msgspec.Struct, frozen=True):
 
     settings: Bootstrap
     staging: str
+    scrub_bytes_per_s: int = 0  # of a standby
 
 
 def bootstrap_vault_access(settings: Bootstrap) -> VaultAccess:
@@ -49,11 +50,13 @@ def bootstrap_vault_access(settings: Bootstrap) -> VaultAccess:
 class Bootstrapper:
     """Restores into the staging directory of an empty data directory. `DataDirectory.adopt_staged` activates it."""
 
-    def __init__(self, settings: Bootstrap, directory: DataDirectory, say: Callable[[str], None]) -> None:
+    def __init__(
+        self, settings: Bootstrap, directory: DataDirectory, say: Callable[[str], None], scrub_bytes_per_s: int = 0
+    ) -> None:
         """Raises BadSetting."""
         self._url = bootstrap_vault_access(settings).url
         self._staging = directory.path / STAGING
-        self._request = BootstrapRequest(settings, str(self._staging))
+        self._request = BootstrapRequest(settings, str(self._staging), scrub_bytes_per_s)
         self._say = say
         self._backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
         self._child: subprocess.Popen[bytes] | None = None

@@ -51,8 +51,7 @@ from rewinddb.server.cluster.snapshot_files import installed_snapshot
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.jobs.queue import job_collections
 from rewinddb.server.system_tables.db_config import drop_effects
-from rewinddb.storage.rocks import RocksEngine
-from rewinddb.storage.rocks_options import RocksSettings
+from rewinddb.storage.checking import stored_index
 
 READ_BYTES: Final = 8 << 20
 
@@ -66,6 +65,7 @@ def separate(directory: DataDirectory, say: Callable[[str], None], is_recovery: 
     if not is_recovery and (directory.is_new or directory.is_own_cluster):
         directory.confirm()
         return
+    read_log_state(directory)  # refuses damaged storage while `rewinddb repair` can still use the cluster's vaults
     before = directory.identity
     update_discovery_state(directory, predecessor=before.cluster_id if is_recovery else "")
     directory.separate(before.name if is_recovery else "")
@@ -109,9 +109,7 @@ def read_log_state(directory: DataDirectory) -> LogEnd:
 
 @contextmanager
 def _opened_log(directory: DataDirectory) -> Iterator[tuple[LogStore, LogEnd]]:
-    engine = RocksEngine(directory.rows, RocksSettings(cache_bytes=8 << 20))
-    applied_index = engine.applied_index
-    engine.close()
+    applied_index = stored_index(directory.rows)
     store = LogStore(directory.log, applied_index, installed=installed_snapshot(directory.rows))
     try:
         last_index, last_ms = store.last_index(), 0

@@ -35,6 +35,7 @@ class StandbyStatus(msgspec.Struct, frozen=True, kw_only=True):
     vault_log_index: int | None = None
     lag_seconds: float | None = None
     delay_seconds: float = 0.0
+    scrubbed: str | None = None
 
 
 @contextmanager
@@ -71,6 +72,7 @@ def read_status(files: StandbyFiles) -> StandbyStatus:
         vault_log_index=job.vault_log_index,
         lag_seconds=None if state == "promoted" else lag_s,
         delay_seconds=job.delay_ms / 1000,
+        scrubbed=format_time(job.scrubbed_ms) if job.scrubbed_ms else None,
     )
 
 

@@ -2,6 +2,7 @@
 
 checkpoint-*/, checkpoint.json   the rows from which it continues after a restart, and their position
 rows/                            the working copy, which a restart discards
+scrub.json                       the position of the scrub, and the end of its last complete pass
 status.json                      valid while the job has this directory locked
 request.json                     a request to promote, valid while its sender has the file locked
 refusal.json                     the answer, if the request failed
@@ -70,6 +71,7 @@ class JobStatus(Struct, frozen=True, kw_only=True):
     position: Position | None = None
     current_ms: int = 0
     vault_log_index: int | None = None
+    scrubbed_ms: int = 0
 
 
 class Request(Struct, frozen=True):
@@ -162,10 +164,10 @@ class StandbyFiles:
         refusal = self.refusal.read() if request is not None else None
         return None if request and refusal and refusal.request_id == request.id else request
 
-    def delete_rows(self, *kept: str) -> None:
-        """Deletes all storage directories but the named ones."""
+    def delete_rows(self, *kept: str, has_check: bool = False) -> None:
+        """Deletes all storage directories but the named ones, and that of a check if one may be running."""
         for path in self.path.iterdir():
-            if path.is_dir() and path.name not in kept:
+            if path.is_dir() and path.name not in kept and not (has_check and path.name.startswith("made-check-")):
                 shutil.rmtree(path)
 
 

@@ -92,6 +92,9 @@ class Follower:
             self._say("The cluster has purged erased rows, so the standby replaces its files")
             self._restore(until, is_purge=True)
             return True
+        if self._rows.damage is not None:
+            self._repair(position, until)
+            return True
         goal = min(part.last_index or sys.maxsize, until or watch.last_index or 0)
         last = min(watch.log.ranges.reach(position.log_index), max(goal, position.log_index))
         is_delayed = until is None and self._delay_ms > 0
@@ -191,6 +194,19 @@ class Follower:
             )
             self._restore(until, gap)
 
+    def _repair(self, position: Position, until: int | None) -> None:
+        """Replaces damaged rows, but only by a base backup from which the log leads at least as far."""
+        history = self._history()
+        reach = history.log.ranges.reach
+        short = tuple(one.image for one in history.contents.images if reach(one.log_index) < position.log_index)
+        attempt = partial(self._try_restore, until, None, False, skipped=short)
+        if not RetryPolicy().run(attempt, lambda reason: self._say(f"Warning: {reason}")):
+            raise NoBaseImage(
+                f"The standby's storage is damaged ({self._rows.damage}), and no intact base backup in "
+                f"{self._watch.vault.url} leads to its entry {position.log_index}.",
+                "Take one with `rewinddb backup`. A promotion with --without-vault serves the rows that are readable.",
+            )
+
     def _restore(self, until: int | None, obstacle: RewindError | None = None, is_purge: bool = False) -> None:
         """Restores the newest base backup that is due, or else the oldest. It must lie beyond any `obstacle`.
 
@@ -203,18 +219,27 @@ class Follower:
                 "Take one with `rewinddb backup`.",
             )
 
-    def _try_restore(self, until: int | None, obstacle: RewindError | None, is_purge: bool, retry: RetryPolicy) -> bool:
+    def _try_restore(
+        self,
+        until: int | None,
+        obstacle: RewindError | None,
+        is_purge: bool,
+        retry: RetryPolicy,
+        *,
+        skipped: tuple[str, ...] = (),
+    ) -> bool:
         """Returns False if no base backup qualifies."""
         history, after = self._history(), -1 if obstacle is None else self._position.log_index
-        usable = _usable(history.contents.without(retry.without))
+        usable = [one for one in _usable(history.contents.without(retry.without)) if one.image not in skipped]
         if not (images := [one for one in usable if after < one.log_index <= (until or inf)]):
             return False
         due = [one for one in images if until or not self._delay_ms or one.time_ms <= self._due_ms()]
         image = due[-1] if due else images[0]
         is_younger = (position := self._rows.position) is not None and image.time_ms > position.time_ms
         if not due and not is_purge and is_younger and not self._finds_purge(history):
+            cause = "Its storage is damaged." if self._rows.damage else "Another history is now the current one."
             raise RewindError(
-                f"{obstacle.message if obstacle else 'Another history is now the current one.'} The standby keeps "
+                f"{obstacle.message if obstacle else cause} The standby keeps "
                 f"its rows until the base backup of {format_time(image.time_ms)} is as old as its delay.",
                 "Until then it can be promoted where it is.",
             )

@@ -17,6 +17,7 @@ from rewinddb.app.standby.files import JobStatus, Refusal, Request, StandbyFiles
 from rewinddb.app.standby.follower import Follower
 from rewinddb.app.standby.promotion import Promoter
 from rewinddb.app.standby.replayed_rows import ReplayedRows
+from rewinddb.app.standby.row_checks import RowChecks
 from rewinddb.app.standby.vault_watch import VaultWatch
 from rewinddb.conf.settings import Bootstrap
 from rewinddb.model.backoff import Backoff
@@ -39,6 +40,7 @@ class StandbyJob:
         files: StandbyFiles,
         say: Callable[[str], None],
         *,
+        scrub_bytes_per_s: int = 0,
         seconds: MonotonicClock = boot_seconds,
         now_s: WallClock = wall_seconds,
         sleep: Callable[[float], object] = time.sleep,
@@ -50,11 +52,13 @@ class StandbyJob:
         self._sleep = sleep
         self._watch = VaultWatch(bootstrap_vault_access(settings), settings.cluster, seconds)
         self._rows = ReplayedRows(files, self._on_progress)
+        self._checks = RowChecks(files, self._rows, scrub_bytes_per_s, say)
         self._follower = Follower(self._watch, self._rows, settings.delay_ms, say, seconds, now_s)
         self._promoter = Promoter(
             files=files,
             watch=self._watch,
             rows=self._rows,
+            checks=self._checks,
             follower=self._follower,
             is_delayed=settings.delay_ms > 0,
             say=say,
@@ -69,8 +73,10 @@ class StandbyJob:
     def run(self) -> None:
         while (pause_s := self.step()) is not None:
             until_s = self._seconds() + pause_s
+            self._checks.scrub()
             while self._seconds() < until_s and self._files.pending_request() is None:
                 self._sleep(REQUEST_POLL_S)
+                self._checks.scrub()
 
     def step(self) -> float | None:
         """Does one round of work. Returns the time until the next, or None if a data directory is staged."""
@@ -86,9 +92,10 @@ class StandbyJob:
             if (reason := " ".join(str(error).split())) != self._status.detail:
                 self._say(f"The standby is not following, and keeps trying: {reason}")
             self._report("failing", reason)
-            return self._backoff.next_delay_s()
+            return 0.0 if self._checks.confirm(error) else self._backoff.next_delay_s()
 
     def close(self) -> None:
+        self._checks.close()
         self._rows.close()
 
     def _follow(self) -> float:
@@ -142,6 +149,7 @@ class StandbyJob:
             position=self._rows.position,
             current_ms=self._follower.current_ms,
             vault_log_index=self._watch.last_index,
+            scrubbed_ms=self._checks.schedule.completed_ms,
         )
         self._files.status.write(self._status)
 
@@ -154,7 +162,7 @@ def main() -> int:
     try:
         files.status.write(None)  # the lock would make that of an earlier job valid again
         with locked_directory(files.path):
-            job = StandbyJob(request.settings, files, say)
+            job = StandbyJob(request.settings, files, say, scrub_bytes_per_s=request.scrub_bytes_per_s)
             job.run()
             os._exit(0)  # the working copy is discarded, so its compactions need not finish
     except (RewindError, OSError) as error:

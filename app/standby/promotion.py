@@ -24,6 +24,7 @@ from rewinddb.app.new_cluster.successor_vault import adopt_vault
 from rewinddb.app.standby.files import Position, Promotion, Request, StandbyFiles
 from rewinddb.app.standby.follower import Follower
 from rewinddb.app.standby.replayed_rows import ReplayedRows
+from rewinddb.app.standby.row_checks import RowChecks
 from rewinddb.app.standby.successor_claim import SuccessorClaim, ends_with_demotion
 from rewinddb.app.standby.vault_watch import VaultWatch
 from rewinddb.backup.vaults.archiving.claiming import Overtaken
@@ -61,6 +62,7 @@ class Promoter:
     files: StandbyFiles
     watch: VaultWatch
     rows: ReplayedRows
+    checks: RowChecks
     follower: Follower
     is_delayed: bool
     say: Callable[[str], None]
@@ -136,7 +138,8 @@ class Promoter:
             if watch.changes != changes or self.files.pending_request() != request:
                 break
             self.report(f"Checking that the vault stays unchanged for {QUIET_S:.0f} seconds.")
-            self.sleep(watch.pause_s)
+            if not self.checks.check_for_promotion(watch.pause_s):
+                self.sleep(watch.pause_s)
             watch.poll(self.rows.position)
         if has_waited:
             self._survey()
@@ -167,6 +170,7 @@ class Promoter:
             with self.watch.pinned(promotion.cluster_id):
                 if is_resumed:
                     self._check_not_overtaken(promotion)
+                promotion = self._check_rows(promotion)
                 if not promotion.obstacle:
                     promotion = self._replay(promotion)
                 self._check_not_overtaken(promotion)
@@ -177,6 +181,18 @@ class Promoter:
             raise
         self.report("The server is starting.")
 
+    def _check_rows(self, promotion: Promotion) -> Promotion:
+        """The replay then replaces damaged rows, unless the promotion does without the vault."""
+        self.checks.finish_for_promotion()
+        if (damage := self.rows.damage) is None:
+            return replace(promotion, warnings=[])
+        problem = f"The standby's storage is damaged ({damage})"
+        if promotion.without_vault:
+            self.rows.damage = None
+            return replace(promotion, warnings=[f"{problem}, so some rows cannot be read. See `rewinddb status`."])
+        self.report(f"{problem}. Restoring the rows from the vault.")
+        return replace(promotion, warnings=[f"{problem}, so the rows were restored from the vault."])
+
     def _replay(self, promotion: Promotion) -> Promotion:
         """The last round replays nothing, so it applies the erasure list as it is after the replay."""
         try:
@@ -185,6 +201,8 @@ class Promoter:
                 if not self.follower.advance(promotion.log_index) and self.rows.position == before:
                     return promotion
         except RewindError as error:
+            if not promotion.without_vault and self.checks.confirm(error):
+                return self._replay(self._check_rows(promotion))
             if not promotion.without_vault or self.rows.position is None:
                 raise
             return replace(promotion, log_index=self._position.log_index, obstacle=error.message)
@@ -204,6 +222,7 @@ class Promoter:
         assert promotion.without_vault or position.log_index == promotion.log_index
         shutil.rmtree(staging, ignore_errors=True)
         warnings = [f"{UNREAD} {promotion.obstacle}"] if promotion.obstacle else []
+        warnings += promotion.warnings
         with closing(DataDirectory(staging)) as directory:
             directory.use_cluster_id(promotion.successor)
             directory.rows.rmdir()

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -29,8 +29,11 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import PutSystem, named
 from rewinddb.model.erasure import ErasureList
 from rewinddb.model.errors import DiskFull, RewindError
+from rewinddb.model.storage_findings import Finding
 from rewinddb.os_calls import boot_seconds
 from rewinddb.reql.compilation.index_functions import index_function
+from rewinddb.server.integrity.records import delete_damaged_files, set_rows_aside
+from rewinddb.storage.checking import open_checked
 from rewinddb.storage.machine import Machine, MachineListeners
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
@@ -40,7 +43,7 @@ CHECKPOINT_INTERVAL_S: Final = 60.0  # the work that a restart repeats
 
 
 class ReplayedRows:
-    """`position` is None until the first restore."""
+    """`position` is None until the first restore. `on_replaced` is called before the files are replaced."""
 
     def __init__(self, files: StandbyFiles, progress: Progress) -> None:
         self._files = files
@@ -48,6 +51,8 @@ class ReplayedRows:
         self._machine: Machine | None = None
         self._saved_s = boot_seconds()
         self.position: Position | None = None
+        self.damage: Finding | None = None
+        self.on_replaced: Callable[[], None] = lambda: None
         self._revert()
 
     def restore(
@@ -62,8 +67,9 @@ class ReplayedRows:
         try:
             check_space(directory, image.row_bytes)
         except DiskFull:
-            self._files.checkpoint.write(None)
-            self._revert()
+            if self.damage is None:  # until the restore has succeeded, damaged files may be the last copy
+                self._files.checkpoint.write(None)
+                self._revert()
             check_space(directory, source.plan.stored_bytes)
         try:
             rebuilt, indexes = rebuild_with_indexes(source, directory, self._progress)
@@ -78,7 +84,12 @@ class ReplayedRows:
                 erased_by=erased_by if erased_index > rebuilt.log_index else "",
                 clean_index=max(image.log_index, purge_index),
             )
+            delete_damaged_files(self._files.data_dir)  # any restore may stand for a purge
             self._files.checkpoint.write(Checkpoint(directory.name, position))
+            was_damaged, self.damage = self.damage is not None, None
+            if was_damaged and self.position is not None and erased_index <= self.position.clean_index:
+                self.close()
+                set_rows_aside(self._files.data_dir, self._files.rows)
         finally:
             self._revert()
 
@@ -115,6 +126,7 @@ class ReplayedRows:
         """Removes the rows that later entries erase."""
         with self._changing():
             self._flush_and_close()
+            self.on_replaced()
             remove_erased(self._files.rows, erased, self._progress, wipes=True)
             self._update(erased_index=erased.last_index, erased_by=erased_by)
             self.save()
@@ -130,7 +142,7 @@ class ReplayedRows:
             with self._changing():
                 self.copy_to(directory := self._new_directory())
                 self._files.checkpoint.write(Checkpoint(directory.name, self.position))
-                self._files.delete_rows(directory.name, self._files.rows.name)
+                self._files.delete_rows(directory.name, self._files.rows.name, has_check=True)
         self._saved_s = boot_seconds()
 
     def copy_to(self, directory: Path) -> None:
@@ -148,6 +160,8 @@ class ReplayedRows:
 
     def _open(self) -> Machine:
         if self._machine is None:
+            assert self.position is not None
+            open_checked(self._files.rows, self.position.log_index).close()
             engine = RocksEngine(self._files.rows, ENGINE_SETTINGS)
             self._machine = Machine(engine, index_function, listeners=MachineListeners(on_catalog=self._note_purge))
             self._machine.replaced.disable()
@@ -171,11 +185,13 @@ class ReplayedRows:
 
     def _revert(self) -> None:
         """Returns to the checkpoint."""
+        self.on_replaced()
         self.close()
         self.position, saved = None, self._files.checkpoint.read()
         self._files.delete_rows(*([saved.directory] if saved else []))
         if saved is not None:
-            link_storage(self._files.path / saved.directory, self._files.rows)
+            with suppress(FileNotFoundError):  # the next check or replay reports that
+                link_storage(self._files.path / saved.directory, self._files.rows)
             self.position = saved.position
 
     def _new_directory(self) -> Path:

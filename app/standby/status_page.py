@@ -52,6 +52,7 @@ def status_page(status: StandbyStatus) -> str:
         "Delay": format_duration(status.delay_seconds) if status.delay_seconds else None,
         "Vault": status.vault,
         "Cluster ID": status.cluster_id,
+        "Last scrub": status.scrubbed,
         "Last entry": None if status.log_index is None else f"log index {status.log_index:,}, of {status.time}",
     }
     rows = "".join(f"<dt>{name}</dt><dd>{escape(value)}</dd>" for name, value in facts.items() if value is not None)

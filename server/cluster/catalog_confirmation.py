@@ -42,7 +42,7 @@ class _Request:
             return
         if node.can_read():
             self._finish(True)
-        elif node.leader_id is None and node.silent_ms > LEADERLESS_AFTER_MS:
+        elif node.is_paused or (node.leader_id is None and node.silent_ms > LEADERLESS_AFTER_MS):
             self._finish(False)
         elif node.follower_reads.can_confirm():
             node.follower_reads.confirm(self._on_outcome)

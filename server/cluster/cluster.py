@@ -22,6 +22,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import SystemEffect
 from rewinddb.model.errors import NotLeader, RewindError
+from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, Forwarder
 from rewinddb.reql.context.responses import ATOM, SERVER_ADDRESS, QueryContext, Response
@@ -38,7 +39,6 @@ from rewinddb.server.cluster.member_status import (
 )
 from rewinddb.server.cluster.members import (
     FEATURES,
-    LEARNER,
     MEMBERS,
     FollowerProgress,
     LocalMember,
@@ -64,6 +64,7 @@ SHUTDOWN_TRANSFER_TIMEOUT_S: Final = 3.0
 POLL_INTERVAL_S: Final = 0.02
 OLD_LEADER_TIMEOUT_S: Final = 2.0  # after a leader change, the old leader's unresolved writes fail after this time
 STEP_DOWN_INTERVAL_S: Final = 5.0
+UNFIT_DELAY_TIMEOUTS: Final = 2  # an unfit member campaigns this much later: only its log may be able to win
 REMOVED_LINK_GRACE_S: Final = 1.0  # keeps the link to a removed member open so that it learns of its removal
 
 REMOVED_ERROR: Final = RewindError(
@@ -131,6 +132,9 @@ class Cluster:
         free_bytes: Returns the free space on the WAL's disk. Below `low_bytes`, a leader steps down.
         indexes_waiting: Returns the number of secondary indexes that are still being built.
         on_removed: Shuts the server down.
+
+    Attributes:
+        is_out_of_space: Returns whether writes are refused or waiting for lack of space.
     """
 
     def __init__(
@@ -159,6 +163,8 @@ class Cluster:
         self.cluster_id = me.cluster_id
         self.member_id = me.member_id
         self.is_stopping = False
+        self.storage_status: Callable[[], StorageStatus | None] = lambda: None
+        self.is_out_of_space: Callable[[], bool] = lambda: False
         self.stalls = LoopLag(timers)
         self._longest_sync_ms = longest_sync_ms
         self._node = node
@@ -177,7 +183,12 @@ class Cluster:
         self._member_statuses = MemberStatuses(reactor.seconds, self.now_ms)
         self._handlers: dict[bytes, Callable[[int, bytes], None]] = {}
         self.every_second: Final = PeriodicTasks(
-            self._send_status, self._update_own_document, self._check_leadership, self._check_disk, self.reconcile
+            self._send_status,
+            self._update_own_document,
+            self._check_leadership,
+            self._check_disk,
+            self._check_fitness,
+            self.reconcile,
         )
         self._every_second_call = LoopingCall(self.every_second)
         self._every_second_call.clock = reactor
@@ -187,7 +198,7 @@ class Cluster:
         self._addresses: dict[int, str] = {}  # the addresses that members reported
         self._previous_leader: int | None = None
         self._pending_change = 0  # the log index of the last change proposed here
-        self._stepped_down_s = float("-inf")
+        self._stepped_down_s = self._found_no_successor_s = float("-inf")
         self._is_updating_document = self._reported_disk = self._reported_leaderless = False
 
     # -- state
@@ -307,7 +318,7 @@ class Cluster:
             core.last_index,
             round(self.stalls.longest_ms(), 1),
             free,
-            free < self._low_bytes,
+            free < self._low_bytes or self.is_out_of_space(),
             self._indexes_waiting(),
             self._linked(),
             self._node.silent_ms,
@@ -315,6 +326,7 @@ class Cluster:
             self.now_ms(),
             round(self._longest_sync_ms(), 1),
             self.is_stopping,
+            self.storage_status(),
         )
 
     def status_of(self, member_id: int) -> MemberStatus | None:
@@ -372,7 +384,8 @@ class Cluster:
 
     def connect(self) -> None:
         """Connects the links to all known members."""
-        addresses = {member: address for member, address in self.me.peers.items() if member not in self._documents}
+        known = {**self.me.peers, **self._addresses}  # a member with damaged rows lacks some or all documents
+        addresses = {member: address for member, address in known.items() if member not in self._documents}
         for member in self._documents.values():
             if not self._has_left(member):
                 addresses[member.member_id] = self._addresses.get(member.member_id, member.address)
@@ -495,21 +508,35 @@ class Cluster:
         if is_low and not self._reported_disk:
             log.warning("the disk of this server is nearly full: %d bytes are free", free)
         self._reported_disk = is_low
-        if is_low and self._node.is_leader and not self.is_sole_voter:
-            self.step_down("its disk is nearly full")
+
+    def fitness_changed(self) -> None:
+        """Acts on a finding or a repair before the next tick."""
+        self._send_status()
+        self._check_fitness()
+
+    def _check_fitness(self) -> None:
+        core = self._node.core
+        reason = "" if self.is_sole_voter else self.status().unfitness
+        defers = bool(reason) and any(
+            (one := self.status_of(voter)) and not one.unfitness for voter in self.conf.voters
+        )
+        core.campaign_delay_ticks = UNFIT_DELAY_TIMEOUTS * core.config.election_ticks if defers else 0
+        if reason and self._node.is_leader:
+            self.step_down(reason)
 
     def step_down(self, reason: str) -> None:
         """Transfers leadership to another member, if a suitable one exists."""
         now = self._reactor.seconds()
         if now - self._stepped_down_s < STEP_DOWN_INTERVAL_S:
             return
-        self._stepped_down_s = now
         successor = self._successor()
-        if successor is None:
-            log.warning("this member should step down (%s), but no other member can be the leader", reason)
-        else:
+        if successor is not None:
+            self._stepped_down_s = now
             log.info("transferring leadership to member %d: %s", successor, reason)
             self.transfer_to(successor)
+        elif now - self._found_no_successor_s >= STEP_DOWN_INTERVAL_S:
+            self._found_no_successor_s = now
+            log.warning("this member should step down (%s), but no other member can be the leader", reason)
 
     def prepare_pause(self) -> bool:
         """Returns whether this member can pause without causing an election. If not, it steps down."""
@@ -523,8 +550,8 @@ class Cluster:
         unfit, unready = [], []
         for member in followers:
             status = self.status_of(member)
-            wanted = self._documents[member].wanted if member in self._documents else LEARNER
-            if status is None or status.is_disk_low or status.is_stopping or wanted != "voter":
+            wanted = self._documents[member].wanted if member in self._documents else role_of(member, self.conf)
+            if status is None or status.unfitness or status.is_stopping or wanted != "voter":
                 unfit.append(member)
             elif status.indexes_waiting:
                 unready.append(member)

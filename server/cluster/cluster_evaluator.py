@@ -11,7 +11,7 @@ from typing import Any, Final
 from rewinddb.consensus.core import Role
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import NotLeader, ReqlOpIndeterminateError
-from rewinddb.proxy.query_analysis import CHANGES_MARKER, accepts_outdated
+from rewinddb.proxy.query_analysis import CHANGES_MARKER, accepts_outdated, rewrite_for_any_member
 from rewinddb.reql.context.responses import DeferredResponse, Evaluator, QueryContext, Response
 from rewinddb.server.data.replica import Replica
 
@@ -39,8 +39,11 @@ class ClusterEvaluator:
         return self._try_inline_on_follower(body, context)
 
     def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
-        if not self._leads.can_serve and not accepts_outdated(body, self._fibers.maybe_yield):
-            return self._start_on_follower(body, context)
+        if not self._leads.can_serve:
+            if not accepts_outdated(body, self._fibers.maybe_yield):
+                return self._start_on_follower(body, context)
+            if self._leads.is_paused and rewrite_for_any_member(body) is None:
+                raise NotLeader("this member's rows are damaged")
         fiber = self._fibers.current
         self._writers.discard(fiber)  # internal tasks leave the fiber in the set
         try:

@@ -14,6 +14,7 @@ from rewinddb.server.cluster.members import Member, role_of
 
 UNREACHABLE: Final = "unreachable"
 DISK_LOW: Final = "disk nearly full"
+DAMAGED: Final = "damaged"
 
 
 def member_health(
@@ -22,6 +23,8 @@ def member_health(
     """Returns a short health label. `progress` is the leader's replication state for the member."""
     if status is None:
         return "starting" if is_linked else UNREACHABLE
+    if status.is_damaged:
+        return DAMAGED
     if not role_of(member.member_id, conf):
         return "joining"
     if progress is not None and progress.flow is Flow.SNAPSHOT:

@@ -12,6 +12,7 @@ from typing import Final
 import msgspec
 
 from rewinddb.model.clocks import MonotonicClock
+from rewinddb.model.storage_findings import StorageStatus
 
 CONTROL_PREFIX: Final = b"\xc1"  # no MessagePack value starts with it, which distinguishes these messages from queries
 KIND_BYTES: Final = 2  # MARK and one letter for the message kind
@@ -29,6 +30,7 @@ class MemberStatus(msgspec.Struct, array_like=True):
     stall_ms: float = 0.0
     free_bytes: int = 0
     is_disk_low: bool = False
+    """Also if writes fail for lack of space, whatever the file system reports as free."""
     indexes_waiting: int = 0
     connected: list[int] = []
     silent_ms: int = 0
@@ -40,6 +42,17 @@ class MemberStatus(msgspec.Struct, array_like=True):
     sync_ms: float = 0.0
     """The longest WAL fsync in the last minute."""
     is_stopping: bool = False
+    storage: StorageStatus | None = None
+    """None from a version that does not check its storage."""
+
+    @property
+    def is_damaged(self) -> bool:
+        return self.storage is not None and self.storage.is_damaged
+
+    @property
+    def unfitness(self) -> str:
+        """Why the member should not lead, or "". This governs stepping down, campaigning and choosing a successor."""
+        return "its storage is damaged" if self.is_damaged else "its disk is nearly full" if self.is_disk_low else ""
 
 
 _encoder: Final = msgspec.msgpack.Encoder()

@@ -20,8 +20,10 @@ from msgspec import UNSET, UnsetType
 from rewinddb.model import documents
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.features_in_use import features_in_use
+from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.reql.context.env import Env
 from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.health import DAMAGED
 from rewinddb.server.cluster.invitations import STORED_INVITATIONS
 from rewinddb.server.cluster.members import (
     LEARNER,
@@ -47,6 +49,30 @@ POLL_INTERVAL_S: Final = 0.05
 REPORTED_FIELDS: Final = frozenset({"address", "version", "features", "about"})  # fields that a member reports itself
 STARTED_AS: Final = "started_as"  # also self-reported: the name that the member was started with
 OPERATOR_FIELDS: Final = frozenset({"wanted", "is_leader"})
+
+
+class FindingRow(msgspec.Struct, frozen=True):
+    kind: str
+    file: str
+    message: str
+    time: Timestamp
+
+
+class StorageRow(msgspec.Struct, frozen=True):
+    """The ends of the last complete scrub and comparison, and the latest finding, even if it is repaired."""
+
+    scrubbed: Timestamp | None
+    compared: Timestamp | None
+    finding: FindingRow | None
+
+    @classmethod
+    def of(cls, status: StorageStatus) -> StorageRow:
+        found = status.finding
+        return cls(
+            Timestamp.at(status.scrubbed_ms) if status.scrubbed_ms else None,
+            Timestamp.at(status.compared_ms) if status.compared_ms else None,
+            None if found is None else FindingRow(found.kind, found.file, found.message, Timestamp.at(found.time_ms)),
+        )
 
 
 class MemberRow(msgspec.Struct, frozen=True, kw_only=True):
@@ -75,6 +101,7 @@ class MemberRow(msgspec.Struct, frozen=True, kw_only=True):
     acknowledged: int | UnsetType = UNSET
     snapshot: dict[str, int] | UnsetType = UNSET
     clock_ahead_ms: int | UnsetType = UNSET
+    storage: StorageRow | UnsetType = UNSET
 
 
 def members_table(cluster: Cluster, allows_older_members: bool = False) -> SystemTable:
@@ -101,6 +128,7 @@ def members_table(cluster: Cluster, allows_older_members: bool = False) -> Syste
 
 
 def _member_row(cluster: Cluster, member: Member) -> Row:
+    status = cluster.status_of(member.member_id)
     row = MemberRow(
         id=member.member_id,
         server_id=member.server_id,
@@ -114,6 +142,7 @@ def _member_row(cluster: Cluster, member: Member) -> Row:
         features=list(member.features),
         joined=Timestamp.at(member.joined_ms),
         about=dict(member.about),
+        storage=StorageRow.of(status.storage) if status and status.storage else UNSET,
         **cluster.member_status_fields(member),
     )
     return dict(documents.to_datum(row))
@@ -222,6 +251,8 @@ def _update(cluster: Cluster, change: RowChange, member: Member) -> Row | None:
             raise ReqlOpFailedError(f"Member {member.member_id} is not a voter, so it cannot be the leader.")
         if member.member_id not in cluster.active():
             raise ReqlOpFailedError(f"Member {member.member_id} cannot be reached.")
+        if old["health"] == DAMAGED:
+            raise ReqlOpFailedError(f"Member {member.member_id} cannot be the leader until its storage is repaired.")
     if "wanted" in changed:
         change.effects.append(replace(member, wanted=wanted).effect())
     change.after = lambda: _request_change(cluster, change, member.member_id, wanted)

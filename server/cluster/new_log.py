@@ -22,6 +22,7 @@ from rewinddb.server.host.log_time import CLOCK_FILE, start_clock
 from rewinddb.server.jobs.queue import job_collections
 from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.server.system_tables.server_info import SERVERS
+from rewinddb.storage.machine import BARRIER_COLLECTION
 
 # The packages that own most of these collections are above this one. A test checks that the names agree.
 CLUSTER_LOCAL_COLLECTIONS: Final = (
@@ -34,6 +35,7 @@ CLUSTER_LOCAL_COLLECTIONS: Final = (
     "ownership",
     "copy_comparisons",
     "alerts",
+    BARRIER_COLLECTION,
 )
 """Collections of system documents that are meaningless outside the old cluster, besides those of jobs."""
 DROPPED_COLLECTIONS: Final = ("vaults", *CLUSTER_LOCAL_COLLECTIONS)

@@ -21,7 +21,7 @@ from rewinddb.conf.settings import Settings
 from rewinddb.consensus.core import RaftConfig
 from rewinddb.consensus.link_protocol import LinkIdentity
 from rewinddb.consensus.logstore import LogStore, SegmentRetainer
-from rewinddb.consensus.messages import ConfChange, ConfState
+from rewinddb.consensus.messages import ConfChange, ConfState, Snapshot
 from rewinddb.consensus.node import Node
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting, Corrupt, ReqlError, RewindError
@@ -55,7 +55,7 @@ from rewinddb.server.cluster.members import LocalMember
 from rewinddb.server.cluster.members_tables import STARTED_AS, members_table
 from rewinddb.server.cluster.peer_monitors import ForeignPeerMonitor, ScaleDownMonitor
 from rewinddb.server.cluster.slow_leader import SlowLeaderDetector
-from rewinddb.server.cluster.snapshot_files import FORMAT, installed_snapshot
+from rewinddb.server.cluster.snapshot_files import FORMAT
 from rewinddb.server.cluster.snapshots import SnapshotManager
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.data_directory import FIRST_MEMBER, DataDirectory
@@ -82,20 +82,27 @@ still allows 100 MiB/s at a round-trip time of 10 ms.
 LOW_DISK_SEGMENTS: Final = 4  # the leader steps down when there is room for fewer WAL segments than this
 POLL_INTERVAL_S: Final = 0.05
 CHECKS_LOGINS: Final = "forwarded logins"
-LINK_FEATURES: Final = (FORMAT, CHECKS_LOGINS, departure.LINK_FEATURE, follower_feeds.LINK_FEATURE)
+CHECKS_STORAGE: Final = "refills"
+LINK_FEATURES: Final = (FORMAT, CHECKS_LOGINS, CHECKS_STORAGE, departure.LINK_FEATURE, follower_feeds.LINK_FEATURE)
 MAX_RENAME_ATTEMPTS: Final = 20  # attempts, one per second; there may be no leader yet
 
 
 def open_log(
-    directory: DataDirectory, machine: Machine, segment_bytes: int, loop: Loop, older: SegmentRetainer
+    directory: DataDirectory,
+    applied_index: int,
+    installed: Snapshot | None,
+    *,
+    segment_bytes: int,
+    loop: Loop,
+    older: SegmentRetainer,
 ) -> LogStore:
     """Opens the WAL of a data directory. A new one is bootstrapped with the founding members. Raises Corrupt."""
-    if not machine.applied_index and not directory.identity.is_begun:
+    if not applied_index and not directory.identity.is_begun:
         write_initial_entries(directory)
     store = LogStore(
         directory.log,
-        machine.applied_index,
-        installed=installed_snapshot(directory.rows),
+        applied_index,
+        installed=installed,
         segment_bytes=segment_bytes,
         syncs=open_aio_syncer(directory.log, loop),
         older=older,

@@ -27,7 +27,7 @@ import google_crc32c
 import msgspec
 
 from rewinddb.consensus.messages import Natural, Snapshot
-from rewinddb.model.errors import Corrupt
+from rewinddb.model.errors import Corrupt, StorageDamaged
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.os_calls import sync_path
 
@@ -339,7 +339,9 @@ def installed_snapshot(directory: Path) -> Snapshot | None:
     except FileNotFoundError:
         return None
     except UNDECODABLE as error:
-        raise Corrupt(f"{path} cannot be read: {error}.", "Restore this server from its peers.") from error
+        raise StorageDamaged(
+            f"{path} cannot be read: {error}.", "Restore this server from its peers.", path.name
+        ) from error
 
 
 def _do_nothing() -> None:

@@ -5,13 +5,14 @@ active directory and is replaced by a rename, so a crash leaves either the old o
 
     snapshots/made-<number>/     a checkpoint (hard links) that is being sent
     snapshots/in-<shipment>/     a partly received snapshot; survives restarts
-    rows-<index>-<shipment>/     a received snapshot, which becomes the storage directory
+    rows-<index>-<random>/       a received snapshot, which becomes the storage directory
 """
 
 from __future__ import annotations
 
 import logging
 import os
+import secrets
 import shutil
 import sys
 import threading
@@ -22,7 +23,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 
 from rewinddb.consensus.logstore import LogStore
@@ -31,11 +32,18 @@ from rewinddb.consensus.ports import Done, Reactor
 from rewinddb.consensus.raftlog import SnapshotUnavailable
 from rewinddb.consensus.snapshot_transfer import transfer_id_of
 from rewinddb.model.errors import Corrupt, Overloaded, RewindError
-from rewinddb.server.cluster.snapshot_files import IncomingSnapshot, OutgoingSnapshot, SnapshotReader, list_files
+from rewinddb.server.cluster.snapshot_files import (
+    MARKER_NAME,
+    IncomingSnapshot,
+    OutgoingSnapshot,
+    SnapshotReader,
+    list_files,
+)
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.work_threads import in_daemon_thread
 from rewinddb.storage.engine import Engine
 from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import has_database
 
 log = logging.getLogger("rewinddb.server")
 
@@ -82,6 +90,11 @@ class SnapshotManager:
         open_engine: opens a storage directory.
         switch: activates an engine and returns the previous one.
         needs_hashes: returns whether a member runs an earlier version, for which all files must be hashed in advance.
+
+    Attributes:
+        check_rows: reads all rows of a received snapshot, given its log index, and fails if they are damaged.
+        take_replaced: may take over the replaced engine and its directory, which are otherwise deleted.
+        is_refilling: the snapshot that is being installed leaves the log as it is.
     """
 
     def __init__(
@@ -114,18 +127,28 @@ class SnapshotManager:
         self._conf_changes = 0
         self._verifying: set[bytes] = set()
         self._verified: dict[bytes, tuple[int, Path]] = {}  # (log index, directory) by transfer ID
+        self.check_rows: Callable[[Path, int], Deferred[None]] = lambda rows, log_index: succeed(None)
+        self.take_replaced: Callable[[Engine, Path], bool] = lambda engine, rows: False
+        self.is_refilling = self._is_withheld = False
         self._remove_leftovers()
 
     # -- outgoing snapshots
 
-    def newest(self) -> Snapshot:
-        """Returns a snapshot from which the log continues.
+    def withhold(self, is_withheld: bool) -> None:
+        """Stops or resumes offering snapshots, because the rows are damaged or sound again."""
+        self._is_withheld = is_withheld
+        self.release()
+
+    def newest(self, least_index: int = 0) -> Snapshot:
+        """Returns a snapshot at or beyond `least_index` from which the log continues.
 
         If there is none, starts one and raises SnapshotUnavailable.
         """
         cached = self._cached
+        if self._is_withheld:
+            raise SnapshotUnavailable("This member's rows are damaged.")
         if cached is not None and cached.snapshot.index >= self._store.first_index() - 1:
-            if self._suits_all_members(cached):
+            if self._suits_all_members(cached) and cached.snapshot.index >= least_index:
                 return cached.snapshot
             if cached.readers:  # a new one would release the log that their receivers need
                 raise SnapshotUnavailable("An older snapshot is still being sent.")
@@ -149,7 +172,7 @@ class SnapshotManager:
         self._conf_changes += 1
 
     def _create(self) -> None:
-        self._release()
+        self.release()
         self._creating_at = self._machine.applied_index
         conf, changes, with_hashes = self._conf(), self._conf_changes, self._needs_hashes()
         directory = self._directory / f"made-{next(self._numbers)}"
@@ -185,9 +208,9 @@ class SnapshotManager:
 
     def _expire(self, cached: _CachedSnapshot) -> None:
         if cached is self._cached and not cached.readers:
-            self._release()
+            self.release()
 
-    def _release(self) -> None:
+    def release(self) -> None:
         """Releases the current snapshot. Its files are deleted once it has no readers."""
         cached, self._cached = self._cached, None
         if cached is None:
@@ -234,7 +257,7 @@ class SnapshotManager:
 
     def check(self, ship: bytes, incoming: IncomingSnapshot, done: Done) -> None:
         """Verifies a fully received snapshot, then calls `done` with None or the error."""
-        verified = self._data_directory.path / f"rows-{incoming.snapshot.index}-{ship.hex()[:8]}"
+        verified = self._data_directory.path / f"rows-{incoming.snapshot.index}-{secrets.token_hex(4)}"
         self._verifying.add(ship)
 
         def sealed(_: None) -> None:
@@ -245,14 +268,25 @@ class SnapshotManager:
         def failed(failure: Failure) -> None:
             self._verifying.discard(ship)
             log.warning("a received snapshot is unusable: %s", failure.value)
+            if verified.exists():
+                self._discard(verified)
             done(_as_exception(failure))
 
-        self._in_thread(lambda: incoming.seal(verified)).addCallbacks(sealed, failed)
+        received = self._in_thread(lambda: incoming.seal(verified))
+        received.addCallback(lambda _: self.check_rows(verified, incoming.snapshot.index)).addCallbacks(sealed, failed)
 
     # -- installing
 
-    def install(self, snapshot: Snapshot, done: Done) -> None:
+    def refill(self, snapshot: Snapshot, done: Done) -> None:
+        self.install(snapshot, done, is_refill=True)
+
+    def discard(self, snapshot: Snapshot) -> None:
+        if verified := self._verified.pop(transfer_id_of(snapshot), None):
+            self._discard(verified[1])
+
+    def install(self, snapshot: Snapshot, done: Done, is_refill: bool = False) -> None:
         """Durably replaces the applied state with a received snapshot, then calls `done`."""
+        self.is_refilling = is_refill
         _, directory = self._verified.pop(transfer_id_of(snapshot), (0, None))
         if directory is None:
             done(RewindError(f"The snapshot at log index {snapshot.index} was not received before its Raft message."))
@@ -264,6 +298,8 @@ class SnapshotManager:
                     raise Corrupt(
                         f"The snapshot at log index {snapshot.index} contains the state at {engine.applied_index}."
                     )
+                if is_refill:
+                    (directory / MARKER_NAME).unlink()
                 before = self._data_directory.rows
                 self._data_directory.use_rows(directory.name)
                 old = self._switch(engine)
@@ -271,7 +307,8 @@ class SnapshotManager:
                 done(error)
                 return
             log.info("installed a snapshot at log index %d", snapshot.index)
-            self._in_thread(lambda: _close_and_remove(old, before))
+            if not self.take_replaced(old, before):
+                self._in_thread(lambda: _close_and_remove(old, before))
             self._discard_up_to(snapshot.index)
             done(None)
 
@@ -293,6 +330,8 @@ class SnapshotManager:
         for directory in self._directory.iterdir():
             if directory.name.startswith("made-") or directory.stat().st_mtime < oldest_s:
                 shutil.rmtree(directory, ignore_errors=True)
+        if self._machine.applied_index and not has_database(self._data_directory.rows):
+            return  # `rows.current` was lost, so any of them may be the last copy
         for directory in self._data_directory.path.glob("rows*"):
             if directory.is_dir() and directory != self._data_directory.rows:
                 shutil.rmtree(directory, ignore_errors=True)

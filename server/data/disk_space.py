@@ -160,6 +160,8 @@ class DiskSpaceMonitor:
             self.machine.is_waiting = False  # no more retries: a snapshot has replaced these rows
         self._failures = self.machine.failures
         is_waiting = self._store.is_out_of_space or self.machine.is_waiting
+        if is_waiting and not self._node.is_leader:
+            self._node.fail_reads(f"{self._disk_name} is full.")
         was_short = self.is_short
         self.is_short = is_waiting or self.free_bytes < (reserved * RESUME_FACTOR if was_short else reserved)
         self._check_engine(reserved)
@@ -210,7 +212,8 @@ class DiskSpaceMonitor:
         if not was_short:
             log.error("%s", self._replica.shortage)
             self._store.drop_spares()
-        self._node.flusher.flush_early(self._node.applied_index)
+        if not self._store.is_out_of_space or self.free_bytes < reserved_bytes(self._disk_bytes) * RESUME_FACTOR:
+            self._node.flusher.flush_early(self._node.applied_index)  # RocksDB cannot resume after exceeding a quota
         if is_waiting:  # fail the waiting writes instead of blocking them indefinitely
             self._node.fail_waiters(self._node.core.raft_term, self._replica.shortage)
 

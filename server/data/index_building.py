@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from rewinddb.model.errors import StorageDamaged
 from rewinddb.reql.context.disk import Load
 from rewinddb.storage.machine import Machine
 
 PAUSE_S = 0.0  # between slices; even 0 yields to the event loop
+DAMAGE_RETRY_S = 5.0
 
 
 class IndexBuildScheduler:
-    """Calls `build_step` while work remains. `on_fatal` receives any error.
+    """Calls `build_step` while work remains. `on_fatal` receives any error but damage.
 
     `plan_load` returns None if the disk is fast, and otherwise a load that must precede the next chunk.
     """
@@ -64,6 +66,8 @@ class IndexBuildScheduler:
     def _guard(self, step: Callable[[], None]) -> None:
         try:
             step()
+        except StorageDamaged:  # the engine has reported it
+            self._reactor.callLater(DAMAGE_RETRY_S, self.wake)
         except Exception as error:  # fatal, like a failed apply: the stored state may be damaged
             self.stop()
             self._on_fatal(error)

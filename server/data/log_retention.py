@@ -11,7 +11,7 @@ from rewinddb.consensus.logstore import LogStore
 class LogRetention:
     """Retains the newest WAL segments up to `retain_bytes`, and whatever `needs` requests.
 
-    It never retains more than `limit()` bytes, because new log needs disk space too.
+    It retains no more than `limit()` bytes, because new log needs disk space too, except from the entry `required()`.
     """
 
     def __init__(self, store: LogStore, retain_bytes: int, limit: Callable[[], int] = lambda: sys.maxsize) -> None:
@@ -19,6 +19,7 @@ class LogRetention:
         self._limit = limit
         self._retain_bytes = retain_bytes
         self.needs: list[Callable[[], int | None]] = []  # each returns the first entry needed, or None
+        self.required: Callable[[], int | None] = lambda: None
         self.discard_before = 0  # `retain_bytes` does not cover earlier entries
 
     def newest(self, size: int) -> int | None:
@@ -36,7 +37,8 @@ class LogRetention:
         """Returns the first entry to retain, or None if nothing is needed."""
         needed = (self._retained(), *(need() for need in self.needs))
         first = min((index for index in needed if index is not None), default=None)
-        return None if first is None else max(first, self.newest(self._limit()) or 0)
+        limited = None if first is None else max(first, self.newest(self._limit()) or 0)
+        return min((index for index in (limited, self.required()) if index is not None), default=None)
 
     def _retained(self) -> int | None:
         first = self.newest(self._retain_bytes) if self._retain_bytes else None

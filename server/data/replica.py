@@ -199,6 +199,7 @@ class Replica:
         self._writable_collections: Collection[str] = ()
         self.shortage = ""  # if set, the reason why no rows can be added
         self.may_delete = True  # whether deletes are allowed during a shortage
+        self.damage = ""  # if set, why nothing can be written until the storage is repaired
         self.is_holding = False  # no query may start writing yet, as before a leadership transfer; it is retried
         self.require_feature = require_feature
         self.transactions = Transactions(self, rows, pending, fibers, atomic_limits, seconds)
@@ -488,6 +489,8 @@ class Replica:
             raise _not_leader_error()
         if self.read_only.reasons:
             self.read_only.check(effects, self._fibers.current)
+        if self.damage:
+            raise ReqlOpFailedError(self.damage)
         if self.shortage and not (self.may_delete and all(effect[0] not in GROWING_EFFECTS for effect in effects)):
             raise ReqlOpFailedError(self.shortage)
         if self.is_holding and self._fibers.current not in self.writers:

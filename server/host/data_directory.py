@@ -10,6 +10,7 @@ The lock is held for the lifetime of the process, and the kernel releases it eve
     rows/           applied rows and indexes (storage), until a snapshot from another server replaces them
     rows.current    after that, the name of the current rows directory
     snapshots/      snapshots sent to or received from other servers (server/cluster/snapshots)
+    damage.json, scrub.json, damaged/   findings, and the files that were replaced (server/integrity/records)
     staging*/       a restore from `bootstrap.vault` in progress
     superseded-*/   a whole data directory that was set aside in a recovery; never deleted by the server
     incoming/, outgoing/   exist only while the contents are exchanged; the next start completes the exchange
@@ -325,16 +326,14 @@ class DataDirectory:
             sync_path(directory)
 
     def _read_current(self) -> str:
+        """If that file is damaged or lost, a sole storage directory is taken. A start checks any against the log."""
         path = self.path / _CURRENT
-        if not path.exists():
-            return _ROWS
-        name = path.read_text(encoding="utf-8").strip()
-        if not (self.path / name).is_dir() or Path(name).name != name:
-            raise Corrupt(
-                f"{path} says that the rows are in {name!r}, but that directory does not exist.",
-                "Restore it, or remove this member and join a server with an empty data directory instead.",
-            )
-        return name
+        name = path.read_text(encoding="utf-8", errors="replace").strip() if path.exists() else _ROWS
+        names = [one.name for one in self.path.glob(f"{_ROWS}*") if one.is_dir()]
+        if name in names:
+            return name
+        databases = [one for one in names if (self.path / one / "CURRENT").exists()]
+        return databases[0] if len(databases) == 1 else _ROWS
 
     def _read_identity(self) -> Identity:
         path = self.path / "identity.json"

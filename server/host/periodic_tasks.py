@@ -12,6 +12,7 @@ from typing import Any
 
 from twisted.internet.task import LoopingCall
 
+from rewinddb.model.errors import StorageDamaged
 from rewinddb.wal.files import NO_SPACE
 
 log = logging.getLogger("rewinddb.server")
@@ -39,6 +40,8 @@ class PeriodicTasks:
                     name = getattr(task, "__qualname__", task)
                     if isinstance(error, OSError) and error.errno in NO_SPACE:
                         log.warning("periodic task %s is waiting for free disk space: %s", name, error)
+                    elif isinstance(error, StorageDamaged):
+                        log.warning("periodic task %s is waiting for a repair of the storage: %s", name, error.message)
                     else:
                         log.exception("periodic task %s failed; retrying at its next interval", name)
                 self._failures[number] = repr(error)

@@ -33,6 +33,7 @@ from rewinddb.server.jobs.messages import (
     message_types,
 )
 from rewinddb.server.jobs.subprocesses import attach, spawn
+from rewinddb.storage.damage import SUSPICIONS
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -147,6 +148,7 @@ class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):
             return
         if kind == "failed":
             del message["event"]
+            SUSPICIONS.report_error(message["message"])
             self._failure = self._failure or WorkerFailed(**message)
             return
         try:

@@ -85,11 +85,23 @@ class ServerCollector(Collector):
         )
         for name, value in machine.engine.sizes().items():
             yield _gauge(f"storage_{name}", f"RocksDB: {name.replace('_', ' ')}.", value)
+        yield from self._integrity_metrics()
         rows = GaugeMetricFamily("rewinddb_table_rows", "Number of rows in a table.", labels=["db", "table"])
         for database in machine.catalog.databases.values():
             for table in database.tables.values():
                 rows.add_metric([database.name, table.name], machine.store.count(table.table_id))
         yield rows
+
+    def _integrity_metrics(self) -> Iterator[Metric]:
+        if (status := self._context.cluster.storage_status()) is None:
+            return
+        yield _gauge("storage_damaged", "Whether this server's rows are damaged.", status.is_damaged)
+        for name, text, time_ms in (
+            ("scrub", "End of the last complete scrub", status.scrubbed_ms),
+            ("comparison", "End of the last comparison of all members", status.compared_ms),
+            ("finding", "When damage was last found on this server", status.finding.time_ms if status.finding else 0),
+        ):
+            yield _gauge(f"storage_{name}_timestamp_seconds", f"{text}; 0 for never.", time_ms / 1000)
 
 
 class LiveCollector(Collector):

@@ -48,6 +48,7 @@ class MessageKind(IntEnum):
     DRAINED = 27
     LOGGED = 28  # [level, message]: a record that it has logged
     CONFIRM = 29  # number: a login waits for a current catalog
+    SUSPECT = 35  # the name of a storage file that it could not read
     # both directions
     QUERY = 40  # a message of proxy/forward.py
     PART = 41  # a message of `scan_peer`

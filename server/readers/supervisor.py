@@ -39,6 +39,7 @@ from rewinddb.server.readers.scan_peer import ScanPeer
 from rewinddb.server.readers.shared_page import APPLIED, LEASE, MEMORY
 from rewinddb.server.readers.sizing import MemoryPlan, has_hard_links
 from rewinddb.server.system_tables import ServerInfo
+from rewinddb.storage.damage import SUSPICIONS
 from rewinddb.storage.machine import Machine
 
 log = logging.getLogger("rewinddb.readers")
@@ -348,6 +349,8 @@ class ReaderSupervisor:
             self.clients.latencies.add(*body.durations)
         elif kind == MessageKind.LOGGED:
             self._on_log_record(*body)
+        elif kind == MessageKind.SUSPECT:
+            SUSPICIONS.report(body)
         elif kind == MessageKind.READY:
             reader.is_ready = True
             log.info("reader %d is ready", reader.pid)

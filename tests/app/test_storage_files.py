@@ -15,7 +15,7 @@ def folder(tmp_path):
 
 
 def opened(folder):
-    return open_storage(folder, rocks_settings(folder, 8 << 20, "lz4"))
+    return open_storage(folder.rows, rocks_settings(folder, 8 << 20, "lz4"))
 
 
 def test_replaced_rows_survive_a_restart(folder):
@@ -23,7 +23,7 @@ def test_replaced_rows_survive_a_restart(folder):
     log = AppliedLog(machine)
     first = log.add(NEW_DATABASE, new_table(1), put(1, b"a", v=1))
     second = log.add(put(1, b"a", v=2), put(1, b"b", v=1))
-    close_storage(folder, machine)
+    close_storage(machine)
     machine = opened(folder)
     assert machine.replaced.since(1, first) == (first, {(second, b"a"): [row(v=1)]})
     third = AppliedLog(machine).add(put(1, b"b", v=3))
@@ -35,7 +35,7 @@ def test_replaced_rows_survive_a_restart(folder):
 def test_corrupt_cache_file_is_ignored(folder, caplog):
     machine = opened(folder)
     AppliedLog(machine).add(NEW_DATABASE)
-    close_storage(folder, machine)
+    close_storage(machine)
     (folder.rows / REPLACED_NAME).write_bytes(b"\x93\x01")
     machine = opened(folder)
     assert machine.replaced.first_index == machine.applied_index + 1

@@ -30,6 +30,7 @@ system_tables:
   recovery_targets: "[Resolves a recovery target](time-travel-queries.md#pin-a-point-in-time) to a log index. Read with `get`"
   restorable: "The [earliest restorable time](point-in-time-recovery.md#without-a-vault)"
   restores: "[Restore jobs](point-in-time-recovery.md#from-a-driver)"
+  storage_checks: "`get(\"now\")` [checks the storage of all members](storage-damage.md#check-the-storage), and returns the result. Only for `admin`"
   role_changes: "[Demotions and promotions](standby.md#from-a-driver) of this cluster"
   schema_violations: "The [rows that do not match a schema](schemas.md#find-the-rows-that-do-not-match). Read with `get`"
   server_config: Server names and tags
@@ -85,6 +86,7 @@ issues:
   expiry_paused: "[Row expiry](row-expiry.md#pausing) is paused for some tables, as after a restore"
   log_write_error: "A server cannot write its [server log](server-log.md#when-the-log-stalls), or drops lines because nothing reads it"
   member_not_in_peers: "A member is [missing from `--peers`](disaster-recovery.md#from-five-servers-to-three)"
+  storage_damaged: "A server's [rows are damaged](storage-damage.md), or differ from those of other members"
   older_members: "A member was downgraded to a version that lacks [a feature in use](atomic-queries.md#upgrades-and-cutovers)"
   past_short: "The [recovery window](point-in-time-recovery.md#without-a-vault) is short, for everything or for one table"
   peer_in_other_cluster: "A [peer](cluster.md#servers-that-find-each-other) belongs to another cluster"

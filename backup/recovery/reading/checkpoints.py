@@ -17,11 +17,13 @@ from __future__ import annotations
 import fcntl
 import os
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from rewinddb.model.errors import RewindError
+from rewinddb.model.errors import Corrupt, RewindError, StorageDamaged
 
 CHECKPOINTS_DIR: Final = "checkpoints"  # in the data directory
 RETAINED_LOG_DIR: Final = "log"
@@ -33,6 +35,28 @@ class CheckpointDeleted(RewindError):
     """A checkpoint was deleted before it could be read."""
 
     is_of_source = True
+
+
+class DamagedCheckpoint(Corrupt):
+    """`image` is the checkpoint's name, so that the read is retried without it."""
+
+    image = ""
+
+    def as_plain(self) -> dict[str, str | bool]:
+        return {**super().as_plain(), "image": self.image}
+
+
+@contextmanager
+def blaming_checkpoint(name: str) -> Iterator[None]:
+    """Attributes damaged storage to the base state `name`, if that is a checkpoint."""
+    try:
+        yield
+    except StorageDamaged as error:
+        if parse_checkpoint_name(name) is None:
+            raise
+        damaged = DamagedCheckpoint(f"The checkpoint {name} is damaged: {error.message}")
+        damaged.image = name
+        raise damaged from error
 
 
 @dataclass(frozen=True, slots=True, order=True)

@@ -54,7 +54,7 @@ class HistorySource(Struct, frozen=True, kw_only=True):
         """Returns the whole history, for its spans. Leaves out the vault if the local one reaches back to `since`."""
         if self.log is None:
             return self._vault_history()
-        local = local_history(self.log)
+        local = local_history(self.log, self.without)
         if self.vault is None or (since is not None and local.base_at(since)):
             return local
         return self._vault_history().with_local_history(local)

@@ -19,13 +19,14 @@ from rewinddb.backup.images.blocks import BlockContent, read_ahead, read_block
 from rewinddb.backup.images.image_loading import ImageLoader, Progress
 from rewinddb.backup.images.index_entries import read_entries
 from rewinddb.backup.images.table_reader import find_rows, read_contents, read_rows, reading_order, whole_table
-from rewinddb.backup.recovery.reading.checkpoints import lock_checkpoint
+from rewinddb.backup.recovery.reading.checkpoints import blaming_checkpoint, lock_checkpoint, parse_checkpoint_name
 from rewinddb.backup.vaults.format.manifest import BaseState, TableImage
 from rewinddb.backup.vaults.format.prefetch import prefetching
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.packed_rows import encode_rows
 from rewinddb.storage.bulk_load import BulkLoad
+from rewinddb.storage.checking import open_checked
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.engine import scan
 from rewinddb.storage.entry_blocks import entry_blocks, is_reusable
@@ -141,6 +142,9 @@ class CheckpointRows(ImageRows):
         self._reader: RocksReader | None = None
         self._index_reader: CheckpointReader | None = None
         finalize(self, os.close, lock_checkpoint(folder))
+        if (checkpoint := parse_checkpoint_name(folder.name)) is not None:
+            with blaming_checkpoint(folder.name):
+                open_checked(folder, checkpoint.log_index).close()
 
     def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
         link_storage(self.folder, folder)
@@ -151,14 +155,16 @@ class CheckpointRows(ImageRows):
         found: dict[bytes, bytes] = {}
         for start in range(0, len(ordered), KEYS_PER_READ):
             chunk = ordered[start : start + KEYS_PER_READ]
-            rows = reader.get_many([prefix + key for key in chunk])
+            with blaming_checkpoint(self.folder.name):
+                rows = reader.get_many([prefix + key for key in chunk])
             found.update((key, keep(row)) for key, row in zip(chunk, rows, strict=True) if row is not None)
         return found
 
     def keys(self, table: TableImage) -> Iterator[bytes]:
         reader = self._reader = self._reader or RocksReader(self.folder, SCRATCH_SETTINGS)
         prefix = table_prefix(table.table_id)
-        return (key[len(prefix) :] for key, _ in scan(reader, prefix, prefix_end(prefix)))
+        with blaming_checkpoint(self.folder.name):
+            yield from (key[len(prefix) :] for key, _ in scan(reader, prefix, prefix_end(prefix)))
 
     def entries(self, table: TableImage, index_id: int) -> Iterator[bytes] | None:
         reader = self._index_reader = self._index_reader or CheckpointReader(self.folder)

@@ -16,7 +16,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Final
 
-from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR, RETAINED_LOG_DIR, Checkpoint
+from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR, RETAINED_LOG_DIR, Checkpoint, blaming_checkpoint
 from rewinddb.backup.recovery.reading.erased_rows import logged_documents
 from rewinddb.backup.recovery.reading.image_rows import CheckpointRows
 from rewinddb.backup.recovery.reading.local_filters import LocalFilters
@@ -192,7 +192,7 @@ class CheckpointState(BaseState):
 
     @cached_property
     def _summary(self) -> tuple[Catalog, Mapping[int, int]]:
-        with CheckpointReader(self.locked_rows.folder) as found:
+        with blaming_checkpoint(self.image), CheckpointReader(self.locked_rows.folder) as found:
             return found.catalog, found.counts
 
     @cached_property

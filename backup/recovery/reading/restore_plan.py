@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol, TypeVar
 
 from rewinddb.backup.images.integrity import damaged_ancestor
-from rewinddb.backup.recovery.reading.checkpoints import CheckpointDeleted
+from rewinddb.backup.recovery.reading.checkpoints import CheckpointDeleted, blaming_checkpoint
 from rewinddb.backup.recovery.reading.history import History, vault_history
 from rewinddb.backup.recovery.reading.local_log import LocalLogInfo, LogSegmentReleased
 from rewinddb.backup.recovery.reading.sources import RestoreSource
@@ -261,7 +261,8 @@ def retry_with_older_image(
 def suggesting_workarounds(planned: RestorePlan) -> Iterator[None]:
     """Adds a workaround to errors caused by damage: another base backup, or the last target before the bad segment."""
     try:
-        yield
+        with blaming_checkpoint(planned.plan.image.image):
+            yield
     except (UnfitArchive, VaultUnavailable) as error:
         image = damaged_ancestor(planned.plan.image, error)
         if image is not None and (other := older_base(planned.contents, planned.plan, [image])) is not None:

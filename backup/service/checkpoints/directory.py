@@ -16,7 +16,8 @@ import secrets
 import shutil
 import threading
 from bisect import bisect_right
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
+from contextlib import suppress
 from operator import attrgetter, itemgetter
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -30,8 +31,10 @@ from rewinddb.backup.recovery.reading.checkpoints import (
 )
 from rewinddb.backup.service.checkpoints.policy import CheckpointUsage
 from rewinddb.model.errors import RewindError
+from rewinddb.model.storage_findings import UNREADABLE, Finding
 from rewinddb.os_calls import sync_path, write_atomically
 from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.integrity.records import new_generation
 from rewinddb.wal.segment import Segment
 from rewinddb.wal.segment import parse_name as parse_segment
 
@@ -65,6 +68,7 @@ class CheckpointDirectory:
         self._lock = threading.Lock()
         self.retains_log = False  # whether to keep the segments that the WAL releases
         self.refused_number = 0  # segments up to this number also hold another history
+        self.damaged_log: tuple[int, Path] | None = None  # segments up to this number go into that directory
         for entry in _entries(self.path):
             if entry.name == NEW_DIR or entry.name.startswith(DELETED_PREFIX):
                 shutil.rmtree(entry)
@@ -148,6 +152,36 @@ class CheckpointDirectory:
         links = sum(len(self._files.get(checkpoint, ())) for checkpoint in chosen)
         return CheckpointUsage(sum(files.values()), sum(file.size for file in needed), links)
 
+    # -- damage
+
+    def sharing(self, finding: Finding) -> list[Checkpoint]:
+        """Returns the checkpoints that link a damaged file of the rows, or all if the rows themselves are wrong."""
+        if finding.kind != UNREADABLE:
+            return self.checkpoints()
+        with suppress(FileNotFoundError):
+            inode = (self._data.path / finding.file).stat().st_ino
+            return [one for one in self.checkpoints() if inode in self._files[one]]
+        return []
+
+    def set_aside(self, checkpoints: Collection[Checkpoint], kept: Path | None = None) -> None:
+        """Moves checkpoints into `kept`, or else into a new generation of damaged files."""
+        for checkpoint in checkpoints:
+            kept = kept or new_generation(self._data.path, CHECKPOINTS_DIR)
+            with suppress(FileNotFoundError):
+                (self.path / checkpoint.name).rename(kept / checkpoint.name)
+            del self._files[checkpoint]
+            sync_path(self.path)
+            log.warning("moved the checkpoint %s to %s, because of damage", checkpoint.name, kept)
+
+    def set_history_aside(self, first_index: int, kept: Path) -> None:
+        """Moves what becomes useless when the log is lost before `first_index`."""
+        self.set_aside([one for one in self.checkpoints() if one.log_index < first_index - 1], kept)
+        for file in self.log_files():
+            if file.first_index < first_index:
+                with suppress(FileNotFoundError):
+                    file.path.rename(kept / file.path.name)
+                self._forget(file)
+
     # -- the log
 
     def record_terms(self, terms: TermRuns) -> None:
@@ -168,6 +202,13 @@ class CheckpointDirectory:
 
     def take(self, segment: Segment) -> bool:
         """Takes over a segment that the WAL releases (`wal.recycling.RetainSegment`)."""
+        if self.damaged_log is not None and segment.number <= self.damaged_log[0]:
+            try:
+                segment.path.rename(self.damaged_log[1] / segment.path.name)
+            except OSError as error:
+                log.warning("WAL segment %s cannot be kept: %s", segment.path.name, error)
+                return False
+            return True
         if not self.retains_log or segment.number <= self.refused_number:
             return False
         path = self._log_directory / segment.path.name
@@ -196,11 +237,22 @@ class CheckpointDirectory:
             needed = set(self.segments_after(log_index))  # may include a file that was taken over just now
             files = tuple(file for file in files if file not in needed)
         for file in files:
-            file.path.unlink()
-            with self._lock:
-                self._log.remove(file)
-                self.log_bytes -= file.size
+            file.path.unlink(missing_ok=True)
+            self._forget(file)
         return bool(files)
+
+    def _forget(self, file: RetainedSegment) -> None:
+        with self._lock:
+            self._log.remove(file)
+            self.log_bytes -= file.size
+
+    def first_index_before(self, oldest: Segment, needs_terms: bool = True) -> int:
+        """Returns the entry from which the retained segments lead to the WAL's oldest one without a gap."""
+        first, number = oldest.first_index, oldest.number
+        for file in reversed(self.log_files()):
+            if file.number == number - 1 and (self.terms[0][0] <= file.first_index or not needs_terms):
+                first, number = file.first_index, file.number
+        return first
 
     def segments_after(self, log_index: int) -> tuple[RetainedSegment, ...]:
         """Returns the segments with entries after `log_index`. The last always counts: only the WAL knows its end."""

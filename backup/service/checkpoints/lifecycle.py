@@ -7,7 +7,7 @@ snapshot was installed or the log was released, is deleted.
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
@@ -33,10 +33,12 @@ from rewinddb.conf.settings import Checkpoints as CheckpointSettings
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import Overloaded
+from rewinddb.model.storage_findings import Finding
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.server.data.disk_space import disk_usage, reserved_bytes
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.log_time import LogTime, newest_timestamp_ms
+from rewinddb.server.integrity.records import new_generation
 from rewinddb.storage.machine import Machine
 
 log = logging.getLogger("rewinddb.backup")
@@ -97,6 +99,7 @@ class CheckpointManager:
 
     Attributes:
         generation: incremented before each forced deletion of all history, so that readers can detect it.
+        is_frozen: the rows are damaged, so no checkpoint is taken, and none that a repair may need is deleted.
     """
 
     def __init__(
@@ -119,6 +122,8 @@ class CheckpointManager:
         self._in_thread = in_thread
         self._is_taking = self._is_deleting = self._is_stopped = self._has_delete_failed = False
         self.generation = 0
+        self.is_frozen = False
+        self.check_links = directory.check_links
         self._row_bytes = 0  # size of the files that only checkpoints link, as last measured
         self._freed_s = float("-inf")
         self._snapshots_installed = 0  # number of snapshots installed
@@ -201,6 +206,8 @@ class CheckpointManager:
 
     def reclaim(self) -> bool:
         """Deletes all history, because writes would otherwise be refused. Returns whether space is being freed."""
+        if self.is_frozen:
+            return False
         self._directory.retains_log = False
         if not self._is_deleting and not self._has_delete_failed and self._has_files():
             log.warning("deleting all checkpoints, because the disk is full")
@@ -230,11 +237,56 @@ class CheckpointManager:
         """Called at shutdown. Failures of work in progress are ignored from then on."""
         self._is_stopped = True
 
+    # -- damage
+
+    def stored(self) -> tuple[tuple[Path, int], ...]:
+        """The directory and log index of each checkpoint, oldest first."""
+        return tuple((self._directory.path / one.name, one.log_index) for one in self._directory.checkpoints())
+
+    def stored_segments(self) -> list[Path]:
+        return [file.path for file in self._directory.log_files()]
+
+    async def retire(self, paths: Collection[Path], sleep: Callable[[float], Awaitable[None]]) -> None:
+        """Sets the checkpoints in these directories aside. This and the next two methods raise OSError."""
+        kept = self._directory
+        await self._retire(
+            lambda: kept.set_aside([one for one in kept.checkpoints() if kept.path / one.name in paths]), sleep
+        )
+
+    async def retire_sharing(self, finding: Finding, sleep: Callable[[float], Awaitable[None]]) -> None:
+        await self._retire(lambda: self._directory.set_aside(self._directory.sharing(finding)), sleep)
+
+    async def retire_log(self, number: int, sleep: Callable[[float], Awaitable[None]]) -> int:
+        """Sets the history aside up to a sealed segment, and returns the first entry after that."""
+        directory = self._directory
+        starts = {one.number: one.first_index for one in self._store.segments}
+        starts |= {one.number: one.first_index for one in directory.log_files()}
+        first_index = starts[min(later for later in starts if later > number)]
+
+        def move() -> None:
+            directory.damaged_log = number, new_generation(directory.path.parent, "log")
+            directory.set_history_aside(first_index, directory.damaged_log[1])
+
+        await self._retire(move, sleep)
+        return first_index
+
+    async def _retire(self, move: Callable[[], None], sleep: Callable[[float], Awaitable[None]]) -> None:
+        while self._is_taking or self._is_deleting:
+            await sleep(BUSY_POLL_S)
+        self._is_deleting = True
+        self.generation += 1
+        try:
+            await self._in_thread(move)
+        finally:
+            self._is_deleting = False
+            self._taken_s -= MAX_INTERVAL_S
+            self._refresh()
+
     # -- periodic work
 
     def tick(self) -> None:
         now_s = self._clocks.seconds()
-        if self._is_deleting:
+        if self._is_deleting or self.is_frozen:
             return
         if self._is_over_limit():  # does not wait for a new checkpoint, whose flush may itself be waiting for space
             self._start_pruning()
@@ -278,7 +330,7 @@ class CheckpointManager:
     def _is_due(self, now_s: float) -> bool:
         if not self._limits.disk_percent or self._spare_bytes() < 0 or now_s - self._failed_s < RETRY_S:
             return False
-        if self.is_branch and self.available:
+        if self.is_frozen or (self.is_branch and self.available):
             return False
         applied = self._rows.applied_index
         if applied > self._store.last_index():
@@ -362,13 +414,10 @@ class CheckpointManager:
         """Returns the first index from which the log is complete, including the retained segments."""
         if not self._store.segments:
             return self._store.first_index()
-        first, number = self._store.segments[0].first_index, self._store.segments[0].number
-        if first < self._history_start:
+        oldest = self._store.segments[0]
+        if oldest.first_index < self._history_start:
             return self._history_start
-        known = self._directory.terms[0][0]
-        for file in reversed(self._directory.log_files()):
-            if file.number == number - 1 and (known <= file.first_index or self.is_branch):
-                first, number = file.first_index, file.number
+        known, first = self._directory.terms[0][0], self._directory.first_index_before(oldest, not self.is_branch)
         # The first segment of a branch is named after index 1, but has no entries before the branch's own.
         return max(first, known + 1) if self.is_branch else first
 

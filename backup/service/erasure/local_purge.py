@@ -21,9 +21,11 @@ from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.service.service import BackupService
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.erasure import ERASURE_LIST
+from rewinddb.model.errors import RewindError
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.disk_space import spare_bytes
 from rewinddb.server.data.log_retention import LogRetention
+from rewinddb.server.integrity.records import delete_damaged_files
 from rewinddb.storage.layout import UNUSED_PREFIX, prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.replaced_rows import REPLACED_NAME
@@ -69,6 +71,7 @@ class LocalPurge:
         """Raises RewindError or OSError."""
         server, in_thread = self._server, self._context.in_thread
         self.phase, self.log_start = "rewriting the storage files", 0
+        self._require_sound_rows()
         engine = server.machine.engine
         assert isinstance(engine, RocksEngine)
         await in_thread(wipe_deleted, engine, affected_ranges(server.machine.catalog), spare_bytes)
@@ -77,15 +80,25 @@ class LocalPurge:
         (server.directory.rows / REPLACED_NAME).unlink(missing_ok=True)
         await self._replace_log()
         self.phase = "deleting the checkpoints"
+        self._require_sound_rows()
         await self._ports.checkpoints.restart_history(self._context.sleeper.sleep)
         while self._key_filters.is_running:
             await self._context.sleeper.sleep(POLL_S)
         with suppress(FileNotFoundError):  # they hold copies of the documents of jobs
             shutil.rmtree(server.directory.path / CHECKPOINTS_DIR / FILTERS_DIR)
         self._ports.unlink_copies()
-        while old := await in_thread(_first_old_file, server.directory.path, rewritten_ns, current):
+        while True:
+            await in_thread(delete_damaged_files, server.directory.path)
+            if not (old := await in_thread(_first_old_file, server.directory.path, rewritten_ns, current)):
+                return
             self.phase = f"waiting for a query, backup or snapshot that still reads {old}"
             await self._context.sleeper.sleep(POLL_S)
+
+    def _require_sound_rows(self) -> None:
+        if self._ports.checkpoints.is_frozen:
+            raise RewindError(
+                "The server's storage is damaged, and its repair may need the files that a purge deletes."
+            )
 
     async def _replace_log(self) -> None:
         server, sleep = self._server, self._context.sleeper.sleep

@@ -28,6 +28,7 @@ class FakeServer:
 
     can_serve = True
     core = None
+    is_paused = False
     current = "fiber"
 
     def __init__(self):

@@ -1,0 +1,224 @@
+"""Rebuilds the rows of a stopped server from a checkpoint or a vault, and its own log.
+
+Invariant: the log and the identity are only read. The new rows replace the old ones by one rename, after they have
+passed the full check at an entry from which the log continues. The next start applies the rest.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Callable, Collection, Iterator
+from contextlib import closing, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+
+from rewinddb.app.new_cluster.restore_directory import check_space
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.reading.checkpoints import EMPTY_STATE, Checkpoint
+from rewinddb.backup.recovery.reading.history import local_history, vault_history
+from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
+from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_history, retry_with_older_image
+from rewinddb.backup.recovery.restore.index_build import build_indexes, rebuild_with_indexes
+from rewinddb.backup.recovery.restore.rebuild import RebuildResult, rebuild, scratch_directory
+from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
+from rewinddb.backup.service.documents import VAULTS
+from rewinddb.backup.vaults.format.access import VaultAccess, open_vault, stored_access
+from rewinddb.backup.vaults.format.plan import LATEST, NoBaseImage
+from rewinddb.backup.vaults.format.vault_contents import list_contents, without_wrong_rows
+from rewinddb.backup.vaults.planning.forks import with_predecessors
+from rewinddb.backup.vaults.planning.history_choice import common_prefix
+from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
+from rewinddb.backup.vaults.planning.successors import base_url
+from rewinddb.backup.vaults.planning.url_resolution import resolve_url
+from rewinddb.model.errors import BadSetting, Corrupt, DiskFull, RewindError, StorageDamaged, ToolFailed
+from rewinddb.model.storage_findings import Finding
+from rewinddb.os_calls import sync_path
+from rewinddb.reql import terms as _terms  # noqa: F401  (registers the terms of index functions)
+from rewinddb.reql.compilation.index_functions import index_function
+from rewinddb.server.cluster.snapshot_files import installed_snapshot
+from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.integrity.check import Check, CheckStorage, Damage
+from rewinddb.server.integrity.records import DAMAGED_DIR, DamageRecord
+from rewinddb.storage.checking import stored_index
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+from rewinddb.wal.inspection import scan
+
+
+@dataclass(frozen=True, slots=True)
+class Repaired:
+    """The rows are as of `log_index`, the log ends at `last_index`, and the damaged files are in `kept`."""
+
+    finding: Finding
+    source: str
+    rows: int
+    log_index: int
+    last_index: int
+    kept: Path
+
+
+def repair(
+    data_dir: Path, vault: VaultAccess | None, progress: Progress, warn: Callable[[str], None]
+) -> Repaired | None:
+    """Returns None if the rows are sound. `vault` takes the place of the server's own. Raises RewindError."""
+    if not (data_dir / "identity.json").exists():
+        raise BadSetting(f"{data_dir} is not a data directory: it has no identity.json.")
+    try:
+        with closing(DataDirectory(data_dir)) as directory:
+            if not any(directory.log.iterdir()):
+                raise ToolFailed(
+                    f"{directory.log} is empty, and a repair needs the server's log.",
+                    "A standby repairs itself. Restore any other server with `rewinddb restore --data-dir`.",
+                )
+            return _Repair(directory, progress, warn).run(vault)
+    except OSError as error:
+        raise ToolFailed(f"The repair of {data_dir} failed: {error}.", "It can be run again.") from error
+
+
+class _Repair:
+    def __init__(self, directory: DataDirectory, progress: Progress, warn: Callable[[str], None]) -> None:
+        self._directory = directory
+        self._progress = progress
+        self._warn = warn
+        self._record = DamageRecord.read(directory)
+        opened = scan(directory.log)
+        self._state = state = opened.log_state
+        self._checkpoints = kept = CheckpointDirectory(directory)
+        kept.record_terms(state.terms.runs(state.first_index - 1, state.last_index))
+        first_index = state.first_index
+        if opened.segments and opened.segments[0].first_index == first_index:
+            first_index = kept.first_index_before(opened.segments[0])
+        self._log = LocalLogInfo(
+            directory.log,
+            first_index,
+            state.last_index,
+            tuple(kept.terms),
+            time.time_ns() // 1_000_000,
+            erasures=(),  # their own entries delete the rows
+            cluster_id=directory.identity.cluster_id,
+            checkpoints_folder=kept.path,
+        )
+        # Another leader may still replace the entries after this one.
+        self._committed = max(state.first_index - 1, 0 if state.hard_state is None else state.hard_state.log_index)
+
+    def run(self, vault: VaultAccess | None) -> Repaired | None:
+        directory = self._directory
+        self._record.finish_replacement(directory)
+        with suppress(StorageDamaged):
+            if (applied_index := stored_index(directory.rows)) > self._state.last_index:
+                raise Corrupt(
+                    f"The log lacks the entries {self._state.last_index + 1} to {applied_index}, which the rows have.",
+                    "Nothing was changed. A repair cannot replace the log: use `rewinddb restore --data-dir`.",
+                )
+            self._committed = max(self._committed, applied_index)
+        if (finding := self._record.damage_of(directory) or self._examine()) is None:
+            return None
+        failures = []
+        for source, build in self._sources(finding, vault):
+            with scratch_directory(directory.path / "rows-repairing") as scratch:
+                try:
+                    rebuilt = build(rows := scratch / "rows")
+                    self._check(rows, rebuilt.log_index)
+                except DiskFull:
+                    raise
+                except RewindError as error:
+                    failures.append(f"{source} cannot be used: {error.message}")
+                    continue
+                self._replace(finding, rows, rebuilt.log_index)
+            for failure in failures:
+                self._warn(failure)
+            kept = directory.path / DAMAGED_DIR
+            return Repaired(finding, source, rebuilt.rows, rebuilt.log_index, self._state.last_index, kept)
+        first = self._log.first_index
+        missing = f"The log begins at entry {first}, and no source covers all of the entries 1 to {first - 1}."
+        raise ToolFailed(
+            "\n".join([f"The rows are damaged ({finding}).", *failures, *([missing] if first > 1 else [])]),
+            "Nothing was changed. If another vault has them, name it with --vault URL.",
+        )
+
+    def _examine(self) -> Finding | None:
+        rows, data_dir = self._directory.rows, self._directory.path
+        try:
+            installed_snapshot(rows)
+        except StorageDamaged as error:
+            return Damage.of(error, rows).as_finding(data_dir)
+        request = CheckStorage(rows=rows, log_index=self._state.first_index - 1, scratch=data_dir, is_live=True)
+        damage = Check(request).finish().rows
+        return None if damage is None else damage.as_finding(data_dir)
+
+    def _check(self, rows: Path, log_index: int) -> None:
+        if not self._committed <= log_index <= self._state.last_index:
+            raise Corrupt(f"It leads to entry {log_index} instead of {self._committed}.")
+        if damage := Check(CheckStorage(rows=rows, log_index=log_index, scratch=rows.parent)).finish().rows:
+            raise Corrupt(f"{damage}.")
+
+    def _replace(self, finding: Finding, rows: Path, log_index: int) -> None:
+        """After a crash, the next start or repair completes this or finds the old rows."""
+        directory, record = self._directory, self._record
+        record.finding, record.is_open = finding, True
+        record.write(directory)
+        self._checkpoints.set_aside(self._checkpoints.sharing(finding))
+        for path in (*rows.iterdir(), rows):
+            sync_path(path)
+        rows = rows.rename(directory.path / f"rows-{log_index}-{secrets.token_hex(4)}")
+        sync_path(directory.path)
+        directory.use_rows(rows.name)
+        record.finish_replacement(directory)
+
+    # -- sources
+
+    def _sources(
+        self, finding: Finding, vault: VaultAccess | None
+    ) -> Iterator[tuple[str, Callable[[Path], RebuildResult]]]:
+        """Yields the name and the rebuild of each source, fastest first."""
+        damaged, log = self._checkpoints.sharing(finding), self._log
+        for one in reversed(self._checkpoints.checkpoints()):
+            is_in_log = log.first_index - 1 <= one.log_index <= log.last_index
+            if one not in damaged and is_in_log and log.known.term(one.log_index) == one.raft_term:
+                yield f"the checkpoint {one.name}", partial(self._from_checkpoint, one)
+        if log.first_index == 1:
+            yield "the server's log", partial(self._from_checkpoint, EMPTY_STATE)
+        for access in self._own_vaults() if vault is None else [vault]:
+            yield f"the vault {access.url}", partial(self._from_vault, access)
+
+    def _own_vaults(self) -> list[VaultAccess]:
+        if self._record.vaults:
+            return list(map(stored_access, self._record.vaults))
+        with suppress(StorageDamaged), CheckpointReader(self._directory.rows) as rows:  # of an earlier release
+            return [one.access for one in VAULTS.all(rows.catalog).values()]
+        return []
+
+    def _from_checkpoint(self, checkpoint: Checkpoint, rows: Path) -> RebuildResult:
+        checkpoints = () if checkpoint == EMPTY_STATE else (checkpoint,)
+        log = replace(self._log, first_index=checkpoint.log_index + 1, checkpoints=checkpoints)
+        target = parse_recovery_target(f"index:{max(self._committed, checkpoint.log_index)}", log.now_ms)
+        source = plan_from_history(local_history(log), target).source
+        rebuilt = rebuild(source, rows, self._progress, index_functions=index_function)
+        build_indexes(rows, self._progress)
+        return rebuilt
+
+    def _from_vault(self, access: VaultAccess, rows: Path) -> RebuildResult:
+        log, vault = self._log, open_vault(access)
+        if (label := vault.label()) is not None and label["cluster_id"] != log.cluster_id:
+            own = replace(access, url=f"{base_url(access.url)}/cluster={log.cluster_id}")
+            vault = open_vault(resolve_url(own, parse_recovery_target(LATEST, log.now_ms), None, log.now_ms).access)
+
+        def plan(without: Collection[str]) -> RestorePlan:
+            contents = without_wrong_rows(with_predecessors(vault, common_prefix(list_contents(vault)))).without(
+                without
+            )
+            indexes = [one.log_index for one in contents.images if one.log_index <= log.last_index]
+            if not indexes:
+                raise NoBaseImage("It has no usable base backup.")
+            history = vault_history(vault, replace(contents, erasing={}))  # a successor's erasures are not this one's
+            if log.cluster_id not in history.cluster_ids[-1:]:
+                raise NoBaseImage("It belongs to another cluster.")
+            target = parse_recovery_target(f"index:{max(self._committed, *indexes)}", log.now_ms)
+            return plan_from_history(history.with_local_log(log), target)
+
+        def build(planned: RestorePlan) -> RebuildResult:
+            check_space(rows, planned.stored_bytes)
+            return rebuild_with_indexes(planned.source, rows, self._progress)[0]
+
+        return retry_with_older_image(plan, build, self._warn)[1]

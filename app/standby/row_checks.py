@@ -1,0 +1,112 @@
+"""Scrubs a standby's rows between two rounds of replay, and checks them before a promotion.
+
+A finding is left in `ReplayedRows.damage`, and the follower then restores the rows from the vault.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Final
+
+from rewinddb.app.standby.files import StandbyFiles
+from rewinddb.app.standby.replayed_rows import ReplayedRows
+from rewinddb.model.documents import replace
+from rewinddb.model.errors import RewindError, StorageDamaged
+from rewinddb.os_calls import monotonic_seconds
+from rewinddb.server.integrity.check import REPORT_INTERVAL_S, Check, CheckResult, CheckStorage
+from rewinddb.server.integrity.scrub import ScrubSchedule
+
+PROMOTION_CHECK_S: Final = 0.8  # so that a switchover takes less than a second longer; the server checks the rest
+MAX_CREDIT_S: Final = 1.0  # of its rate that a scrub may use at once, after a long round
+
+
+class RowChecks:
+    def __init__(self, files: StandbyFiles, rows: ReplayedRows, bytes_per_s: int, say: Callable[[str], None]) -> None:
+        self._files = files
+        self._rows = rows
+        self._say = say
+        self.schedule = ScrubSchedule(files.path, bytes_per_s, monotonic_seconds)
+        self._check: Check | None = None
+        self._is_for_promotion = False
+        self._next_step_s = self._saved_s = self._promotion_s = 0.0
+        rows.on_replaced = self._restart
+
+    def scrub(self) -> None:
+        """Takes the steps that are due."""
+        schedule, now_s = self.schedule, time.monotonic()
+        if self._is_for_promotion:  # which has failed
+            self.close()
+        try:
+            if self._check is None and schedule.is_due and (request := self._request()):
+                self._check = Check(replace(request, bytes_per_s=schedule.bytes_per_s, start=schedule.begin()))
+                self._next_step_s = self._saved_s = now_s
+            self._next_step_s = max(self._next_step_s, now_s - MAX_CREDIT_S)
+            while self._check is not None and self._next_step_s <= now_s:
+                self._next_step_s += self._step(self._check)
+        except (RewindError, OSError) as error:
+            self._say(f"Warning: The scrub was not completed: {error}")
+        if self._check is not None and now_s - self._saved_s >= REPORT_INTERVAL_S:
+            self._saved_s = now_s
+            schedule.reached(self._check.position)
+
+    def check_for_promotion(self, seconds: float) -> bool:
+        """Begins or continues a new pass at full speed. Returns whether it has used all of that time."""
+        if not self._is_for_promotion:
+            self.close()
+            self._is_for_promotion, self._promotion_s = True, 0.0
+            self._check = Check(request) if (request := self._request()) else None
+        until_s = time.monotonic() + seconds
+        self._promotion_s += seconds
+        while self._check is not None and time.monotonic() < until_s:
+            self._step(self._check)
+        return self._check is not None
+
+    def finish_for_promotion(self) -> None:
+        self.check_for_promotion(PROMOTION_CHECK_S - (self._promotion_s if self._is_for_promotion else 0))
+        self.close()
+
+    def confirm(self, error: Exception) -> bool:
+        """Returns whether an error of the replay leads to a new finding."""
+        if not isinstance(error, StorageDamaged) or (request := self._request()) is None:
+            return False
+        try:
+            return self._report(Check(replace(request, only_files=(error.file,) if error.file else None)).finish())
+        except (RewindError, OSError) as failure:
+            self._say(f"Warning: Suspected damage could not be checked: {failure}")
+            return False
+
+    def close(self) -> None:
+        check, self._check, self._is_for_promotion = self._check, None, False
+        if check is not None:
+            check.close()
+
+    def _restart(self) -> None:
+        self.close()
+        self.schedule.restart()
+
+    def _request(self) -> CheckStorage | None:
+        files, saved = self._files, self._files.checkpoint.read()
+        if saved is None or self._rows.position is None or self._rows.damage is not None:
+            return None
+        log_index = saved.position.log_index
+        checkpoints = ((files.path / saved.directory, log_index),)
+        return CheckStorage(
+            rows=files.rows, log_index=log_index, is_live=True, checkpoints=checkpoints, scratch=files.path
+        )
+
+    def _step(self, check: Check) -> float:
+        self._check = None  # also after an error
+        if (pause_s := check.step()) is not None:
+            self._check = check
+        elif not self._report(check.result):
+            self.schedule.ended(check.result)
+        return pause_s or 0.0
+
+    def _report(self, result: CheckResult) -> bool:
+        saved = self._files.checkpoint.read()  # an earlier one was deleted on purpose
+        current = (one for one in result.history if saved and saved.directory in one.path.parts)
+        if damage := result.rows or next(current, None):
+            self._rows.damage = damage.as_finding(self._files.data_dir)
+            self._say(f"Warning: The standby's storage is damaged ({self._rows.damage})")
+        return damage is not None

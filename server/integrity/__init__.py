@@ -1,0 +1,1 @@
+"""Finds damaged storage, keeps it from spreading, and replaces it. See DESIGN.md."""

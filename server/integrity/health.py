@@ -1,0 +1,211 @@
+"""Collects all findings about one server's storage.
+
+Invariant: an error is only a suspicion. The rows count as damaged once a check has read the same damage again, or two
+comparisons have found them in a minority. They stay so until they are replaced, or a whole check passes.
+"""
+
+from __future__ import annotations
+
+import logging
+import shutil
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Final
+
+from twisted.internet.defer import Deferred
+from twisted.internet.threads import deferToThread
+
+from rewinddb.model.documents import Row
+from rewinddb.model.errors import RewindError
+from rewinddb.model.issue import Issue
+from rewinddb.model.storage_findings import DIVERGENT, Finding
+from rewinddb.server.context import ServerContext
+from rewinddb.server.integrity.check import CheckResult, CheckStorage, Damage, Position
+from rewinddb.server.integrity.history import LocalHistory
+from rewinddb.server.integrity.records import PLACEHOLDER_DIR, DamageRecord, repair_command, set_rows_aside
+from rewinddb.server.integrity.runner import CheckRunner
+from rewinddb.server.integrity.tasks import Task
+from rewinddb.storage.engine import Engine
+
+log = logging.getLogger("rewinddb.storage")
+
+ISSUE: Final = "storage_damaged"
+ANY_FILE: Final = ""
+ANY_SEGMENT: Final = "*.wal"
+START: Final = Position()
+RECHECK_S: Final = 2.0  # the least time between two checks of suspicions
+RECHECK_FACTOR: Final = 10  # and its least ratio to the duration of the first
+
+
+class StorageHealth:
+    """`on_change` is called when the rows become damaged or sound."""
+
+    def __init__(
+        self,
+        server: ServerContext,
+        record: DamageRecord,
+        runner: CheckRunner,
+        history: LocalHistory,
+        on_change: Callable[[], None],
+    ) -> None:
+        self._server = server
+        self._directory = server.directory
+        self._record = record
+        self._runner = runner
+        self._history = history
+        self._on_change = on_change
+        self._suspects: set[str] = set()
+        self._confirming = Task("a check of suspected damage")
+        self._retiring = Task("setting damaged history aside")
+        self._is_saved = not record.is_open
+        self._is_stopped = False
+        self.scratch = server.directory.path / "snapshots"
+
+    @property
+    def damage(self) -> Finding | None:
+        """The finding about the current rows."""
+        return self._record.damage_of(self._directory)
+
+    @property
+    def last_finding(self) -> Finding | None:
+        return self._record.finding
+
+    def issues(self, has_source: bool) -> Iterator[Issue]:
+        """`has_source` says that another member can supply the rows."""
+        if (finding := self.damage) is not None:
+            remedy = "It is taking the rows from a sound member." if has_source else self.remedy
+            info = {"kind": finding.kind, "file": str(self._directory.path / finding.file)}
+            yield Issue(ISSUE, "", True, f"Its storage is damaged ({finding}). {remedy}", info)
+
+    @property
+    def remedy(self) -> str:
+        command = f"stop this server and run {repair_command(self._directory.path)}."
+        if self._server.node.core.others and not self._server.cluster.is_sole_voter:
+            return f"No sound member of this version is reachable. Start one, or {command}"
+        return f"To rebuild the rows, {command}"
+
+    def stop(self) -> None:
+        self._is_stopped = True
+        self._confirming.cancel()
+        self._retiring.cancel()
+
+    # -- findings
+
+    def suspect(self, file: str) -> None:
+        """Checks the storage files of that name, ANY_FILE or ANY_SEGMENT."""
+        if self.damage is None and not self._is_stopped:
+            self._suspects.add(file)
+            if not self._confirming.is_running:
+                self._confirming.start(self._confirm())
+
+    async def _confirm(self) -> None:
+        node, seconds = self._server.node, self._server.launcher.seconds
+        await self._runner.sleep(0)  # outside the code that has failed
+        while self._suspects and self.damage is None:
+            suspects, self._suspects, began_s, failure = self._suspects, set(), seconds(), node.damage
+            try:
+                await self.check(only_files=None if ANY_FILE in suspects else tuple(suspects))
+            except (RewindError, OSError) as error:
+                log.warning("could not check suspected damage yet: %s", error)
+                self._suspects |= suspects
+            else:
+                if failure is not None and failure is node.damage and self.damage is None:
+                    node.fail(failure)  # the files are sound, but only a restart can apply the log again
+            if self.damage is None:
+                await self._runner.sleep(max(RECHECK_S, RECHECK_FACTOR * (seconds() - began_s)))
+        self._suspects.clear()
+
+    async def check(
+        self,
+        *,
+        only_files: tuple[str, ...] | None = None,
+        bytes_per_s: int = 0,
+        start: Position = START,
+        on_position: Callable[[Position], object] = lambda position: None,
+    ) -> CheckResult:
+        """Checks this server's files, and acts on the result. Raises RewindError or OSError if it cannot tell."""
+        node, known = self._server.node, self.damage
+        request = CheckStorage(
+            rows=self._directory.rows,
+            log_index=node.flusher.policy.durable_index,
+            scratch=self.scratch,
+            is_live=True,
+            checkpoints=self._history.checkpoints.stored(),
+            segments=self._history.segments() if only_files is None or ANY_SEGMENT in only_files else (),
+            only_files=only_files,
+            bytes_per_s=bytes_per_s,
+            start=start,
+        )
+        result = await self._runner.run(request, on_position)
+        result.history = await self._history.still_present(result.history)
+        self._directory.check()
+        if request.rows != self._directory.rows:
+            raise RewindError("A snapshot replaced the rows during the check.")
+        if result.rows is not None:
+            self.report(result.rows)
+        elif known is not None and known.kind != DIVERGENT and only_files is None and start == START:
+            await self._withdraw(known)
+        if result.history and self.damage is None and not self._retiring.is_running:
+            for damage in result.history:
+                self._note(damage, is_open=False)
+            self._retiring.start(self._history.set_aside(result.history))
+        return result
+
+    async def _withdraw(self, finding: Finding) -> None:
+        """The file may have been put back, or deleted with its table."""
+        result = await self.check(only_files=(Path(finding.file).name,))
+        if result.rows is None and self.damage is finding and not self._server.node.is_paused:
+            log.warning("the storage has passed a full check, and no longer counts as damaged")
+            self._record.is_open = self._is_saved = False
+            self.save()
+            self._on_change()
+
+    def report(self, damage: Damage) -> None:
+        """Records confirmed damage of the current rows."""
+        if self.damage is None:
+            self._note(damage, is_open=True)
+            self._on_change()
+
+    def _note(self, damage: Damage, is_open: bool) -> None:
+        self._record.finding, self._record.is_open = damage.as_finding(self._directory.path), is_open
+        log.error("found damaged storage: %s", self._record.finding)
+        self._is_saved = False
+        self.save()
+
+    # -- files
+
+    def remember_vaults(self, vaults: list[Row]) -> None:
+        if vaults != self._record.vaults:
+            self._record.vaults, self._is_saved = vaults, False
+        self.save()
+
+    def save(self) -> None:
+        """After a failure, as on a full disk, the next call tries again."""
+        if not self._is_saved:
+            try:
+                self._record.write(self._directory)
+                self._is_saved = True
+            except OSError as error:
+                log.debug("could not record the state of the storage: %s", error)
+
+    def take_replaced(self, engine: Engine, rows: Path) -> bool:
+        """Called when a snapshot has replaced `rows`. If they are damaged, sets them aside and returns True."""
+        finding, data_dir = self._record.finding, self._directory.path
+        if not self._record.is_open or finding is None or finding.directory != rows.name:
+            return False
+
+        def move() -> None:
+            engine.close()
+            shutil.rmtree(data_dir / PLACEHOLDER_DIR, ignore_errors=True)
+            set_rows_aside(data_dir, rows)
+
+        async def finish(moved: Deferred[None]) -> None:
+            await moved
+            log.warning("replaced the damaged rows by those of a sound member; the old files are in damaged/rows")
+            if self._record.finding is finding:
+                self._record.is_open = self._is_saved = False
+                self.save()
+
+        Task("setting the damaged rows aside").start(finish(deferToThread(move)))
+        self._on_change()
+        return True

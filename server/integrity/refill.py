@@ -1,0 +1,125 @@
+"""Both sides of a refill, in which a damaged member takes its rows from a sound one and keeps its log and its votes.
+
+The member stops applying, and repeats its request until a snapshot at or beyond its applied index has arrived. The
+snapshot travels like any other, and `Node` swaps the rows. Without a sound member, nothing is replaced.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from rewinddb.consensus.messages import REFILL_CONTEXT, Kind, Message
+from rewinddb.consensus.raftlog import SnapshotUnavailable
+from rewinddb.model.errors import Corrupt
+from rewinddb.model.storage_findings import DIVERGENT, UNREADABLE, Finding
+from rewinddb.server.cluster.member_status import CONTROL_PREFIX
+from rewinddb.server.cluster.service import CHECKS_STORAGE, ClusterService
+from rewinddb.server.context import ServerContext
+from rewinddb.server.integrity.health import StorageHealth
+from rewinddb.server.integrity.history import LocalHistory
+from rewinddb.server.integrity.tasks import Task
+from rewinddb.server.jobs.sleeper import Sleeper
+
+log = logging.getLogger("rewinddb.storage")
+
+REQUEST: Final = CONTROL_PREFIX + b"r"  # followed by the least log index of the snapshot
+POLL_S: Final = 0.1
+RESEND_S: Final = 3.0  # after a transfer, since requests from before its end may still arrive
+ADVICE_AFTER_S: Final = 5.0
+
+
+class Refills:
+    """`stop_readers` ends the reader processes, which would otherwise serve the damaged rows."""
+
+    def __init__(
+        self,
+        server: ServerContext,
+        cluster: ClusterService,
+        health: StorageHealth,
+        history: LocalHistory,
+        stop_readers: Callable[[], None],
+        on_fatal: Callable[[Exception], None],
+    ) -> None:
+        self._server = server
+        self._links, self._snapshots = cluster.links, cluster.snapshots
+        self._health = health
+        self._history = history
+        self._stop_readers = stop_readers
+        self._on_fatal = on_fatal
+        self._source = 0
+        self._receiver, self._sent_s = 0, -RESEND_S
+        server.cluster.add_handler(REQUEST, self._on_request)
+
+    # -- the damaged member
+
+    def source(self) -> int | None:
+        """A member that can supply the rows: the previous choice, or else preferably the leader."""
+        cluster, needed = self._server.cluster, self._server.machine.applied_index
+        sound = {
+            member: (status.applied_index >= needed or member == cluster.leader_id, not status.is_disk_low)
+            for member in {*self._server.node.core.others, cluster.leader_id or 0}
+            if self._links.has_feature(member, CHECKS_STORAGE)
+            and (status := cluster.status_of(member))
+            and not status.is_damaged
+        }
+        best = max(sound, key=lambda one: (sound[one], one == self._source, one == cluster.leader_id), default=None)
+        return None if cluster.is_sole_voter else best
+
+    async def run(self, finding: Finding) -> None:
+        """Runs until it is cancelled, when the rows are sound again."""
+        server, node, sleep = self._server, self._server.node, Sleeper(self._server.timers).sleep
+        retiring: Task | None = None
+        advice_s = server.launcher.seconds() + (0 if server.cluster.is_sole_voter else ADVICE_AFTER_S)
+        while True:
+            self._source = source = self.source() or 0
+            self._restrict(finding)
+            if node.damage is not None and server.cluster.is_sole_voter and not node.can_serve:
+                self._on_fatal(
+                    Corrupt(f"The log cannot be applied to damaged storage ({finding}).", self._health.remedy)
+                )
+                return
+            if source and node.is_paused and not node.is_leader:
+                if retiring is None:
+                    log.warning("requesting the rows from member %d", source)
+                    retiring = Task("setting damaged checkpoints aside")
+                    retiring.start(self._history.retire_sharing(finding))
+                if not retiring.is_running and not node.is_refilling:
+                    server.cluster.send(source, REQUEST + msgspec.msgpack.encode(server.machine.applied_index))
+            elif not source and server.launcher.seconds() >= advice_s:
+                advice_s = float("inf")
+                log.error("the storage is damaged (%s). %s", finding, self._health.remedy)
+            await sleep(POLL_S)
+
+    def _restrict(self, finding: Finding) -> None:
+        """A member with unreadable rows serves the others if nobody else can. One with wrong rows does not."""
+        server, node = self._server, self._server.node
+        is_outvoted = finding.kind == DIVERGENT and not server.cluster.is_sole_voter
+        if not node.is_leader and (self._source or is_outvoted):
+            node.pause_applying()
+        elif not is_outvoted:
+            node.resume_applying()
+        reason = f"The storage of the server {server.cluster.name} is damaged ({finding})."
+        was_refused = bool(server.machine.checkpoint_refusal)
+        server.machine.checkpoint_refusal = reason if node.is_paused or finding.kind != UNREADABLE else ""
+        if server.machine.checkpoint_refusal and not was_refused:
+            self._stop_readers()
+        is_stuck = node.is_paused and not self._source
+        server.replica.damage = f"{reason} {self._health.remedy}" if is_stuck else ""
+
+    # -- the sound member
+
+    def _on_request(self, member: int, message: bytes) -> None:
+        """Serves one member at a time."""
+        log_index, now_s = msgspec.msgpack.decode(message[len(REQUEST) :], type=int), self._server.launcher.seconds()
+        if self._links.snapshot_progress(member) or self._links.snapshot_progress(self._receiver):
+            self._sent_s = now_s
+        elif now_s - self._sent_s >= RESEND_S and self._server.node.applied_index >= log_index:
+            with suppress(SnapshotUnavailable):  # the request is repeated
+                snapshot, own_id = self._snapshots.newest(log_index), self._server.cluster.member_id
+                self._receiver, self._sent_s = member, now_s
+                self._links.send([Message(Kind.SNAPSHOT, member, own_id, context=REFILL_CONTEXT, snapshot=snapshot)])

@@ -1,0 +1,47 @@
+"""Runs checks for a server: in a worker process, or on the event loop if that costs less than starting one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import closing, suppress
+from typing import Final
+
+from rewinddb.server.integrity.check import Check, CheckResult, CheckStorage, Position
+from rewinddb.server.jobs.launcher import WorkerLauncher
+from rewinddb.server.jobs.sleeper import Sleeper
+
+MAX_INLINE_BYTES: Final = 16 << 20
+
+
+class CheckRunner:
+    def __init__(self, launcher: WorkerLauncher, sleeper: Sleeper, is_disk_slow: Callable[[], bool]) -> None:
+        self._launcher = launcher
+        self._is_disk_slow = is_disk_slow
+        self.sleep = sleeper.sleep
+
+    async def run(
+        self, request: CheckStorage, on_position: Callable[[Position], object] = lambda position: None
+    ) -> CheckResult:
+        """Raises RewindError or OSError if the check cannot be completed. It may be cancelled."""
+        if self._is_disk_slow() or not _is_small(request):
+            return await self._launcher.start(request, on_position).done
+        with closing(Check(request)) as check:
+            while (pause_s := check.step()) is not None:
+                await self.sleep(pause_s)
+            return check.result
+
+
+def _is_small(request: CheckStorage) -> bool:
+    directories = (request.rows, *(path for path, _ in request.checkpoints))
+    total, seen = 0, set()
+    for path, end in request.segments:
+        with suppress(FileNotFoundError):
+            total += end or path.stat().st_size
+    for file in (file for directory in directories for file in directory.glob("*.sst")):
+        if total > MAX_INLINE_BYTES:
+            break
+        if file.name not in seen:
+            seen.add(file.name)
+            with suppress(FileNotFoundError):
+                total += file.stat().st_size
+    return total <= MAX_INLINE_BYTES
