@@ -36,7 +36,7 @@ def repair(data_dir: Path, **flags: Any) -> None:
     lines = [
         f"damaged: {done.finding}",
         f"rebuilt {plural(done.rows, 'row')} from {done.source}, as of log index {done.log_index}",
-        f"the log is intact up to its last entry, {done.last_index}",
+        f"the log is intact up to entry {done.last_index}, its last",
         f"the old files are in {done.kept}",
         "repair successful",
     ]
