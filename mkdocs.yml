@@ -54,6 +54,7 @@ nav:
       - Incremental backups: docs/incremental-backups.md
       - Retention: docs/retention.md
       - Verification: docs/verification.md
+      - Damaged storage: docs/storage-damage.md
       - Standby and failover: docs/standby.md
       - Disaster recovery: docs/disaster-recovery.md
       - Erase rows from the past: docs/erasure.md

@@ -34,6 +34,29 @@ groups:
           summary: "Critical issue {{ $labels.type }}"
           description: "`rewinddb status` shows what is wrong. Backups that fail are told of here, too."
 
+      - alert: RewindDBStorageDamaged
+        expr: rewinddb_storage_damaged == 1
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "The rows of {{ $labels.instance }} are damaged"
+          description: "`rewinddb status` shows whether another member is replacing them, or the command that does."
+
+      - alert: RewindDBDamageFound
+        expr: time() - rewinddb_storage_finding_timestamp_seconds < 24 * 3600
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} found a damaged file {{ $value | humanizeDuration }} ago"
+          description: "Check its disk, even if the damage is repaired. `rewinddb status` names the file."
+
+      - alert: RewindDBScrubOverdue
+        expr: time() - rewinddb_storage_scrub_timestamp_seconds > 2 * 24 * 3600
+        for: 1d
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} has not completed a scrub lately"
+          description: "Raise `storage.scrub_bytes_per_second`, or run `rewinddb verify --storage`."
+
       - alert: RewindDBDiskFillsUp
         expr: >-
           rewinddb_disk_free_bytes / rewinddb_disk_size_bytes < 0.2

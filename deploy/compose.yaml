@@ -36,17 +36,20 @@ services:
     volumes: ["db3:/data", "vault:/vault"]
     ports: ["127.0.0.1:28017:28015", "127.0.0.1:8082:8080"]
 
-  # Has all changes and an image each night kept in the vault. It ends once that is arranged.
+  # Has all changes and an image each night kept in the vault, which is verified weekly. It ends once that is arranged.
   backups:
     image: rewinddb
     entrypoint: [sh, -ec]
     command:
       - |
         on="--connect db1 --password-file /run/secrets/password"
-        rewinddb schedule list $$on | grep -q "^nightly:" && exit
-        rewinddb vault list $$on | grep -q "^main:" || rewinddb vault add main file:///vault --window-days 14 $$on
-        rewinddb backup $$on
-        rewinddb schedule add nightly "0 3 * * *" $$on
+        schedules=$$(rewinddb schedule list $$on)
+        if ! echo "$$schedules" | grep -q "^nightly:"; then
+          rewinddb vault list $$on | grep -q "^main:" || rewinddb vault add main file:///vault --window-days 14 $$on
+          rewinddb backup $$on
+          rewinddb schedule add nightly "0 3 * * *" $$on
+        fi
+        echo "$$schedules" | grep -q "^weekly-verify:" || rewinddb schedule add weekly-verify "0 5 * * 0" --action verify $$on
     secrets: [password]
     restart: on-failure
     depends_on:

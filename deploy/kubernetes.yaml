@@ -117,7 +117,7 @@ spec:
         resources:
           requests: {storage: 20Gi}
 ---
-# Adds the vault, takes the first base backup and schedules a nightly one. It does nothing if that schedule exists.
+# Adds the vault, takes the first base backup, and schedules a nightly one and a weekly check, unless they exist.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -138,10 +138,13 @@ spec:
           args:
             - |
               on="--connect rewinddb-driver --password-file /secrets/password"
-              rewinddb schedule list $on | grep -q "^nightly:" && exit
-              rewinddb vault list $on | grep -q "^main:" || rewinddb vault add main "$VAULT" --window-days 14 $on
-              rewinddb backup $on
-              rewinddb schedule add nightly "0 3 * * *" $on
+              schedules=`rewinddb schedule list $on`
+              if ! echo "$schedules" | grep -q "^nightly:"; then
+                rewinddb vault list $on | grep -q "^main:" || rewinddb vault add main "$VAULT" --window-days 14 $on
+                rewinddb backup $on
+                rewinddb schedule add nightly "0 3 * * *" $on
+              fi
+              echo "$schedules" | grep -q "^weekly-verify:" || rewinddb schedule add weekly-verify "0 5 * * 0" --action verify $on
           envFrom:
             - configMapRef: {name: rewinddb}
           volumeMounts:

@@ -97,7 +97,8 @@ def test_the_loss_of_the_majority_and_then_of_all_disks(servers):
     assert one_cluster(servers, "first", "second", "last") not in (first, second)
     servers.run_job()
     wait_for_backup(servers)
-    assert query(servers, SYSTEM.table("backup_schedules")["enabled"].coerce_to("array")) == [True]
+    enabled = SYSTEM.table("backup_schedules").filter({"enabled": True}).order_by("action")
+    assert query(servers, enabled["action"]) == ["backup", "verify"]
 
 
 @pytest.mark.extended

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from rewinddb.consensus.messages import ChangeKind, ConfChange, MemberChange, Transition
 from rewinddb.model.errors import NotLeader, Overloaded
 from tests.sim.network import NetworkConditions
+from tests.sim.refills import request_refill
 from tests.sim.server import SimServer
 
 if TYPE_CHECKING:
@@ -215,6 +216,16 @@ class Faults:
             self._world.log(f"the disk of server {server.id} rots")
             server.is_rotten = True
             simulation.has_lost_disk = True
+        return True
+
+    def damaged_rows(self) -> bool:
+        """A scrub finds damage in the rows of one server, or applying meets it."""
+        simulation, server = self._simulation, self._victim()
+        if server is None or simulation.plan.servers < 3 or any(one.is_damaged for one in simulation.alive()):
+            return False
+        self._world.log(f"the rows of server {server.id} are damaged")
+        server.is_damaged, server.fails_to_apply = True, self._world.chance(0.5)
+        self._world.after(self._some_time(1.0), request_refill, simulation, server)
         return True
 
     # -- the operator

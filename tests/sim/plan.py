@@ -79,6 +79,10 @@ HANDING_OVER = ("kill", "transfer", "transfer", "slow_disk")
 """Faults that produce leaders which do not know the commit index yet."""
 
 
+REFILLS = ("damaged_rows",) * 4
+"""Added to the faults of every seventh seed."""
+
+
 def plan_of(seed: int) -> Plan:
     """The plan for a seed: all faults, a few, or a mix that targets one class of bug."""
     rng = Random(seed ^ 0x5EED)
@@ -111,7 +115,7 @@ def plan_of(seed: int) -> Plan:
         follower_reads=rng.random() < 0.5 or faults is HANDING_OVER,
         cut_in_write=rng.choice([0.0, 0.0005, 0.003]) if not is_about_reads else 0.0,
         fault_every_s=rng.choice([0.4, 1.0, 2.5]),
-        faults=faults,
+        faults=(*faults, *REFILLS) if seed % 7 == 6 else faults,
         kernel_syncs=rng.random() < 0.5,
         iteration_delay_s=rng.choice([0.0, 0.0, 0.004]),
     )

@@ -23,7 +23,7 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Message, Snapshot
 from rewinddb.consensus.node import Node
 from rewinddb.model.effect import Effect, encode
-from rewinddb.model.errors import Corrupt, DiskFull, RewindError, SyncFailed
+from rewinddb.model.errors import Corrupt, DiskFull, RewindError, StorageDamaged, SyncFailed
 from rewinddb.model.log_clock import SECOND
 from rewinddb.proxy.fibers import Fiber, FiberPool
 from rewinddb.server.data.replica import Replica
@@ -163,6 +163,8 @@ class SimServer:
         self.others: Callable[[], list[SimServer]] = list
         self.is_running = False
         self.is_rotten = False
+        self.is_damaged = False
+        self.fails_to_apply = False
         self.is_broken = False
         self.is_retired = False
         self.sync_delay = 0.001
@@ -228,6 +230,7 @@ class SimServer:
         self.node.on_applied = self._applied
         self.node.on_leadership = self._leadership
         self.node.on_fatal = self._fatal
+        self.node.on_damage = lambda _error: world.log(f"server {self.id} cannot apply its log")
         self.node.on_conf_change = lambda _change, _state: self.on_membership(self)
         self._keep_time()
         self.membership = self.node.core.tracker.membership
@@ -418,6 +421,8 @@ class SimServer:
         return self.machine.applied_index
 
     def apply(self, entries: Sequence[tuple[int, bytes]]) -> None:
+        if self.fails_to_apply:
+            raise StorageDamaged("A block does not match its checksum.")
         self.machine.apply(entries)
 
     def flush(self) -> int:
@@ -433,7 +438,13 @@ class SimServer:
     def install(self, snapshot: Snapshot, done: Callable[[Exception | None], None]) -> None:
         self.clock.callLater(self.world.rng.uniform(0.001, 0.2), self._install, snapshot, done)
 
-    def _install(self, snapshot: Snapshot, done: Callable[[Exception | None], None]) -> None:
+    def refill(self, snapshot: Snapshot, done: Callable[[Exception | None], None]) -> None:
+        self.clock.callLater(self.world.rng.uniform(0.001, 0.2), self._install, snapshot, done, True)
+
+    def discard(self, snapshot: Snapshot) -> None:
+        """A snapshot is only its message."""
+
+    def _install(self, snapshot: Snapshot, done: Callable[[Exception | None], None], is_refill: bool = False) -> None:
         if self._space.random() < self.plan.failed_installs:
             self.world.log(f"server {self.id} has no room for a snapshot to {snapshot.index}")
             done(DiskFull("There is no room for the snapshot."))
@@ -444,11 +455,16 @@ class SimServer:
         self.engine = MemoryEngine()
         self.engine.write(changes, snapshot.index)
         self.engine.flush()
-        self.installed = snapshot
+        self.installed = None if is_refill else snapshot
+        self.is_damaged = self.fails_to_apply = False
+        self.node.core.campaign_delay_ticks = 0
         self._build_state()
         self._build_queries()
-        self.world.log(f"server {self.id} takes a snapshot to {snapshot.index}")
-        done(None)
+        self.world.log(f"server {self.id} {'is refilled' if is_refill else 'takes a snapshot'} to {snapshot.index}")
+        if is_refill and self.world.chance(0.2):
+            self.crash(power=True)  # before the node has heard of its new rows
+        else:
+            done(None)
 
     def _in_thread(self, call: Callable[[], int]) -> Deferred[int]:
         result: Deferred[int] = Deferred()

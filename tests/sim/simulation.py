@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from rewinddb.consensus.messages import ConfState, EntryKind, Kind, Message
+from rewinddb.consensus.messages import REFILL_CONTEXT, ConfState, EntryKind, Kind, Message
 from rewinddb.model.clock_steps import CLOCK_STEPS, parse_steps
 from rewinddb.model.effect import Effect, encode, time_of
 from tests.sim.checkers import Checkers
@@ -133,7 +133,7 @@ class Simulation:
 
     def _report_snapshot(self, message: Message, delivered: bool) -> None:
         sender = self.servers[message.sender]
-        if sender.is_running:
+        if sender.is_running and message.context != REFILL_CONTEXT:
             delay = self.world.rng.uniform(0, 0.3)
             sender.clock.callLater(delay, sender.node.report_snapshot, message.to, delivered)
 
@@ -257,6 +257,7 @@ class Simulation:
         able = [server for server in members if not server.is_broken]
         return all(
             server.is_running
+            and not server.is_damaged
             and server.node.applied_index == core.log.last_index
             and server.node.core.leader_id == leader.id
             for server in able

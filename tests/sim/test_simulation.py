@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.sim import __main__ as command
-from tests.sim.plan import Plan, plan_of
+from tests.sim.plan import COMING_AND_GOING, REFILLS, Plan, plan_of
 from tests.sim.simulation import LEAVE_AFTER_S, run_seed
 from tests.sim.world import Planned, World
 
@@ -23,6 +23,14 @@ SEEDS = range(1, 1 + int(os.environ.get("REWINDDB_SIM_SEEDS", "12")))
 def test_history_satisfies_invariants(seed: int) -> None:
     outcome = run_seed(seed)
     assert not outcome.violation, f"{outcome.violation}\nreplay: {outcome.command}"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS)
+def test_history_satisfies_invariants_with_refills(seed: int) -> None:
+    outcome = run_seed(seed, Plan(fault_every_s=0.4, faults=(*REFILLS, *COMING_AND_GOING, "power_cut", "weather")))
+    assert not outcome.violation
+    assert any("is refilled" in line for line in outcome.lines)
 
 
 def test_history_satisfies_invariants_when_snapshots_hit_full_disk() -> None:

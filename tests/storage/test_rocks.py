@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from rewinddb.model.errors import Corrupt, DiskFull, FolderInUse, NoSpace, Overloaded
+from rewinddb.model.errors import Corrupt, DiskFull, FolderInUse, NoSpace, Overloaded, StorageDamaged
 from rewinddb.storage import rocks, tombstone_ranges
 from rewinddb.storage.bulk_load import write_sorted
 from rewinddb.storage.engine import WriteSet
@@ -548,7 +548,8 @@ HINTS = {
     NoSpace: "then start the server again.",
     DiskFull: "then start the server again.",
     FolderInUse: "",
-    Corrupt: "from a backup.",
+    Corrupt: "the server's process.",
+    StorageDamaged: "is repaired.",
 }
 
 
@@ -561,7 +562,10 @@ def test_errors_are_classified() -> None:
         ("IO error: Disk quota exceeded: x", DiskFull),
         ("IO error: While lock file: x/LOCK: Resource temporarily unavailable", FolderInUse),
         ("IO error: while locking file: No locks available", FolderInUse),
-        ("Corruption: block checksum mismatch", Corrupt),
+        ("Corruption: block checksum mismatch", StorageDamaged),
+        ("IO error: While pread offset 0 len 9: /quota/000008.sst: Input/output error", StorageDamaged),
+        ("IO error: While fdatasync: x/000008.sst: Input/output error", Corrupt),
+        ("Corruption: IO error: While open a file for random read: x/000008.sst: Too many open files", Corrupt),
         ("IO error: Resource temporarily unavailable", Corrupt),
     ):
         error = convert_error(Exception(text))

@@ -8,13 +8,23 @@ import { write } from '../state/session';
 /** Describes how many more servers can fail before the quorum is lost. */
 export function faultTolerance(members: MemberRow[]): { text: string; more: string; isBad: boolean } {
   const voters = members.filter(one => one.role === 'voter');
-  const up = voters.filter(one => one.health === 'ok').length;
+  const up = voters.filter(one => one.health === 'ok' || one.health === 'damaged').length;
   const needed = Math.floor(voters.length / 2) + 1;
   const spare = up - needed;
   if (!members.some(one => one.is_leader) || spare < 0)
     return {
       text: 'No quorum: writes are unavailable',
       more: `${up} of ${voters.length} voters are responding, and ${needed} are needed.`,
+      isBad: true,
+    };
+  const damaged = members.filter(one => one.health === 'damaged');
+  if (damaged.length)
+    return {
+      text: `Damaged storage on ${damaged.map(one => one.name).join(', ')}`,
+      more:
+        voters.length > 1 && members.some(one => one.health === 'ok')
+          ? 'A damaged server takes its rows from a sound one. Its issue on Overview has the details.'
+          : 'Some rows cannot be read. The issue on Overview has the command that repairs them.',
       isBad: true,
     };
   if (voters.length === 1)
@@ -43,6 +53,31 @@ export type Step = {
   isDestructive?: boolean;
   change: () => Promise<unknown>;
 };
+
+function StorageFacts({ member: { storage, health }, isAlone }: { member: MemberRow; isAlone: boolean }) {
+  if (!storage) return null;
+  const when = (time: unknown) => (time ? formatTime(msOf(time)) : 'none yet');
+  return (
+    <>
+      <dt>Last scrub</dt>
+      <dd>{when(storage.scrubbed)}</dd>
+      {!isAlone && (
+        <>
+          <dt>Last comparison</dt>
+          <dd>{when(storage.compared)}</dd>
+        </>
+      )}
+      {storage.finding && (
+        <>
+          <dt>{health === 'damaged' ? 'Damage' : 'Repaired damage'}</dt>
+          <dd class={health === 'damaged' ? 'bad' : ''} style={{ overflowWrap: 'anywhere' }}>
+            {storage.finding.file}: {storage.finding.message} ({when(storage.finding.time)})
+          </dd>
+        </>
+      )}
+    </>
+  );
+}
 
 export function Card({
   member,
@@ -93,6 +128,7 @@ export function Card({
             <dd>{Math.round(member.longest_stall_ms)} ms</dd>
           </>
         )}
+        <StorageFacts member={member} isAlone={isAlone} />
         <dt>Version</dt>
         <dd>{member.version}</dd>
         <dt>Joined</dt>

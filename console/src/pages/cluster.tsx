@@ -21,6 +21,7 @@ function Metrics() {
     async () =>
       (await (await send('/metrics')).text())
         .split('\n')
+        .filter(line => !line.includes('_timestamp_seconds ')) // the cards show these
         .map(line => /^rewinddb_(log|storage|is_leader|indexes)(\w*) ([\d.e+-]+)$/.exec(line))
         .filter(found => found !== null)
         .map(([, group, name, metric]) => [`${group}${name}`, Number(metric)] as const),

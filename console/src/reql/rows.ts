@@ -290,6 +290,13 @@ export interface FieldSample {
   holder?: unknown;
 }
 
+export interface FindingRow {
+  kind: string;
+  file: string;
+  message: string;
+  time: Timestamp;
+}
+
 export interface GapPeriod {
   since: string | null;
   until: string | null;
@@ -502,6 +509,7 @@ export interface MemberRow {
   acknowledged?: number;
   snapshot?: Record<string, number>;
   clock_ahead_ms?: number;
+  storage?: StorageRow;
 }
 
 export interface PermissionRow {
@@ -763,6 +771,12 @@ export interface StatementReport {
   result: unknown;
   totals?: Record<string, number>;
   warnings?: string[];
+}
+
+export interface StorageRow {
+  scrubbed: Timestamp | null;
+  compared: Timestamp | null;
+  finding: FindingRow | null;
 }
 
 export interface StoredImage {

@@ -40,6 +40,8 @@ def run_seed(seed, folder, command=COMMAND, rounds=1, kinds=KINDS, patience_s=PA
             (folder / f"{server.name}.log").write_text(server.output)
             if found := tracebacks(server.output.splitlines()):
                 history.violations.append(f"no server logs a traceback: {server.name}\n{found[0]}")
+            if found := [line for line in server.output.splitlines() if "found damaged storage" in line]:
+                history.violations.append(f"no check finds damage: {server.name}\n{found[0]}")
     return history
 
 
@@ -126,6 +128,8 @@ def _check_at_rest(cluster, server):
         require(not restored, "a cancelled restore creates no table", restored)
         queries = [job["info"] for job in local(SYSTEM.table("jobs")) if job["type"] == "query"]
         succeed_if(len(queries) <= 1, f"no cursor or subscription remains: {queries}")
+        storage = server.own_row()["storage"].run(connection)
+        succeed_if(storage["scrubbed"] and storage["compared"], f"the storage has been checked: {storage}")
         connections = local(SYSTEM.table("connections"))
         succeed_if(len(connections) == 1, f"no connection remains: {connections}")
         scratch = [name for name in r.db_list().run(connection) if name not in ("rethinkdb", "test", "aging")]

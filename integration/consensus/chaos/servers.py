@@ -60,7 +60,7 @@ class Servers(Cluster):
     def __init__(self, folder, command, history):
         self.is_aged = history.seed % 2 == 1
         patches = ("fast_aging", "small_caches") if self.is_aged else ("fast_aging",)
-        super().__init__(folder, has_web=True, commands=(patched(command, *patches),))
+        super().__init__(folder, has_web=True, commands=(patched(command, "constant_checks", *patches),))
         self.aging = aging.Aging(self, history.until)
         self.certificate = pem.make(folder)
         self.timeout_s = 2 * history.patience_s  # `History.join` reports a login that hangs

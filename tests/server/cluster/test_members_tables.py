@@ -34,6 +34,9 @@ class FakeCluster:
     def active(self):
         return [member for member in (*self.conf.voters, *self.conf.learners) if member not in self.silent]
 
+    def status_of(self, member_id):
+        return None
+
     def member_status_fields(self, member):
         return {"health": "ok"}
 

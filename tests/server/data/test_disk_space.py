@@ -35,6 +35,7 @@ class World:
         )
         self.node = SimpleNamespace(
             flusher=flusher,
+            is_leader=True,
             applied_index=7,
             core=SimpleNamespace(raft_term=3),
             fail_waiters=lambda term, why: self.calls.append(("give up", term)),

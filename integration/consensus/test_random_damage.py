@@ -1,0 +1,114 @@
+"""Flips a bit in, truncates or removes each kind of file of servers under load, and kills them during their repair.
+
+Each round has a seed of its own. The rounds share their servers, which saves most of the starts, and lets each meet
+what earlier repairs have left. `--rounds 50` covers every pair of a kind of file and a kind of damage.
+"""
+
+import itertools
+import os
+import random
+import subprocess
+import time
+
+import pytest
+
+from integration.consensus.damage_runs import running_servers
+from integration.kit.cli import run_cli
+from integration.kit.damage import data_files, flip_bit, rows_directory
+from integration.kit.vaults import done
+from integration.kit.waiting import wait_until
+from rewinddb.app.server_process import COMMAND, StartupFailed
+
+LOG = "log/0*.wal"
+FILES = (
+    "{rows}/*.sst",
+    "{rows}/MANIFEST-*",
+    "{rows}/CURRENT",
+    "{rows}/[IOir]*",  # the identity, the options, the marker of a snapshot, and caches
+    "rows.current",
+    "checkpoints/0*/*.sst",
+    "checkpoints/0*/[CM]*",
+    "checkpoints/log/*",
+    LOG,
+    "log/synced",
+    "[ds]*.json",
+)
+CASES = list(itertools.product(FILES, ("flip", "truncate", "remove")))
+
+
+def damage(member, pattern, how, rng):
+    """Returns the file and its contents. A storage file stands in for a kind that the member does not have."""
+    rows = rows_directory(member.folder).name
+    paths = sorted(member.folder.glob(pattern.format(rows=rows))) or sorted(member.folder.glob(f"{rows}/*.sst"))
+    contents = (path := rng.choice(paths)).read_bytes()
+    offset = rng.randrange(len(contents.rstrip(b"\0")) or 1)
+    if how == "remove" or not contents:
+        path.unlink()
+    elif how == "truncate":
+        os.truncate(path, offset)
+    else:
+        flip_bit(path, offset, 1 << rng.randrange(8))
+    print(f"  {how} {path} at {offset}")  # noqa: T201
+    return path, contents
+
+
+def repair(member, rng):
+    words = ("repair", "--data-dir", str(member.folder))
+    if rng.random() < 0.3:
+        with subprocess.Popen([*COMMAND, *words, "-q"]) as process:
+            wait_until(lambda: (member.folder / "rows-repairing").exists() or process.poll() is not None, pause_s=0.01)
+            time.sleep(rng.uniform(0, 0.3))
+            process.kill()
+    run_cli(*words)
+
+
+def start(servers, member, damaged, rng):
+    """Follows the advice of a refusal. Nothing can replace log that is still needed, so that is put back."""
+    before = data_files(member.folder)
+    try:
+        member.start()
+    except StartupFailed as refusal:
+        assert data_files(member.folder) == before or "cannot be applied" in refusal.message, refusal.message
+        path, contents = damaged
+        if path.parent == member.folder / "log":
+            path.write_bytes(contents)
+        else:
+            assert len(servers.members) == 1 and "`rewinddb repair --data-dir" in refusal.message, refusal.message
+            repair(member, rng)
+        member.start()
+
+
+def run_round(servers, pattern, how, rng):
+    member = rng.choice(servers.members)
+    stop = rng.choice([member.process.stop, member.kill, *([None, None] if pattern != LOG or how == "flip" else [])])
+    if stop:
+        stop()
+    damaged = wait_until(lambda: damage(member, pattern, how, rng))  # a compaction may delete the chosen file
+    if stop:
+        start(servers, member, damaged, rng)
+    wait_until(lambda: (result := servers.verify()).exit_code == 0 or "damaged:" in result.output, pause_s=0.5)
+    if len(servers.members) > 1:
+        if pattern != LOG and rng.random() < 0.5:
+            time.sleep(rng.uniform(0, 0.3))
+            member.kill()
+            member.start()
+    elif servers.damage_issues():
+        rng.choice([member.process.stop, member.kill])()
+        repair(member, rng)
+        member.start()
+
+
+@pytest.mark.timeout(3000)
+@pytest.mark.parametrize("count", [1, 3], ids=["single", "cluster"])
+def test_answers_are_right_and_no_write_is_lost(tmp_path, rng, rounds, count):
+    with running_servers(tmp_path, count, has_vault=count == 1) as servers:
+        identities = [(row["id"], row["server_id"]) for row in servers.rows()]
+        for pattern, how in itertools.islice(itertools.cycle(rng.sample(CASES, len(CASES))), rounds):
+            print(f"round with the seed {(seed := rng.randrange(1 << 32))}")  # noqa: T201
+            with servers.under_load():
+                run_round(servers, pattern, how, random.Random(seed))
+            servers.wait_until_sound()
+            if pattern == LOG and count == 1:  # the vault may lack the entries that were set aside
+                with servers.any().connect() as conn:
+                    done(conn)
+        assert [(row["id"], row["server_id"]) for row in servers.rows()] == identities
