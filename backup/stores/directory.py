@@ -39,21 +39,21 @@ class DirectoryStore:
 
     def write(self, path: str, content: bytes, sync_directory: bool) -> None:
         directory, part = Path(path).parent, Path(partial_name(path))
-        self._make_directory(directory)
+        self.make_directory(directory)
         with atomic_file(Path(path), mode=FILE_MODE, temporary=part) as file:  # `Vault.sweep` removes leftovers
             self._inherit_owner(part)
             file.write(content)
         if sync_directory:
             sync_path(directory)
 
-    def _make_directory(self, directory: Path) -> None:
+    def make_directory(self, directory: Path) -> None:
         """Creates a directory and its parents, making each durable before anything is created in it."""
         mode = DIRECTORY_MODE if directory.is_relative_to(self._root) else 0o777
         try:
             try:
                 directory.mkdir(mode)
             except FileNotFoundError:
-                self._make_directory(directory.parent)
+                self.make_directory(directory.parent)
                 directory.mkdir(mode)  # fails again where directories cannot be created, as in /proc
         except FileExistsError:
             return

@@ -204,7 +204,7 @@ def test_first_backup_is_repeated_until_it_succeeds(start, follow, tmp_path, url
 def test_nothing_but_a_valid_claim_fences(primary, start, tmp_path, url):
     conn = primary.connect()
     claims = tmp_path / "vault/claims" / STATE["id"].run(conn)
-    claims.mkdir(parents=True)
+    claims.mkdir(parents=True, exist_ok=True)
     (claims / f"{5:010d}-{'e' * 8}").write_text("stray")
     issue = wait_until(lambda: issues(conn).get("cluster_has_rival"), "the issue")
     assert not issue["critical"] and "promote --discard eeeeeeee" in issue["description"]

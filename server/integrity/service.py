@@ -193,7 +193,11 @@ class IntegrityService:
     def _verify(self, env: Env, key: Any, identifier_format: str) -> Row | None:
         if key != "now":
             return None
-        return {"id": key, **to_datum(self._server.fibers.wait(Deferred.fromCoroutine(self._comparisons.verify())))}
+        return {"id": key, **to_datum(self._server.fibers.wait(Deferred.fromCoroutine(self._verify_on_loop())))}
+
+    async def _verify_on_loop(self) -> object:
+        await self._runner.sleep(0)  # leaves the fiber, in which a write to a peer's socket can crash libuv
+        return await self._comparisons.verify()
 
     async def _check_snapshot(self, rows: Path, log_index: int) -> None:
         result = await self._runner.run(CheckStorage(rows=rows, log_index=log_index, scratch=self._health.scratch))

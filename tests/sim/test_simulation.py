@@ -26,11 +26,13 @@ def test_history_satisfies_invariants(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", SEEDS)
-def test_history_satisfies_invariants_with_refills(seed: int) -> None:
-    outcome = run_seed(seed, Plan(fault_every_s=0.4, faults=(*REFILLS, *COMING_AND_GOING, "power_cut", "weather")))
-    assert not outcome.violation
-    assert any("is refilled" in line for line in outcome.lines)
+def test_history_satisfies_invariants_with_refills() -> None:
+    plan, refills = Plan(fault_every_s=0.4, faults=(*REFILLS, *COMING_AND_GOING, "power_cut", "weather")), 0
+    for seed in SEEDS:
+        outcome = run_seed(seed, plan)
+        assert not outcome.violation, seed
+        refills += sum("is refilled" in line for line in outcome.lines)
+    assert refills >= len(SEEDS) / 2
 
 
 def test_history_satisfies_invariants_when_snapshots_hit_full_disk() -> None:

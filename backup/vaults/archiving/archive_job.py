@@ -30,7 +30,7 @@ from rewinddb.backup.vault_requests import (
     LogEnd,
     SegmentArchived,
 )
-from rewinddb.backup.vaults.archiving.claim_watch import ClaimWatch
+from rewinddb.backup.vaults.archiving.claim_watch import ClaimWatch, create_claims_directory
 from rewinddb.backup.vaults.archiving.compaction import HistoryMismatch
 from rewinddb.backup.vaults.archiving.lease import POLL_INTERVAL_S, LeaseHeld, WriterLease
 from rewinddb.backup.vaults.archiving.maintenance import Maintenance
@@ -74,9 +74,13 @@ class ArchiveHost:
     open_tail: Callable[[Path], LogTail] = LogTail
 
 
+def _family(request: ArchiveLog) -> str:
+    return request.cluster_id if request.ancestry is None else request.ancestry.family
+
+
 def ship(request: ArchiveLog, pipe: WorkerPipe[ArchiveEvent, LogEnd]) -> None:
     executor = ThreadPoolExecutor(1, thread_name_prefix="maintenance")
-    family = request.cluster_id if request.ancestry is None else request.ancestry.family
+    family = _family(request)
     try:
         with ClaimWatch(request.vault.access, family, lambda newest: pipe.send(ClaimChanged(newest))).polling():
             ArchiveLoop(request, pipe, ArchiveHost(executor)).run()
@@ -222,6 +226,7 @@ class ArchiveLoop:
         self._begin(opened, known)
         for directory in (LOG, MARKS, FILTERS) if vault.traits.has_leftovers else ():
             vault.sweep(directory)
+        create_claims_directory(self._access.url, _family(request))
         self._is_known, self._changed_s = True, host.seconds()
         self._report_ready(opened)
         return opened

@@ -9,10 +9,12 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
+from rewinddb.backup.stores.directory import DirectoryStore
 from rewinddb.backup.vaults.format.access import VaultAccess, file_fingerprints, open_vault
-from rewinddb.backup.vaults.format.claims import NewestClaim, list_claims, newest_name, read_claim
+from rewinddb.backup.vaults.format.claims import CLAIMS, NewestClaim, list_claims, newest_name, read_claim
 from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.planning.successors import base_url
@@ -21,6 +23,13 @@ from rewinddb.os_calls import boot_seconds
 
 LOCAL_POLL_S: Final = 1.0
 REMOTE_POLL_S: Final = 10.0  # object stores charge for listings
+
+
+def create_claims_directory(url: str, family: str) -> None:
+    """An NFS client remembers that a name is missing, so without the directory it would see the first claim late."""
+    if (base := local_directory(base_url(url))) is not None and Path(base).is_dir():
+        with suppress(OSError):  # a promotion creates it too
+            DirectoryStore(base).make_directory(Path(base, CLAIMS, family))
 
 
 class ClaimWatch:

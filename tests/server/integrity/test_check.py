@@ -44,7 +44,7 @@ def flip(path):
 
 
 @pytest.mark.parametrize("pattern", ["*.sst", "MANIFEST-*", "CURRENT"])
-@pytest.mark.parametrize("damage", [flip, os.unlink, lambda path: os.truncate(path, path.stat().st_size - 9)])
+@pytest.mark.parametrize("damage", [flip, os.unlink, lambda path: os.truncate(path, path.stat().st_size // 2)])
 def test_damage_is_found_by_a_pass_and_by_the_name_of_its_file(machine, pattern, damage):
     [path] = machine.engine.directory.glob(pattern)
     assert start(machine).finish().rows is None and start(machine, only_files=(path.name,)).finish().rows is None

@@ -6,7 +6,7 @@ import pytest
 from greenlet import getcurrent, greenlet
 
 from rewinddb.backup.vaults.archiving import claiming
-from rewinddb.backup.vaults.archiving.claim_watch import ClaimWatch
+from rewinddb.backup.vaults.archiving.claim_watch import ClaimWatch, create_claims_directory
 from rewinddb.backup.vaults.archiving.claiming import BidRefused, ClaimSite, Overtaken, win_claim
 from rewinddb.backup.vaults.format.access import access_for_url
 from rewinddb.backup.vaults.format.claims import (
@@ -127,3 +127,9 @@ def test_watch_reports_each_claim_of_its_family_once_and_no_bid(base):
         watch.poll()
         watch.poll()
     assert seen == [None, NewestClaim(1, "a")]
+
+
+def test_claims_directory_is_created_at_the_base_of_an_existing_vault_only(tmp_path):
+    create_claims_directory(f"file://{tmp_path}/unmounted", FAMILY)
+    create_claims_directory(f"file://{tmp_path}/clusters/aaaaaaaa-after-bbbbbbbb", FAMILY)
+    assert sorted(tmp_path.rglob("*")) == [tmp_path / "claims", tmp_path / "claims" / FAMILY]
