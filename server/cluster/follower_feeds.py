@@ -88,7 +88,7 @@ class FollowerFeeds:
         """Waits for a read confirmation. Retries, since a forwarded feed costs the leader as long as it lasts."""
         node, fibers = self._node, self._fibers
         until_s = fibers.seconds() + self._timeout_s
-        while not node.is_leader and not self._has_older_leader:
+        while not node.is_leader and not node.is_paused and not self._has_older_leader:
             with suppress(NotLeader):
                 fibers.wait_for(node.follower_reads.confirm)
                 fibers.yield_now()  # thousands of subscribers may share the confirmation
