@@ -16,7 +16,6 @@ from rewinddb.migration.cutover.inventory import SHARED_SYSTEM_NAMES
 from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Inventory, TableEntry, UserEntry, is_granted
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.rethinkdb.function_blob import decode_write_hook
-from rewinddb.model.selection import DELETED_DATABASE
 from rewinddb.reql.context.permissions import ADMIN, GLOBAL, LOCAL
 
 ROW_COUNT: Final = "row count"  # the key of a fatal difference in the number of rows
@@ -54,6 +53,9 @@ def compare(
     `row_slack` has, by table, the number of rows that were inserted or deleted while it was counted.
     """
     found = [*_databases(owner, successor, direction)]
+    for name in owner.orphans:
+        message = f"Table {name} is not replicated: its database was dropped, so no query can read it."
+        found.append(Problem(False, message, "To keep it, set its `db` in rethinkdb.table_config at the source."))
     for name in sorted({*owner.tables, *successor.tables}):
         found += _table(name, owner.tables.get(name), successor.tables.get(name), direction, row_slack or {})
     shared = [
@@ -98,9 +100,6 @@ def _table(
 
 
 def _unpaired_table(name: str, old: TableEntry | None, new: TableEntry | None, direction: Direction) -> Problem:
-    if old is not None and old.error and name.startswith(f"{DELETED_DATABASE}."):
-        message = f"Table {name} is not replicated: its database was dropped, so no query can read it."
-        return Problem(False, message, "To keep it, set its `db` in rethinkdb.table_config at the source.")
     if old is not None and old.id:
         return Problem(True, f"Table {name} exists only {direction.owner}.", direction.schema_remedy)
     if old is not None:

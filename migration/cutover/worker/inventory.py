@@ -64,6 +64,7 @@ class Inventory(Struct):
     tables: dict[str, TableEntry] = {}
     users: dict[str, UserEntry] = {}
     servers: list[str] = []
+    orphans: list[str] = []  # tables of dropped databases, which are not in `tables`
 
 
 def is_granted(grants: Grants, permission: str, scope: str) -> bool:

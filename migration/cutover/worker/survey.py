@@ -27,7 +27,7 @@ from rewinddb.migration.cutover.worker.layouts import shape_of
 from rewinddb.migration.cutover.worker.messages import DirectClient, ReadInventory, SurveyResult
 from rewinddb.model.documents import Row
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.selection import SYSTEM_DATABASE
+from rewinddb.model.selection import DELETED_DATABASE, SYSTEM_DATABASE
 from rewinddb.model.table_definition import SETTINGS
 
 SAMPLE_INTERVAL_S: Final = 0.03
@@ -73,6 +73,9 @@ def read_inventory(connections: SourcePool, request: ReadInventory) -> Inventory
     databases, configs, statuses, users, permissions, servers = connections.run_all(
         [r.db(SYSTEM_DATABASE).table(name) for name in names]
     )
+    dropped = {DELETED_DATABASE} - {row["name"] for row in databases}
+    orphans = sorted(f"{row['db']}.{row['name']}" for row in configs if row["db"] in dropped)
+    configs = [row for row in configs if row["db"] not in dropped]
     status_of = {row["id"]: row.get("status", {}) for row in statuses}
     readable = [row for row in configs if not row.get("error") and status_of.get(row["id"], {}).get("ready_for_writes")]
     queries = [_details(row, request.counts_rows and row["id"] not in request.uncounted) for row in readable]
@@ -86,6 +89,7 @@ def read_inventory(connections: SourcePool, request: ReadInventory) -> Inventory
         },
         users={row["id"]: UserEntry(row["password"] is not False, grants.get(row["id"], {})) for row in users},
         servers=[row["id"] for row in servers],
+        orphans=orphans,
     )
 
 
