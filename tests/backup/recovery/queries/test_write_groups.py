@@ -90,3 +90,19 @@ def test_id_covers_exactly_the_writes_of_its_group(tmp_path, monkeypatch, seed, 
         ]
         assert len(set(targeted)) == len(targeted) and set(targeted) <= set(shown)
         assert found["more"] or sorted(targeted) == shown
+
+
+def test_period_narrows_an_id_and_reports_a_query_that_it_divides(tmp_path):
+    past, query = ScriptedHistory(tmp_path), WritingQuery("anna", "::1", "update")
+    past.image(1)
+    for row in range(3):
+        mark = past.marks.mark(query, 0)
+        query.began(past.last_index + 1, 0)
+        past.write((*put_row(1, row), mark))
+    past.ship()
+    name, times = QueryId(query.entry), past.times[-3:]
+    for first, last in ((0, 2), (0, 1), (1, 2), (1, 1)):
+        targets = UndoTargets(UndoFilter((name,), from_ms=times[first], to_ms=times[last]), ())
+        targets.read(vault_history(past.vault).spans(), past.last_index, ignore_progress)
+        assert list(targets.positions) == [write_position(name.entry + at, 0) for at in range(first, last + 1)]
+        assert targets.summary(past.last_index).divided == ([] if last - first == 2 else [str(name)])
