@@ -286,6 +286,7 @@ class _RowUndo:
         self._later_undos = _LaterWrites()  # those that count as later writes for this run
         self._conflicts: dict[Path, FieldConflict] = {}
         self._reverted: list[Reverted] = []
+        self._reverted_paths: set[Path] = set()
         self._units: dict[str, UnitState] = {}
         self._reverted_undos: list[Reverted] = []  # those of `_reverted` that concern the write of an undo
         self._held: dict[Path, list[Reverted]] = {}  # fields that already held their old value
@@ -311,9 +312,9 @@ class _RowUndo:
     def _revert_run(self, run: WriteRun, row: Any) -> Any:
         self._run = run
         before, after = _loaded(run.before), _loaded(run.after)
-        parts = self._reverted_parts(before, after) if self._selective_undos else {}
+        parts = self._reverted_parts(before, after) if self._selective_undos else []
         if parts:
-            after = FieldSelection([".".join(path) for path in parts]).merge(after, before)
+            after = FieldSelection([".".join(path) for path, _ in parts]).merge(after, before)
         self._later_undos = self._undos_that_count(parts)
         if not self._fields.is_everything:
             selected = self._fields.merge(after, before)
@@ -347,28 +348,30 @@ class _RowUndo:
         runs = self._history.runs
         return runs[bisect_left(runs, writes.first, key=_FIRST) : bisect_right(runs, writes.last, key=_FIRST)]
 
-    def _reverted_parts(self, before: Any, after: Any) -> dict[Path, int]:
+    def _reverted_parts(self, before: Any, after: Any) -> list[tuple[Path, int]]:
         """The fields that undos reverted within objects that the run created or removed, with each undo's position.
 
         Such an undo counts as a correction of the run, since as a later write it would conflict with the whole object.
         """
         whole = {path for path, change in changes_between(before, after, ()) if path and change == REPLACED}
-        paths = {one.path for undo in self._undos for one in undo.reverts} if whole else ()
-        return {
-            path: position
-            for path in paths
-            for parent in whole.intersection(_prefixes(path[:-1]))
-            if (position := self._reverted_at(self._run, path)) > self._reverted_at(self._run, parent)
-        }
+        run = self._run
+        return [
+            (one.path, undo.first)
+            for undo in (self._undos if whole else ())
+            for one in undo.reverts
+            if one.first <= run.first <= one.last
+            for parent in whole.intersection(_prefixes(one.path[:-1]))
+            if self._reverted_at(run, one.path) > self._reverted_at(run, parent)
+        ]
 
-    def _undos_that_count(self, parts: Mapping[Path, int]) -> _LaterWrites:
+    def _undos_that_count(self, parts: Sequence[tuple[Path, int]]) -> _LaterWrites:
         """The changes of later undos, except where they only cancel writes that are later, too, or reverted `parts`."""
         found, run = _LaterWrites(), self._run
         for undo in self._undos:
             if undo.first <= run.last:
                 break
             for path, change in undo.changed.items():
-                if any(position == undo.first and _overlap(part, path) for part, position in parts.items()):
+                if any(position == undo.first and _overlap(part, path) for part, position in parts):
                     continue
                 if (undo.first, path) not in self._oldest_reverted:
                     firsts = (one.first for one in undo.reverts if _overlap(one.path, path))
@@ -443,6 +446,8 @@ class _RowUndo:
         # A balance that has its old value by coincidence still includes the transfer, so for a unit that is a conflict.
         if holds_old_value(before, after, now) and not self._run.unit:
             self._held.setdefault(path, []).extend(self._records(path))
+            if path and not self._reverted_paths.isdisjoint(_prefixes(path[:-1])):
+                self._reverted += self._records(path)  # or a repeated undo would find the whole parent in conflict
             if is_same(before, now):
                 self._conflicts.pop(path, None)
             later = self._later.changed.get(path)
@@ -486,6 +491,7 @@ class _RowUndo:
         for held in [held for held in self._held if _overlap(held, path)]:
             self._reverted += self._held.pop(held)
         self._reverted += reverted
+        self._reverted_paths.add(path)
         self._note(UnitState.REVERTED)
         if self._run.reverts:
             self._reverted_undos += reverted

@@ -328,3 +328,10 @@ def test_too_many_changed_fields_or_items_make_their_parent_a_conflict(monkeypat
     monkeypatch.setattr(field_changes, "MAX_ITEMS", 3)
     assert log_of("a", {"b": 1}, {"b": 2}, *({"b": 2, str(at): 0} for at in range(5))).undo(1) == ["a"]
     assert log_of("t", [1, 2], [1], *([at, 1] for at in range(3, 9))).undo(1) == ["t"]
+
+
+@pytest.mark.parametrize("created", [{}, {"x": 1}])
+def test_repeated_overwrite_keeps_an_object_that_the_first_undo_restored(created):
+    log = RowLog({"a": {"x": 1}}, {"a": {"y": created}}, {"a": {"y": {"y": 2}}}, {})
+    for _ in range(2):
+        assert log.undo(1, 3, overwrite=["a"]) == [] and log.row == {"a": {"x": 1, "y": {"y": 2}}}

@@ -1,7 +1,7 @@
 """An undo with a selection of fields changes only those, and leaves the rest to another undo."""
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from rewinddb.model.field_selection import FieldSelection
@@ -31,6 +31,7 @@ def test_selected_field_ends_as_in_a_whole_undo_and_others_stay(rows, fields, dr
 
 
 @given(ALL_ROWS, st.lists(SELECTIONS, min_size=1, max_size=3))
+@example([{"a": 2}, {"a": {"x": {"x": 1, "y": 2}, "y": 1}}], [only("a.x.y"), only("a.x")])
 def test_another_undo_reverts_the_rest(rows, selections):
     log = RowLog(*rows[:2])
     for fields in selections:
