@@ -274,7 +274,7 @@ logging:
   file: ""
   # A file like conf/logging.yaml, which replaces the three settings above.
   config_file: ""
-  # Queries that take at least this long are logged when they end. 0: disabled.
+  # Logs the queries whose first response takes at least this long. Later batches do not count. 0: disabled.
   slow_query_ms: 0
   # Whether logged queries include their data. If not, they appear as `r.table("users").get(...)`. Queries that may
   # contain a secret always appear that way.

@@ -19,7 +19,10 @@ DUPLICATE = "t.insert({id: 0})"
 RUN_TO_THE_END = """
 const button = () => document.querySelector('.explore .button.main');
 button().click();
-do await new Promise(done => setTimeout(done, 10)); while (!button());
+do {
+  await new Promise(done => setTimeout(done, 10));
+  document.querySelector('.dialog .danger')?.click(); // confirms a write to the whole table
+} while (!button());
 """
 
 
