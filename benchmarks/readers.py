@@ -58,17 +58,19 @@ RATES: Final = {
     "the same, 16 at a time": partial(mix, gets=1, depth=16),
     "rows scanned per s, 8 clients": partial(filter_scan, clients=8),
     "the same, one client": filter_scan,
+    "95 gets to 5 updates, per s": partial(mix, gets=95, updates=5),
+    "half gets, half updates, per s": partial(mix, gets=1, updates=1),
     "updates per s, 64 clients": partial(mix, updates=1),
 }
 LATENCIES: Final = {"p99 of gets, ms": _steady_gets, "the same beside four clients that scan": _gets_beside_scans}
 
 
-def _measure(run: Callable[[Target], Result], target: Target) -> tuple[float, float, float]:
-    """Returns the rate, the rate that would saturate all cores, and the p99 latency in ms."""
+def _measure(run: Callable[[Target], Result], target: Target) -> tuple[float, float, float, float]:
+    """Returns the rate, the rate that would saturate all cores, the p99 latency in ms, and the CPU time per unit."""
     target.prepare(has_indexes=False)
     result = run(target)
     saturated = (os.cpu_count() or 1) * result.units / (result.server_cpu_s + result.client_cpu_s)
-    return result.rate, saturated, result.p99_us / 1000
+    return result.rate, saturated, result.p99_us / 1000, result.server_cpu_s / result.units
 
 
 @click.command(help=__doc__)
@@ -80,14 +82,14 @@ def _measure(run: Callable[[Target], Result], target: Target) -> tuple[float, fl
 def main(readers: int, rows: int, seconds: float, rounds: int, only: Sequence[str]) -> None:
     workloads = RATES | LATENCIES
     with both_servers(readers, rows, seconds) as targets:
-        print_columns("workload", "alone", "with readers", "ratio", "ceiling")
+        print_columns("workload", "alone", "with readers", "ratio", "ceiling", "ratio of CPU time")
         for label in only or workloads:
             measures = {name: partial(_measure, workloads[label], target) for name, target in targets.items()}
-            (alone, _, alone_ms), (rate, saturated, p99_ms) = in_turns(measures, rounds).values()
+            (alone, _, alone_ms, alone_s), (rate, saturated, p99_ms, cpu_s) = in_turns(measures, rounds).values()
             if label in RATES:
-                print_row(label, alone, rate, rate / alone, saturated / alone)
+                print_row(label, alone, rate, rate / alone, saturated / alone, cpu_s / alone_s)
             else:
-                print_row(label, alone_ms, p99_ms, p99_ms / alone_ms, "")
+                print_row(label, alone_ms, p99_ms, p99_ms / alone_ms, "", "")
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """Balances client connections between the server and its readers, according to their workload.
 
-    reader ─► server    connections that mostly write, and those with point reads while the reader runs long scans
-    server ─► reader    connections that mostly read, if the server is busy and the reader has fewer and no long scans
+    reader ─► server    connections that often write, and those with point reads while the reader runs long scans
+    server ─► reader    connections that rarely write, if the server is busy and the reader has fewer and no long scans
 
 A connection moves between two queries, invisibly to the driver. Placement affects only performance.
 """
@@ -23,7 +23,9 @@ from rewinddb.server.host.cpu import cpu_wait_s
 from rewinddb.server.readers.reader_handle import ReaderHandle
 
 SAMPLE_QUERIES: Final = 16  # queries sampled to classify a connection
-INITIAL_QUERIES: Final = 4  # enough if they are a connection's first queries and all were forwarded
+INITIAL_QUERIES: Final = 4  # this many forwarded ones among a connection's first sample are enough
+RARELY: Final = 10  # queries per write, at least; forwarding a write costs the server as much as several gets
+OFTEN: Final = 6  # queries per forwarded one, at most
 CHECK_INTERVAL_S: Final = 0.02  # interval between checks for connections delayed by a long scan
 CHECK_TIME_DIVISOR: Final = 50  # those checks take at most 1/N of the time
 SCAN_COOLDOWN_S: Final = 3.0  # delay after a long scan before a reader gets new connections
@@ -89,11 +91,11 @@ class ReaderPlacement:
             return
         count, before = self._forwarded_counts.get(connection, (0, connection.query_count - 1))
         self._forwarded_counts[connection] = count + 1, before
-        if count + 1 == INITIAL_QUERIES == connection.query_count:
+        if count + 1 == INITIAL_QUERIES and connection.query_count <= SAMPLE_QUERIES:
             connection.handoff_target = self._send
         elif count + 1 == SAMPLE_QUERIES:
             del self._forwarded_counts[connection]
-            if connection.query_count - before <= 2 * SAMPLE_QUERIES:
+            if connection.query_count - before <= OFTEN * SAMPLE_QUERIES:
                 connection.handoff_target = self._send
 
     @contextmanager
@@ -191,7 +193,7 @@ class ServerPlacement:
             connection.handoff_target = scanner.send_connection
 
     def surplus(self) -> list[Connection]:
-        """If this process is busy, the connections that mostly read, busiest first. Call every second."""
+        """If this process is busy, the connections that rarely write, busiest first. Call every second."""
         self.has_recent_point_reads()
         now_s, cpu_time_s = self._seconds(), self._cpu_time_s()
         sampled_s, cpu_before_s = self._last_sample
@@ -206,6 +208,6 @@ class ServerPlacement:
             if counts[0] - queries < SAMPLE_QUERIES:  # among many connections, each may send few queries per second
                 continue
             self._last_counts[connection] = counts
-            if (counts[1] - writes) * 4 <= counts[0] - queries:
+            if (counts[1] - writes) * RARELY <= counts[0] - queries:
                 found.append((counts[0] - queries, len(found), connection))
         return [connection for _, _, connection in sorted(found, reverse=True)]

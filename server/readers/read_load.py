@@ -1,6 +1,6 @@
 """Detects the loads that need readers: sustained reads, for `server.readers: auto`, and connection bursts.
 
-A server that is idle, mostly writes, or serves point reads to a single connection stays one process.
+A server that is idle, often writes, or serves point reads to a single connection stays one process.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection
 from rewinddb.server.host.cpu import cpu_wait_s
-from rewinddb.server.readers.placement import BUSY_UTILIZATION, driver_connections
+from rewinddb.server.readers.placement import BUSY_UTILIZATION, RARELY, driver_connections
 from rewinddb.server.readers.reader_handle import ReaderHandle
 
 SUSTAINED_S: Final = 5  # required excess of busy seconds over other seconds
@@ -61,19 +61,19 @@ class ReadLoadDetector:
         sampled_s, cpu_before_s = self._last_sample
         self._last_sample = now_s, cpu_time_s
         is_busy = cpu_time_s - cpu_before_s >= BUSY_UTILIZATION * (now_s - sampled_s)
-        is_shared = self._count_reading_connections() > 1 or self._is_scan_offered or is_burst
+        is_needed = is_busy and can_help and (self._is_scan_offered or is_burst or self._count_reading() > 1)
         self._is_scan_offered = False
-        self._busy_s = max(0, self._busy_s + (1 if is_busy and is_shared and can_help else -1))
+        self._busy_s = max(0, self._busy_s + (1 if is_needed else -1))
         return self._busy_s >= SUSTAINED_S
 
-    def _count_reading_connections(self) -> int:
-        """How many connections have mostly read since the last call."""
+    def _count_reading(self) -> int:
+        """How many connections have read and rarely written since the last call."""
         count = 0
         for connection in driver_connections(self._clients.connections):
             now = connection.query_count, connection.write_count
             queries, writes = self._last_counts.get(connection, (0, 0))
             self._last_counts[connection] = now
-            count += now[0] - queries > 2 * (now[1] - writes)
+            count += now[0] - queries > RARELY * (now[1] - writes)
         return count
 
 

@@ -76,7 +76,7 @@ def test_writing_connections_move_to_the_server(from_reader, clock):
 
 def test_connection_that_starts_with_writes_moves_early(from_reader):
     (writes, mixed, _), placement = from_reader[0].values(), from_reader[1]
-    mixed.inline_count = 1
+    mixed.inline_count = SAMPLE_QUERIES
     for count in range(1, INITIAL_QUERIES + 1):
         assert writes.handoff_target is None
         writes.others = mixed.others = count

@@ -56,7 +56,7 @@ def test_cpu_starved_busy_server_starts_readers(server):
         {"reads": (100, 100), "work_s": 0.3},  # the server is not busy
         {"reads": (100, 100), "work_s": 0.1, "wait_s": 0.6},  # but other programs are
         {"reads": (1000, 0)},  # a single client with sequential queries
-        {"reads": (100, 100), "writes": (200, 200)},
+        {"reads": (100, 100), "writes": (30, 30)},
         {"reads": (100, 100), "can_help": False},  # this server is a follower
         {},
     ],
