@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import shutil
-import time
+import tempfile
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -75,13 +75,16 @@ class LocalPurge:
         engine = server.machine.engine
         assert isinstance(engine, RocksEngine)
         await in_thread(wipe_deleted, engine, affected_ranges(server.machine.catalog), spare_bytes)
-        rewritten_ns, current = time.time_ns(), await in_thread(engine.file_inodes)
+        rewritten_ns = await in_thread(_file_time_ns, server.directory.path)
+        current = await in_thread(engine.file_inodes)
         server.machine.replaced.restart(server.machine.applied_index + 1)
         (server.directory.rows / REPLACED_NAME).unlink(missing_ok=True)
         await self._replace_log()
         self.phase = "deleting the checkpoints"
         self._require_sound_rows()
+        current |= await in_thread(engine.file_inodes)  # a flush may have written its file, but not yet listed it
         await self._ports.checkpoints.restart_history(self._context.sleeper.sleep)
+        current |= await in_thread(engine.file_inodes)
         while self._key_filters.is_running:
             await self._context.sleeper.sleep(POLL_S)
         with suppress(FileNotFoundError):  # they hold copies of the documents of jobs
@@ -149,6 +152,12 @@ def affected_ranges(catalog: Catalog, planned: Collection[int] = ()) -> list[tup
     spared.sort()
     ranges = zip([b"\0", *map(prefix_end, spared)], [*spared, UNUSED_PREFIX], strict=True)
     return [(low, high) for low, high in ranges if low < high]
+
+
+def _file_time_ns(directory: Path) -> int:
+    """Returns a time just after that of all existing files. A network file system dates them by another clock."""
+    with tempfile.TemporaryFile(dir=directory) as file:
+        return os.fstat(file.fileno()).st_mtime_ns + 1
 
 
 def _first_old_file(data_dir: Path, rewritten_ns: int, current: Collection[int]) -> str:
