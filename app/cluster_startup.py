@@ -75,7 +75,7 @@ def _recover_alone(settings: Settings, directory: DataDirectory, say: Callable[[
         is_survivor = False
     if state.had_flag is False:
         update_discovery_state(directory, had_flag=True)
-    separate(directory, say, is_recovery=is_survivor)
+    separate(directory, say, is_recovery=is_survivor, is_flag_new=state.had_flag is False)
 
 
 def _has_other_voters(conf: ConfState, member_id: int) -> bool:
@@ -87,11 +87,10 @@ def _recover_with_peers(ports: StartupPorts, directory: DataDirectory) -> None:
     identity, say = directory.identity, ports.say
     if not directory.has_cluster or (identity.peers and not identity.is_begun):
         return
-    state = read_log_state(directory)
+    state, had_flag = read_log_state(directory), read_discovery_state(directory).had_flag
     if not _has_other_voters(state.conf, identity.member_id):
-        separate(directory, say)  # no quorum to lose: this is a copy, or was already separated
+        separate(directory, say, is_flag_new=had_flag is False)  # no quorum to lose, so this is a copy
         return
-    had_flag = read_discovery_state(directory).had_flag
     is_flag_new = not (directory.is_own_cluster if had_flag is None else had_flag)
     step = PeerDiscovery(ports, directory).decide_recovery(state.conf, state.raft_term, state.last_index, is_flag_new)
     if isinstance(step, FoundNewCluster):

@@ -138,7 +138,7 @@ def _run(settings: Settings, own_files: list[Path], unused_data: Issue | None) -
         except StartupInterrupted:
             print_line("Server got a signal before it had a cluster; shutting down...")
             return 0
-    elif directory.is_own_cluster:
+    if directory.is_own_cluster and not settings.cluster.as_new_cluster:
         from rewinddb.app.cluster_startup import note_absent_flag
 
         note_absent_flag(directory, print_line)

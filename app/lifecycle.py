@@ -63,7 +63,7 @@ class Lifecycle:
         server.cutover.client_hold.sync()
         server.drivers.update_server_name()
         await self._separate()
-        await server.succession.fence.check_at_startup()
+        await server.succession.startup_check.run()
         await self._write_initial_data()
         await server.checkpoints.start_history()
         await server.erasures.inherit(server.inherited.erasures)

@@ -15,10 +15,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from rewinddb.app.new_cluster.restore_directory import NewCluster, restore_to_directory
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
 from rewinddb.backup.recovery.restore.partial_restore import PartialRestorePlan
+from rewinddb.backup.recovery.restore.restore_directory import NewCluster, restore_to_directory
 from rewinddb.conf.settings import load
 from rewinddb.model.formatting import format_time
 

@@ -14,7 +14,6 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from rewinddb.app.new_cluster.restore_directory import check_space
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.checkpoints import EMPTY_STATE, Checkpoint
 from rewinddb.backup.recovery.reading.history import local_history, vault_history
@@ -22,6 +21,7 @@ from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_history, retry_with_older_image
 from rewinddb.backup.recovery.restore.index_build import build_indexes, rebuild_with_indexes
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult, rebuild, scratch_directory
+from rewinddb.backup.recovery.restore.restore_directory import check_space
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.vaults.format.access import VaultAccess, open_vault, stored_access

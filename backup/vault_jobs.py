@@ -7,18 +7,21 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
+
+from msgspec import UNSET
 
 from rewinddb.backup.images.capture import capture as capture_image
 from rewinddb.backup.images.consolidation import consolidate as consolidate_chains
 from rewinddb.backup.images.expire import delete_image
-from rewinddb.backup.images.expire import expire as apply_retention
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.images.named_deletion import delete_images
+from rewinddb.backup.images.retirement import check_retirable, expire_history
 from rewinddb.backup.recovery.backups.incremental import capture_incremental
 from rewinddb.backup.recovery.backups.synthesis import synthesise as synthesise_image
-from rewinddb.backup.recovery.checks.verify import verify as verify_vault
+from rewinddb.backup.recovery.checks.verify_history import verify_history
 from rewinddb.backup.stores.factory import import_client
 from rewinddb.backup.vault_requests import (
     CapturedImage,
@@ -47,7 +50,7 @@ from rewinddb.backup.vault_requests import (
     WriteImage,
 )
 from rewinddb.backup.vaults.archiving.writers import writing_to
-from rewinddb.backup.vaults.format.access import claim_if_new, open_vault
+from rewinddb.backup.vaults.format.access import open_vault
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
 from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.format.manifest import ImageSummary, image_name, summarize_image
@@ -55,12 +58,15 @@ from rewinddb.backup.vaults.format.sealing import digest
 from rewinddb.backup.vaults.format.vault import Label, Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import IMAGES, finished_name, list_contents, manifest_name
 from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.inheritance.history_copy import copy_history
+from rewinddb.backup.vaults.inheritance.predecessors import Predecessors, find_predecessors
 from rewinddb.backup.vaults.lifecycle import holds
 from rewinddb.backup.vaults.lifecycle.concurrent_deletion import repeat_after_deletions
-from rewinddb.backup.vaults.lifecycle.copying import copy_vault
 from rewinddb.backup.vaults.lifecycle.tombstones import deleted_images
 from rewinddb.backup.vaults.planning.inventory import VaultListing, list_vault
+from rewinddb.backup.vaults.planning.lineage import ClusterArchive
 from rewinddb.backup.vaults.planning.restorable import confirm_written
+from rewinddb.backup.vaults.planning.successors import claim_location, find_misdirection
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -77,7 +83,9 @@ def progress_reporter(pipe: SimplePipe) -> Progress:
 def capture(request: CaptureImage, pipe: WorkerPipe[VaultOpened, WriteImage]) -> CapturedImage:
     opened = open_vault(request.vault.access)
     is_known = request.vault.is_known or request.label is not None  # only the leader claims a vault
-    claim_if_new(request.writer.attach(opened), request.cluster_id, is_known, int(time.time() * 1000), request.ancestry)
+    claim_location(
+        request.writer.attach(opened), request.cluster_id, is_known, int(time.time() * 1000), request.ancestry
+    )
     label = opened.label()
     if request.label is not None:
         _check_label(opened, label, request.label)
@@ -150,46 +158,61 @@ def find_deleted(request: FindDeleted, pipe: SimplePipe) -> list[str]:
 def expire(request: ExpireImages, pipe: SimplePipe) -> DeletionReport:
     with writing_to(request.vault.open(), request.writer) as vault:
         options = (request.retention, request.now_ms, request.dry_run, request.running_since_ms)
-        result = repeat_after_deletions(vault, partial(apply_retention, vault, *options, progress_reporter(pipe)))
+        work = partial(
+            expire_history,
+            vault,
+            *options,
+            progress_reporter(pipe),
+            retires=request.retires,
+            is_scheduled=request.is_scheduled,
+        )
+        result = repeat_after_deletions(vault, work)
     return DeletionReport(
         images=list(result.expiry.images),
         slices=len(result.expiry.segments),
         leftovers=list(result.leftovers),
         kept=dict(result.expiry.kept),
+        consolidated=list(result.consolidated),
+        notes=list(result.notes) or UNSET,
         dry_run=request.dry_run,
     )
 
 
 def delete(request: DeleteImages, pipe: SimplePipe) -> DeletionReport:
+    progress, deleted, consolidated = progress_reporter(pipe), [], []
     with writing_to(request.vault.open(), request.writer) as vault:
-        images = _selected_images(vault, request)
-        progress = progress_reporter(pipe)
-        work = partial(delete_images, vault, images, request.retention, request.now_ms, request.dry_run, progress)
-        consolidated = repeat_after_deletions(vault, work)
-    return DeletionReport(images=images, consolidated=consolidated, dry_run=request.dry_run)
+        for location, images in _locate_images(vault, request, partial(check_retirable, progress=progress)):
+            work = partial(
+                delete_images, location, images, request.retention, request.now_ms, request.dry_run, progress
+            )
+            consolidated += repeat_after_deletions(location, work)
+            deleted += images
+    return DeletionReport(images=deleted, consolidated=consolidated, dry_run=request.dry_run)
 
 
 def hold(request: SetHolds, pipe: SimplePipe) -> HoldReport:
     with writing_to(request.vault.open(), request.writer) as vault:
-        images = _selected_images(vault, request)
-        for image in images:
-            (holds.hold if request.held else holds.release)(vault, image)
-    return HoldReport(images, request.held)
+        located = [(location, image) for location, images in _locate_images(vault, request) for image in images]
+        for location, image in located:
+            (holds.hold if request.held else holds.release)(location, image)
+    return HoldReport([image for _, image in located], request.held)
 
 
 def verify(request: VerifyVault, pipe: SimplePipe) -> VerifySummary:
     vault = request.writer.attach(request.vault.open())  # without the lease, it checks but records nothing
-    work = partial(
-        verify_vault, vault, request.depth, progress_reporter(pipe), request.scratch, request.part, ERASURE_WAIT_S
+    report = verify_history(
+        vault, request.depth, progress_reporter(pipe), request.scratch, request.part, ERASURE_WAIT_S
     )
-    return repeat_after_deletions(vault, work, lambda report: report.problems).summary()
+    if request.vault.cluster_id is not None and (misdirection := find_misdirection(vault)):  # else a URL has led here
+        report.add(misdirection)
+    return report.summary()
 
 
 def drill(request: RunDrill, pipe: SimplePipe) -> DrillReport:
     from rewinddb.backup.recovery.checks.drill import drill as run_drill  # loads all ReQL terms, which takes 0.3 s
 
     vault = request.writer.attach(request.vault.open())
-    work = partial(run_drill, vault, request.scratch, progress_reporter(pipe))
+    work = partial(run_drill, vault, request.scratch, progress_reporter(pipe), request.url)
     return repeat_after_deletions(vault, work, lambda report: report.problems)
 
 
@@ -209,9 +232,8 @@ def consolidate(request: ConsolidateImages, pipe: SimplePipe) -> ConsolidationRe
 
 def sync(request: SyncVault, pipe: SimplePipe) -> SyncReport:
     with writing_to(request.to.open(), request.writer) as target:
-        source = request.vault.open()
-        work = partial(copy_vault, source, target, progress_reporter(pipe), None, request.running_since_ms)
-        copied = repeat_after_deletions(source, work, lambda result: result.problems)
+        source = request.writer.attach(request.vault.open())
+        copied = copy_history(source, target, progress_reporter(pipe), request.running_since_ms)
     return SyncReport(copied.images, copied.objects, copied.bytes, list(copied.problems))
 
 
@@ -225,10 +247,25 @@ def _check_erasure_list(vault: Vault, image: str) -> None:
         ) from error
 
 
-def _selected_images(vault: Vault, request: ImagesRequest[Any]) -> list[str]:
-    return [
-        image for image in dict.fromkeys(request.images) if not request.skip_missing or vault.names(f"{IMAGES}/{image}")
-    ]
+def _locate_images(
+    vault: WritableVault,
+    request: ImagesRequest[Any],
+    check: Callable[[Predecessors, ClusterArchive], None] = lambda predecessors, archive: None,
+) -> list[tuple[WritableVault, list[str]]]:
+    """Groups the named base backups by location. `check` is called for each predecessor that has one."""
+    names = list(dict.fromkeys(request.images))
+    missing = [name for name in names if not vault.names(f"{IMAGES}/{name}")]
+    inherited: dict[ClusterArchive, list[str]] = {}
+    located = []
+    if missing and (predecessors := find_predecessors(vault)) is not None:
+        for name in missing:
+            if (owner := predecessors.owner_of(name)) is not None:
+                inherited.setdefault(owner, []).append(name)
+                names.remove(name)
+        for owner, images in inherited.items():
+            check(predecessors, owner)
+            located.append((predecessors.open(owner), images))
+    return [(vault, [name for name in names if not request.skip_missing or name not in missing]), *located]
 
 
 def _check_label(vault: Vault, label: Label | None, expected: Label) -> None:

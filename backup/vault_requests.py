@@ -254,6 +254,7 @@ class DeletionReport(Struct, frozen=True, kw_only=True):
         leftovers: base backups that were never finished.
         kept: backup name -> reason for keeping it.
         consolidated: incremental backups that were made full, because they depended on a deleted one.
+        notes: the earlier clusters from which nothing may be deleted, with the reasons.
     """
 
     images: list[str]
@@ -261,6 +262,7 @@ class DeletionReport(Struct, frozen=True, kw_only=True):
     leftovers: list[str] = []
     kept: dict[str, str] = {}
     consolidated: list[str] = []
+    notes: list[str] | UnsetType = UNSET
     dry_run: bool
 
 
@@ -336,7 +338,10 @@ class VerifyVault(WriteRequest[VerifySummary], tag="verify", frozen=True, kw_onl
 
 
 class RunDrill(WriteRequest[DrillReport], tag="drill", frozen=True, kw_only=True):
+    """`url` is the one that a user gave, and that has led to `vault`."""
+
     scratch: Path
+    url: str | None = None
 
 
 class SynthesiseImage(WriteRequest[ImageSummary], tag="synthesise", frozen=True, kw_only=True):
@@ -349,19 +354,21 @@ class ConsolidateImages(WriteRequest[ConsolidationReport], tag="consolidate", fr
 
 
 class SyncVault(WriteRequest[SyncReport], tag="sync", frozen=True, kw_only=True):
-    """Copies the objects that the vault `to` lacks. For `running_since_ms`, see `ExpireImages`."""
+    """Copies the objects that the vault `to` lacks. For `running_since_ms`, see `copy_vault`."""
 
     to: VaultRef
     running_since_ms: int | None = None
 
 
 class ExpireImages(WriteRequest[DeletionReport], tag="expire", frozen=True, kw_only=True):
-    """Applies a retention policy. `running_since_ms` is the start time of the oldest running backup."""
+    """Applies a retention policy. For the attributes, see `expire_history`."""
 
     retention: RetentionPolicy
     now_ms: int
     dry_run: bool = False
     running_since_ms: int | None = None
+    retires: bool = True
+    is_scheduled: bool = False
 
 
 class DeleteImages(ImagesRequest[DeletionReport], tag="delete", frozen=True, kw_only=True):

@@ -26,9 +26,9 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time, parse_duration_ms, plural
 
 if TYPE_CHECKING:
-    from rewinddb.app.new_cluster.restore_directory import NewCluster
     from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
     from rewinddb.backup.recovery.restore.partial_restore import PartialRestorePlan
+    from rewinddb.backup.recovery.restore.restore_directory import NewCluster
 
 DEFAULT_PORT: Final = 28016
 VAULT_ONLY_OPTIONS: Final = ("image", "driver_port", "bind", "temp_dir", "dry_run")

@@ -312,7 +312,8 @@ def drill(**flags: Any) -> None:
         from rewinddb.backup.vault_requests import RunDrill
 
         with tempfile.TemporaryDirectory(prefix="rewinddb-drill-") as scratch:
-            request = RunDrill(vault=opened.ref, writer=OfflineTool(), scratch=Path(scratch) / "rows")
+            url = task.vault_args.access().url
+            request = RunDrill(vault=opened.ref, writer=OfflineTool(), scratch=Path(scratch) / "rows", url=url)
             return vault_jobs.drill(request, _ProgressPipe(progress))
 
     task = VaultTask("drill", flags)
@@ -390,12 +391,14 @@ def expire(images: tuple[str, ...], dry_run: bool, **flags: Any) -> None:
                 vault=ref, writer=OfflineTool(), images=list(images), retention=policy, now_ms=now_ms(), dry_run=dry_run
             )
             return vault_jobs.delete(named, pipe)
-        if opened.passed:
+        if opened.passed and not opened.is_holder and opened.vault.url != task.vault_args.access().url.rstrip("/"):
             urls = " or ".join(f"--vault {shlex.quote(url)}" for url in (*opened.passed, opened.vault.url))
             raise ToolFailed("Nothing is deleted: the vault holds several clusters.", f"Choose one with {urls}.")
-        return vault_jobs.expire(
-            ExpireImages(vault=ref, writer=OfflineTool(), retention=policy, now_ms=now_ms(), dry_run=dry_run), pipe
+        retires = bool(opened.passed)
+        request = ExpireImages(
+            vault=ref, writer=OfflineTool(), retention=policy, now_ms=now_ms(), dry_run=dry_run, retires=retires
         )
+        return vault_jobs.expire(request, pipe)
 
     task, retention = VaultTask("expire", flags), pop_retention(flags)
     with task.output.errors():
@@ -414,6 +417,7 @@ def _format_expiry(name: str, result: Row) -> list[str]:
         *(f"    {action} base backup {image}" for image in result["images"]),
         *(f"    {action} the files of an unfinished backup: {backup}" for backup in result["leftovers"]),
         *(f"    kept base backup {image}: {reason}" for image, reason in result["kept"].items()),
+        *(f"    note: {note}" for note in result.get("notes", ())),
     ]
 
 

@@ -101,7 +101,10 @@ def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
 
 def _purge_hint(row: Row) -> str:
     is_kept = any(one["what"].startswith("deleted objects") for one in row["remains"])
-    return f"--purge removes them now{', except for the deleted objects' if is_kept else ''}."
+    kept = ["the deleted objects"] if is_kept else []
+    if any(one["until"].startswith("they are deleted there") for one in row["remains"]):
+        kept.append("the backups that this cluster may not delete")
+    return f"--purge removes them now{', except for ' if kept else ''}{' and '.join(kept)}."
 
 
 def _format_key(row: Row, at: int, key: str) -> str:

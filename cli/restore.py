@@ -44,9 +44,9 @@ from rewinddb.model.selection import Renames, parse_name
 from rewinddb.model.table_definition import paused_notices
 
 if TYPE_CHECKING:
-    from rewinddb.app.new_cluster.restore_directory import NewCluster
     from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
     from rewinddb.backup.recovery.restore.partial_restore import PartialRestorePlan
+    from rewinddb.backup.recovery.restore.restore_directory import NewCluster
 
 FILE: Final = PathArgument(exists=True, dir_okay=False)
 MAX_LISTED_KEYS: Final = 10
@@ -204,9 +204,9 @@ def _restore_into_directory(
     dry_run: bool,
 ) -> NoReturn:
     """Restores in this process. `server` is contacted only to look up a vault that is given by name."""
-    from rewinddb.app.new_cluster.restore_directory import check_destination, check_space, restore_to_directory
     from rewinddb.backup.recovery.reading.restore_plan import retry_with_older_image
     from rewinddb.backup.recovery.restore.partial_restore import plan_full_restore
+    from rewinddb.backup.recovery.restore.restore_directory import check_destination, check_space, restore_to_directory
 
     parse_recovery_target(target_text, now_ms())  # only to validate it
     check_destination(data_dir)

@@ -62,12 +62,13 @@ def pop_retention(flags: dict[str, Any]) -> dict[str, Any]:
 
 
 class OpenedVault(NamedTuple):
-    """For `notes`, which have been printed, and `passed`, see `ResolvedUrl`."""
+    """For `notes`, which have been printed, `passed` and `is_holder`, see `ResolvedUrl`."""
 
     vault: Vault
     access: VaultAccess
     notes: tuple[str, ...] = ()
     passed: tuple[str, ...] = ()
+    is_holder: bool = False
 
     @property
     def ref(self) -> VaultRef:
@@ -130,7 +131,7 @@ class VaultArguments:
             click.echo(f"Warning: {escape_line(note)}", err=True)
         vault = _open(resolved.access)
         vault.successors = resolved.successors
-        return OpenedVault(vault, resolved.access, resolved.notes, resolved.passed)
+        return OpenedVault(vault, resolved.access, resolved.notes, resolved.passed, resolved.is_holder)
 
     def open_for(self, target: str, server: ConnectionParams, image: str | None = None) -> OpenedVault | None:
         """Decides where a command reads the past: None means on `server`, or else from this vault in its own process.

@@ -6,13 +6,16 @@ the document of the cluster that it comes from, and is never stopped by it.
 
 from __future__ import annotations
 
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
+
+from msgspec import Struct
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.documents import Collection, Document
+from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.model.effect import Effect
 
 KEY: Final = "cluster"
+SETTLED_AFTER_S: Final = 7 * 86_400  # a promoted cluster that has run for this long is no rehearsal
 Role = Literal["current", "demoted", "replaced"]
 
 
@@ -23,11 +26,44 @@ class Ancestry(Document, frozen=True, kw_only=True, omit_defaults=True):
         family: the ID of the first cluster.
         fork_index: the last log entry that it shares with its predecessor, if the predecessor's archived log is known
             to lead there.
+        predecessor_index, predecessor_ms: where the predecessor's archived log ended when the successor was created.
+            The time is by the predecessor's clock.
+        source: the `id` in the label of the location where that was observed.
     """
 
     family: str
     predecessor: str
     fork_index: int | None = None
+    predecessor_index: int | None = None
+    predecessor_ms: int | None = None
+    source: str | None = None
+
+    def with_end(self, end: ArchiveEnd) -> Ancestry:
+        return replace(self, predecessor_index=end.last_index, predecessor_ms=end.end_ms, source=end.source)
+
+
+class ArchiveEnd(NamedTuple):
+    """The end of the log at the location whose label has the `id` `source`."""
+
+    last_index: int
+    end_ms: int
+    source: str
+
+
+class Claim(Struct, frozen=True):
+    """The content of a claim, which records a promotion in a vault.
+
+    Attributes:
+        predecessor: the ID of the cluster that its holder continues, or "".
+        discarded: the IDs of the successors that are not part of its holder's history.
+        ancestors: the short IDs of all clusters from which its holder is known to descend, newest first.
+        settled: how many of those, from the first on, are known to have been replaced for good.
+    """
+
+    predecessor: str = ""
+    discarded: tuple[str, ...] = ()
+    ancestors: tuple[str, ...] = ()
+    settled: int = 0
 
 
 class Replacement(Document, frozen=True, kw_only=True):
@@ -84,9 +120,12 @@ class Succession(Document, frozen=True, kw_only=True):
             return "This cluster is read-only, because it was demoted.  See `rewinddb status`."
         return ""
 
-    def successor(self, cluster_id: str, fork_index: int | None, number: int = 0) -> Succession:
+    def successor(
+        self, cluster_id: str, fork_index: int | None, number: int = 0, end: ArchiveEnd | None = None
+    ) -> Succession:
         """Returns the state of a new cluster that continues this one. `number` is that of the newest known claim."""
         ancestry = Ancestry(family=self.family, predecessor=self.cluster_id, fork_index=fork_index)
+        ancestry = ancestry if end is None else ancestry.with_end(end)
         return Succession(cluster_id=cluster_id, ancestry=ancestry, number=max(self.number, number))
 
     def put(self, catalog: Catalog) -> Effect:
@@ -100,3 +139,32 @@ def succession_of(catalog: Catalog, cluster_id: str) -> Succession:
     """A cluster without a document of its own is the first of its family."""
     stored = SUCCESSION.get(catalog, KEY)
     return stored if stored is not None and stored.cluster_id == cluster_id else Succession(cluster_id=cluster_id)
+
+
+class Handover(Document, frozen=True, kw_only=True):
+    """What a cluster has taken over. It is separate from `Succession`, whose unknown fields old standbys pass on.
+
+    Attributes:
+        claim, number: the newest claim that the cluster itself has written.
+        uptime_s: for how long it has held a claim beside its predecessors' backups, up to SETTLED_AFTER_S. It is
+            measured on monotonic clocks.
+        ended_source, ended_ms: the URL that its predecessor replicated and it does not, and since when.
+    """
+
+    cluster_id: str
+    claim: Claim | None = None
+    number: int = 0
+    uptime_s: int = 0
+    ended_source: str = ""
+    ended_ms: int = 0
+
+    def put(self, catalog: Catalog) -> Effect:
+        return HANDOVER.put(catalog, KEY, self)
+
+
+HANDOVER: Final = Collection("handover", Handover)
+
+
+def handover_of(catalog: Catalog, cluster_id: str) -> Handover:
+    stored = HANDOVER.get(catalog, KEY)
+    return stored if stored is not None and stored.cluster_id == cluster_id else Handover(cluster_id=cluster_id)

@@ -177,6 +177,7 @@ class FiberPool:
     """The fiber scheduler of a process. `timers` is the reactor; `seconds` is a cheap monotonic clock."""
 
     def __init__(self, timers: Timers, seconds: MonotonicClock = monotonic_seconds, slice_s: float = SLICE_S) -> None:
+        self.on_task_end: Callable[[Any], None] = lambda fiber: None  # called before its fiber is reused
         self.seconds = seconds
         self.current: Fiber | None = None
         self.slice_start_s = 0.0  # when the current fiber was last switched to
@@ -218,7 +219,13 @@ class FiberPool:
             else:
                 answer.errback(error)
 
-        self.run(_Task.call, _Task(work), done)
+        def call(task: _Task) -> Any:
+            try:
+                return task.call()
+            finally:
+                self.on_task_end(self.current)
+
+        self.run(call, _Task(work), done)
         return answer
 
     def interrupt(self, item: WorkItem, message: str) -> None:

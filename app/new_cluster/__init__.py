@@ -1,7 +1,6 @@
 """Starts a new cluster from existing data: a restore, or a member that leaves its cluster.
 
     separation                 `--as-new-cluster`: keeps a directory's data under new IDs, without other members
-    restore_directory          `restore --data-dir`: restores a recovery target into a new data directory
     bootstrap, bootstrap_job   `bootstrap.vault`: restores instead of starting empty
 
 `backup.vaults.planning.successors` says where in a vault the new cluster keeps its backups.

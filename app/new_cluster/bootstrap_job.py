@@ -21,23 +21,17 @@ from typing import Final
 import msgspec
 
 from rewinddb.app.new_cluster.bootstrap import BootstrapRequest, bootstrap_vault_access
-from rewinddb.app.new_cluster.restore_directory import NewCluster, restore_to_directory
 from rewinddb.app.new_cluster.separation import successor_effects
 from rewinddb.app.new_cluster.successor_vault import adopt_vault
-from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_vault, retry_with_older_image
+from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, retry_with_older_image
+from rewinddb.backup.recovery.restore.latest_state import cluster_to_recover, plan_latest
+from rewinddb.backup.recovery.restore.restore_directory import NewCluster, restore_to_directory
 from rewinddb.backup.vaults.archiving.archive_job import MARK_INTERVAL_S
 from rewinddb.backup.vaults.format.access import VaultAccess, open_vault
 from rewinddb.backup.vaults.format.vault import LABEL, Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import IMAGES, list_segments
-from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.planning.successors import (
-    AmbiguousCluster,
-    ClusterArchive,
-    base_url,
-    current_archive,
-    later_writers,
-    list_cluster_archives,
-)
+from rewinddb.backup.vaults.planning.lineage import ClusterArchive
+from rewinddb.backup.vaults.planning.successors import base_url, read_lineage
 from rewinddb.backup.vaults.planning.vault_time import log_end_ms
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import WallClock
@@ -63,7 +57,7 @@ def restore_newest(
 ) -> NewCluster | None:
     """Restores into `staging` a successor of the vault's cluster. Returns None if the vault is empty.
 
-    For `cluster`, see `current_archive`. Raises RewindError.
+    For `cluster`, see `Lineage.current`. Raises RewindError.
     """
 
     def open_at(url: str) -> Vault:
@@ -72,13 +66,8 @@ def restore_newest(
     def now_ms() -> int:
         return int(1000 * now_s())
 
-    archives = list_cluster_archives(access.url, open_at)
-    for unknown in (one for one in archives if not one.has_label):
-        raise AmbiguousCluster(
-            f"{unknown.url} has no readable {LABEL} that identifies its cluster.",
-            f"Restore it with `rewinddb restore --to latest --vault {shlex.quote(unknown.url)} --data-dir DIRECTORY`.",
-        )
-    archive = current_archive(archives, access.url, cluster)
+    lineage = read_lineage(access.url, open_at)
+    archive = cluster_to_recover(lineage, access.url, cluster)
     if archive is None:
         _check_empty(open_at(base_url(access.url)))
         say(f"The vault {access.url} is empty, so {if_empty}")
@@ -92,10 +81,10 @@ def restore_newest(
     vault = open_at(archive.url)
     sleep(min(max(archive.end_ms / 1000 + QUIET_S - now_s(), 0), QUIET_S))
     _check_no_writer(vault, archive)
-    for other in archives:
-        if not other.is_restorable and other.end_ms > archive.end_ms:
+    for other in lineage.archives:
+        if not other.is_restorable and other not in lineage.predecessors(archive) and other.end_ms > archive.end_ms:
             say(f"Warning: {other.url} was written later, but has no backup: its changes cannot be restored")
-    for other in later_writers(archive, archives):
+    for other in lineage.later_writers(archive):
         say(
             f"Warning: {other.url} was written later, until {format_time(other.end_ms)}. If that cluster is the "
             f"current one, start again with empty data directories and --bootstrap-cluster {other.cluster_id}"
@@ -106,15 +95,15 @@ def restore_newest(
         predecessor = Succession(cluster_id=archive.cluster_id, ancestry=archive.ancestry)
         inherited = SUCCESSION.get(catalog, KEY)  # an earlier cluster's, if this one has archived nothing
         numbers = [inherited.number] if inherited and inherited.family == predecessor.family else []
-        number = max([0, *numbers, *([archive.claim.number] if archive.claim else ())])
-        return successor_effects(catalog, predecessor.successor(cluster_id, log_index, number), log_index, now_ms())
+        number = max([0, *numbers, *([claim.number] if (claim := lineage.claims.get(archive.family)) else ())])
+        successor = predecessor.successor(cluster_id, log_index, number, archive.end)
+        return successor_effects(catalog, successor, log_index, now_ms())
 
     def restore(planned: RestorePlan) -> NewCluster:
         say(f"Restoring the cluster {archive.cluster_id} from {archive.url}: {format_size(planned.stored_bytes)}")
         return restore_to_directory(planned, staging, _progress(say), now_ms, first_effects)
 
-    latest = parse_recovery_target("latest", now_ms())
-    _, made = retry_with_older_image(lambda without: plan_from_vault(vault, latest, without=without), restore, say)
+    _, made = retry_with_older_image(partial(plan_latest, vault), restore, say)
     for warning in made.indexes.warnings:
         say(f"Warning: {warning}")
     rebuilt = made.rebuilt

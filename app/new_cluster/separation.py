@@ -20,7 +20,8 @@ from typing import Final
 
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, parse_backup
 from rewinddb.backup.service.succession.first_backup import FIRST_BACKUP
-from rewinddb.backup.vaults.planning.successors import ID_DIGITS, cluster_location
+from rewinddb.backup.vaults.planning.lineage import ID_DIGITS
+from rewinddb.backup.vaults.planning.successors import cluster_location
 from rewinddb.consensus.confchange import state_after
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import (
@@ -34,6 +35,7 @@ from rewinddb.consensus.messages import (
     decode_conf_change,
     encode_conf_change,
 )
+from rewinddb.migration.replication.documents import current_source, stop_replication_effects
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import put_effect, replace, to_datum
 from rewinddb.model.effect import Effect, time_of
@@ -41,7 +43,7 @@ from rewinddb.model.effect_types import DeleteSystem
 from rewinddb.model.formatting import format_time
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.stretches import inheriting_effects
-from rewinddb.model.succession import Succession, succession_of
+from rewinddb.model.succession import Handover, Succession, succession_of
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.server.alerts.documents import ALERTS
 from rewinddb.server.cluster.discovery_state import update_discovery_state
@@ -49,6 +51,7 @@ from rewinddb.server.cluster.members import delete_foreign_members
 from rewinddb.server.cluster.new_log import CLUSTER_LOCAL_COLLECTIONS
 from rewinddb.server.cluster.snapshot_files import installed_snapshot
 from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import job_collections
 from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.storage.checking import stored_index
@@ -56,13 +59,16 @@ from rewinddb.storage.checking import stored_index
 READ_BYTES: Final = 8 << 20
 
 
-def separate(directory: DataDirectory, say: Callable[[str], None], is_recovery: bool = False) -> None:
+def separate(
+    directory: DataDirectory, say: Callable[[str], None], is_recovery: bool = False, is_flag_new: bool = False
+) -> None:
     """Turns a directory into a new cluster, unless that was done before. Raises Corrupt, DiskFull or SyncFailed.
 
     With `is_recovery`, the old cluster is known to have lost its quorum. The new one is then its successor, and is
-    created even if the directory was separated before.
+    created even if the directory was separated before. So is a copy if the last start is known to have been without
+    the flag (`is_flag_new`), as on a staging server that was bootstrapped from a vault.
     """
-    if not is_recovery and (directory.is_new or directory.is_own_cluster):
+    if not is_recovery and (directory.is_new or (directory.is_own_cluster and not is_flag_new)):
         directory.confirm()
         return
     read_log_state(directory)  # refuses damaged storage while `rewinddb repair` can still use the cluster's vaults
@@ -164,12 +170,13 @@ def _entries(store: LogStore, after: int) -> Iterator[Entry]:
 
 
 def separation_effects(
-    catalog: Catalog, cluster_id: str, log_index: int, now_ms: int, predecessor: str = ""
+    catalog: Catalog, cluster_id: str, log_index: int, now_ms: int, predecessor: str = "", keeps_source: bool = False
 ) -> list[Effect]:
     """Returns the effects of the new cluster's first entry. They can be repeated after a crash.
 
     `predecessor` is the ID of the lost cluster that this one succeeds. Its open alerts are resolved at their targets.
-    Without one, the directory is a copy, in which row expiry is paused.
+    Without one, the directory is a copy, in which row expiry is paused. Live replication ends, unless the new cluster
+    `keeps_source`.
     """
     effects = delete_foreign_members(catalog, cluster_id)
     if not predecessor:
@@ -181,6 +188,11 @@ def separation_effects(
                 effects.append(ALERTS.put(catalog, key, resolved))
         else:
             effects += [DeleteSystem(collection, key) for key in catalog.documents(collection)]
+    if keeps_source:
+        replication = set(stop_replication_effects(catalog))
+        effects = [one for one in effects if not DeleteSystem.includes(one) or one not in replication]
+    elif predecessor and (source := current_source(catalog)) is not None:
+        effects.append(Handover(cluster_id=cluster_id, ended_source=source.url, ended_ms=now_ms).put(catalog))
     vaults = VAULTS.all(catalog)
     for key, vault in vaults.items():
         url = cluster_location(vault.url, cluster_id, predecessor)
@@ -188,6 +200,8 @@ def separation_effects(
             moved = replace(
                 vault, url=url, claimed=False, label=None, missing=None, since_index=log_index, noted_index=log_index
             )
+            if vault.added_s > now_ms / 1000:  # by the old cluster's clock; listings before that time would not count
+                moved = replace(moved, added=Timestamp.at(now_ms))
             effects.append(VAULTS.put(catalog, key, moved))
     if active := sorted(vault.name for vault in vaults.values() if not vault.pause):
         job, _ = parse_backup(cluster_id, {"vaults": active}, catalog, now_ms, FIRST_BACKUP)
@@ -198,7 +212,12 @@ def separation_effects(
 
 
 def successor_effects(
-    catalog: Catalog, successor: Succession, log_index: int, now_ms: int, is_lossless: bool = False
+    catalog: Catalog,
+    successor: Succession,
+    log_index: int,
+    now_ms: int,
+    is_lossless: bool = False,
+    keeps_source: bool = False,
 ) -> list[Effect]:
     """Returns the first effects of a cluster that replaces another. Vaults, schedules and alerts stay active.
 
@@ -207,7 +226,9 @@ def successor_effects(
     assert successor.ancestry is not None
     dropped = [effect for database in scratch_databases(catalog) for effect in drop_effects(database)]
     paused = [] if is_lossless else pause_effects(catalog.tables.values())
-    separated = separation_effects(catalog, successor.cluster_id, log_index, now_ms, successor.ancestry.predecessor)
+    separated = separation_effects(
+        catalog, successor.cluster_id, log_index, now_ms, successor.predecessor, keeps_source
+    )
     stretches = inheriting_effects(catalog, successor.predecessor, successor.cluster_id, log_index)
     return [*paused, *dropped, *separated, *stretches, successor.put(catalog)]
 

@@ -95,6 +95,7 @@ class Promotion(Struct, frozen=True):
         successor: the ID of the new cluster.
         noted, signs: the newest claim's number and holder, and the end of each cluster's log, when it was accepted.
         obstacle: with `without_vault`, why the standby could not read further.
+        is_latest: its target is the end of the log.
     """
 
     request_id: str
@@ -109,6 +110,7 @@ class Promotion(Struct, frozen=True):
     is_lossless: bool = False
     without_vault: bool = False
     obstacle: str = ""
+    is_latest: bool = False
 
 
 class Record(Generic[T]):

@@ -11,7 +11,7 @@ from __future__ import annotations
 import dataclasses
 import shlex
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from typing import Final
 from uuid import uuid4
@@ -27,11 +27,15 @@ from rewinddb.app.standby.replayed_rows import ReplayedRows
 from rewinddb.app.standby.row_checks import RowChecks
 from rewinddb.app.standby.successor_claim import SuccessorClaim, ends_with_demotion
 from rewinddb.app.standby.vault_watch import VaultWatch
+from rewinddb.backup.service.succession.handover import describe_ended_replication
 from rewinddb.backup.vaults.archiving.claiming import Overtaken
 from rewinddb.backup.vaults.format.plan import LATEST
 from rewinddb.backup.vaults.format.vault import VaultUnavailable
+from rewinddb.backup.vaults.planning.lineage import ID_DIGITS
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, parse_recovery_target
-from rewinddb.backup.vaults.planning.successors import ID_DIGITS
+from rewinddb.migration.replication.documents import current_source
+from rewinddb.migration.replication.ownership import is_held, replaced_source
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_time
@@ -104,6 +108,7 @@ class Promoter:
             signs=watch.family_signs(),
             is_lossless=is_lossless,
             without_vault=request.without_vault,
+            is_latest=log_index >= (watch.last_index or 0),
         )
 
     def _accept_in_place(self, request: Request, target: RecoveryTarget, error: RewindError) -> Promotion:
@@ -128,7 +133,7 @@ class Promoter:
         watch, began_s = self.watch, self.seconds()
         changes, signs, since_ms = watch.changes, watch.family_signs(), self._now_ms() - 2000 * QUIET_S
         recent = [one for one in watch.relatives if one.end_ms > since_ms]
-        for one in watch.archives:  # a promotion or bootstrap without a claim, which is not followed yet
+        for one in watch.lineage.archives:  # a promotion or bootstrap without a claim, which is not followed yet
             if one.predecessor == watch.current.cluster_id[:ID_DIGITS] and any(
                 other.url == one.url and other.is_rival for other in recent
             ):
@@ -151,7 +156,7 @@ class Promoter:
 
     def _passed(self, target: RecoveryTarget) -> RewindError:
         access, position = self.watch.access, self._position
-        url = access.url if len(self.watch.archives) <= 1 else f"{access.url}/cluster={position.cluster_id}"
+        url = access.url if len(self.watch.lineage.archives) <= 1 else f"{access.url}/cluster={position.cluster_id}"
         words = ["rewinddb", "restore", "--to", target.absolute_text, "--vault", url]
         for name, flag in FILE_FLAGS.items():
             words += [flag, file] if (file := getattr(access, name)) else []
@@ -230,13 +235,19 @@ class Promoter:
             with CheckpointReader(directory.rows) as reader:
                 catalog = reader.catalog
             newest = watch.newest_claim.number if watch.newest_claim else 0
-            successor = succession_of(catalog, position.cluster_id).successor(promotion.successor, position.log_index)
+            archive = None if promotion.obstacle else watch.lineage.named(position.cluster_id)
+            predecessor, end = succession_of(catalog, position.cluster_id), None if archive is None else archive.end
+            successor = predecessor.successor(promotion.successor, position.log_index, end=end)
             claim = SuccessorClaim(watch, catalog, successor, self.sleep)
-            number = None if promotion.without_vault else claim.win(promotion.noted, self.say)
+            number = None if promotion.without_vault else claim.win(promotion.noted, promotion.is_lossless, self.say)
             warnings += [UNCLAIMED] if number is None else []
             successor = replace(successor, number=number or max(successor.number, newest))
             adopt_vault(catalog, watch.access, watch.label, warnings.append)
-            effects = successor_effects(catalog, successor, position.log_index, self._now_ms(), promotion.is_lossless)
+            keeps_source = number is not None and promotion.is_latest
+            warnings += _replication_warnings(catalog, keeps_source)
+            effects = successor_effects(
+                catalog, successor, position.log_index, self._now_ms(), promotion.is_lossless, keeps_source
+            )
             create_log(directory.log, position.log_index, position.raft_term, effects, self._now_ms())
             sync_path(staging)
         if not promotion.obstacle:
@@ -265,6 +276,18 @@ class Promoter:
 
     def _now_ms(self) -> int:
         return int(1000 * self.now_s())
+
+
+def _replication_warnings(catalog: Catalog, keeps_source: bool) -> Iterator[str]:
+    if (source := current_source(catalog)) is not None and not keeps_source:
+        yield describe_ended_replication(source.url)
+    if (replaced := replaced_source(catalog)) is not None:
+        yield (
+            f"The reverse replication to {replaced.url} has ended. That cluster receives no further writes, so the "
+            "cutover can no longer be rolled back."
+        )
+    elif is_held(catalog):
+        yield "A cutover or rollback was in progress, and is not continued. The source may still refuse writes."
 
 
 def _still_writing(cluster_id: str, url: str) -> RewindError:

@@ -14,7 +14,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from rewinddb.app.new_cluster.restore_directory import check_space
 from rewinddb.app.standby.files import Checkpoint, Position, StandbyFiles
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.erased_rows import remove_erased
@@ -23,6 +22,7 @@ from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_eff
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.restore.index_build import check_and_build_indexes, rebuild_with_indexes
 from rewinddb.backup.recovery.restore.rebuild import LogReplay
+from rewinddb.backup.recovery.restore.restore_directory import check_space
 from rewinddb.backup.service.erasure.member import PURGES
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.model.effect import Effect

@@ -2,27 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
-from typing import Final
 
 from rewinddb.app.standby.vault_watch import VaultWatch
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.vaults.archiving.claiming import BidRefused, ClaimSite, win_claim
 from rewinddb.backup.vaults.archiving.writers import OfflineTool
 from rewinddb.backup.vaults.format.access import VaultAccess, open_vault
-from rewinddb.backup.vaults.format.claims import Claim, ClaimName
+from rewinddb.backup.vaults.format.claims import ClaimName
 from rewinddb.backup.vaults.format.vault import VaultUnavailable
 from rewinddb.backup.vaults.format.writable import WritableVault
-from rewinddb.backup.vaults.planning.relatives import find_relatives
+from rewinddb.backup.vaults.inheritance.stopped import final_state
 from rewinddb.backup.vaults.planning.successors import base_url, cluster_location
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect, decode_stored
-from rewinddb.model.effect_types import PutSystem, SystemEffect
 from rewinddb.model.errors import BadSetting, RewindError
-from rewinddb.model.succession import SUCCESSION, Succession
-
-MAX_ENTRIES_AFTER_DEMOTION: Final = 100  # a demoted cluster archives only a few more
+from rewinddb.model.succession import Succession, handover_of
 
 
 class SuccessorClaim:
@@ -35,17 +30,19 @@ class SuccessorClaim:
         self._watch = watch
         self._successor = successor
         self._predecessor = successor.ancestry.predecessor
+        self._uptime_s = handover_of(catalog, self._predecessor).uptime_s
         self._sleep = sleep
         self._base = base_url(watch.access.url)
         stored = (vault.access for vault in VAULTS.all(catalog).values())
         self._accesses = [watch.access, *(one for one in stored if base_url(one.url) == self._base)]
 
-    def win(self, noted: tuple[int, str] | None, say: Callable[[str], None]) -> int | None:
+    def win(self, noted: tuple[int, str] | None, is_lossless: bool, say: Callable[[str], None]) -> int | None:
         """Returns the number of the claim, or None if the vault is read-only. Raises Overtaken or RewindError."""
         successor = self._successor
-        relatives = find_relatives(self._predecessor, successor.family, self._watch.archives)
-        discarded = {one.cluster_id for one in relatives if not one.is_predecessor} - {successor.cluster_id}
-        content = Claim(self._predecessor, tuple(sorted(discarded)))
+        lineage = self._watch.lineage
+        if (predecessor := lineage.named(self._predecessor)) is None:
+            raise VaultUnavailable(f"{lineage.url} no longer holds the cluster {self._predecessor}.")
+        content = lineage.next_claim(predecessor, successor.cluster_id, is_lossless, self._uptime_s)
         for access in self._accesses:
             try:
                 base = self._open(access, self._base, is_own=access is self._watch.access)
@@ -84,21 +81,6 @@ class SuccessorClaim:
 
 def ends_with_demotion(watch: VaultWatch) -> bool:
     """Whether the current cluster is demoted at the end of its log, with no later change and no newer claim."""
-    for effect in _effects_backwards(watch):
-        if not SystemEffect.includes(effect):
-            return False
-        if (put := PutSystem.of(effect)) is not None and put.collection == SUCCESSION.name:
-            state, newest = SUCCESSION.decode(put.document), watch.newest_claim
-            is_newest = newest is None or newest.number <= state.number
-            return state.cluster_id == watch.current.cluster_id and state.role == "demoted" and is_newest
-    return False
-
-
-def _effects_backwards(watch: VaultWatch) -> Iterator[Effect]:
-    """Stops at a gap, which may hide a change."""
-    log, last = watch.current_log, watch.last_index or 0
-    while last in log.ranges and last > (watch.last_index or 0) - MAX_ENTRIES_AFTER_DEMOTION:
-        first = max(next(log.steps(last, last)).segment.first_index, last - MAX_ENTRIES_AFTER_DEMOTION)
-        for entry in reversed(list(log.read(first, last))):
-            yield from reversed(decode_stored(entry.payload).effects if entry.payload else ())
-        last = first - 1
+    state = final_state(watch.vault, watch.current.cluster_id, watch.segments, watch.last_index or 0)
+    newest = watch.newest_claim
+    return state is not None and state.role == "demoted" and (newest is None or newest.number <= state.number)

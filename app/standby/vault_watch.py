@@ -20,6 +20,7 @@ from rewinddb.app.new_cluster.bootstrap_job import QUIET_S
 from rewinddb.app.standby.files import Position
 from rewinddb.backup.recovery.reading.erased_rows import hide_in_log
 from rewinddb.backup.recovery.reading.log_entries import VaultLog
+from rewinddb.backup.recovery.restore.latest_state import cluster_to_recover
 from rewinddb.backup.vaults.archiving.lease import list_tokens
 from rewinddb.backup.vaults.format.access import VaultAccess, file_fingerprints, open_vault
 from rewinddb.backup.vaults.format.claims import ClaimName, list_claims, newest_name
@@ -29,21 +30,13 @@ from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.manifest import SliceName
 from rewinddb.backup.vaults.format.plan import IdleMark, NoBaseImage
-from rewinddb.backup.vaults.format.vault import LABEL, Label, Vault, VaultUnavailable
+from rewinddb.backup.vaults.format.vault import Label, Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import is_truncated, list_marks, list_segments, read_segment
 from rewinddb.backup.vaults.planning.history_choice import AmbiguousHistory, describe_fork
-from rewinddb.backup.vaults.planning.relatives import Relative, find_relatives
-from rewinddb.backup.vaults.planning.successors import (
-    ClusterArchive,
-    LogPart,
-    base_url,
-    current_archive,
-    list_cluster_archives,
-    log_parts,
-)
+from rewinddb.backup.vaults.planning.lineage import ClusterArchive, Lineage, LogPart, Relative
+from rewinddb.backup.vaults.planning.successors import base_url, read_lineage
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.erasure import Erasure, ErasureList
-from rewinddb.model.errors import UnfitArchive
 
 SURVEY_INTERVAL_S: Final = 900.0
 QUIET_SURVEY_INTERVAL_S: Final = 30.0  # on a remote store, for each cluster in the vault
@@ -91,7 +84,7 @@ class VaultWatch:
         self._tokens: object = None
         self._is_local = local_directory(access.url) is not None
         self._surveyed_s = self._changed_s = self._log_changed_s = self._signs_read_s = self._erasures_read_s = -inf
-        self.archives: Sequence[ClusterArchive] = ()
+        self.lineage = Lineage(base_url(access.url), ())
         self.segments: Sequence[SliceName] = []
         self.marks: Sequence[IdleMark] = ()
         self.part: LogPart | None = None
@@ -196,7 +189,7 @@ class VaultWatch:
     @property
     def relatives(self) -> list[Relative]:
         """As of the last survey."""
-        return find_relatives(self.current.cluster_id, self.current.family, self.archives) if self.archives else []
+        return self.lineage.relatives(self.current) if self.lineage.archives else []
 
     def family_signs(self) -> dict[str, tuple[int, int]]:
         """Returns the end of the log of the current cluster and of each relative, as of the last survey."""
@@ -205,11 +198,11 @@ class VaultWatch:
 
     def _has_new_claim(self) -> bool:
         self._claims = list_claims(self._base, self.current.family)
-        newest, surveyed = self.newest_claim, self.current.claim
+        newest, surveyed = self.newest_claim, self.lineage.claims.get(self.current.family)
         return (newest and (newest.number, newest.cluster_id)) != (surveyed and (surveyed.number, surveyed.cluster_id))
 
     def _find_part(self, position: Position | None) -> None:
-        parts = log_parts(self.current, self.archives)
+        parts = self.lineage.log_parts(self.current)
         is_shared = position is not None and any(
             one.archive.cluster_id == position.cluster_id and position.log_index <= (one.last_index or inf)
             for one in parts
@@ -230,28 +223,26 @@ class VaultWatch:
     @property
     def _survey_interval_s(self) -> float:
         claim = self.newest_claim
-        has_label = claim is None or any(one.cluster_id == claim.cluster_id for one in self.archives)
+        has_label = claim is None or self.lineage.named(claim.cluster_id) is not None
         if not has_label and self._seconds() - self._claimed_s < LABEL_WAIT_S:
             return 0.0
         if self.quiet_s < QUIET_S:
             return SURVEY_INTERVAL_S
-        return QUIET_SURVEY_INTERVAL_S * (1 if self._is_local else len(self.archives))
+        return QUIET_SURVEY_INTERVAL_S * (1 if self._is_local else len(self.lineage.archives))
 
     def _survey(self, position: Position | None, is_incremental: bool) -> None:
         url = self.access.url
-        archives = list_cluster_archives(url, self._open_at, self.archives if is_incremental else ())
-        for unknown in (one for one in archives if not one.has_label):
-            raise UnfitArchive(f"{unknown.url} has no readable {LABEL} that identifies its cluster.")
-        if position is not None and all(one.cluster_id != position.cluster_id for one in archives):
+        lineage = read_lineage(url, self._open_at, self.lineage if is_incremental else None)
+        if position is not None and not lineage.knows(position.cluster_id):
             raise self._missing(position.cluster_id)
-        archive = current_archive(archives, url, self._cluster)
+        archive = cluster_to_recover(lineage, url, self._cluster)
         if archive is None:
             raise NoBaseImage(f"There is no vault at {url}.", "Check the URL, and that its volume is mounted.")
         if not is_incremental or (archive.url, archive.cluster_id) != (self.current.url, self.current.cluster_id):
             self._base = self._open_at(base_url(url))
             self.vault, self.segments, self._erasure_names = self._open_at(archive.url), [], None
             self._signs_read_s = self._erasures_read_s = -inf
-        self.current, self.archives, self._earlier = archive, archives, None
+        self.current, self.lineage, self._earlier = archive, lineage, None
 
     def _read_erasures(self) -> None:
         if (names := self.vault.names(ERASURES)) != self._erasure_names:

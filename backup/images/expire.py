@@ -60,10 +60,15 @@ _STAMP: Final = re.compile(r"(\d{8}T\d{6}Z)-")
 
 @dataclass(frozen=True, slots=True)
 class ExpiryResult:
-    """What was deleted, or would be in a dry run. `leftovers` are base backups that were never finished."""
+    """What was deleted, or would be in a dry run. `leftovers` are base backups that were never finished.
+
+    `notes` and `consolidated` concern predecessors: see `DeletionReport`.
+    """
 
     expiry: ExpiryPlan
     leftovers: tuple[str, ...]
+    notes: tuple[str, ...] = ()
+    consolidated: tuple[str, ...] = ()
 
 
 def expire(
@@ -73,12 +78,17 @@ def expire(
     dry_run: bool = False,
     running_since_ms: int | None = None,
     progress: Progress = lambda what, done, total: None,
+    *,
+    keeps_log: bool = False,
+    is_successor: bool = False,
 ) -> ExpiryResult:
     """Applies a retention policy. Raises VaultUnavailable, or UnfitArchive while a base backup is damaged.
 
     Args:
         now_ms: the current time; capped at the end of the vault's log.
         running_since_ms: start time of the oldest running backup, if any. A backup may take days.
+        keeps_log: the policy keeps a predecessor's backup, from which the whole log continues.
+        is_successor: predecessors may have older backups, so the deletion of log is recorded.
     """
     contents, manifests = list_checked(vault)
     now_ms = cap_at_log_end(vault, contents, now_ms)
@@ -87,9 +97,9 @@ def expire(
         begun_before_ms = min(begun_before_ms, running_since_ms - 1000)  # backup names have a resolution of 1 s
     if contents.damaged:
         manifest, reason = contents.damaged[0]
-        raise _damage_error(vault, manifest.split("/")[1], reason)
+        raise damage_error(vault, manifest.split("/")[1], reason)
     select_history(contents)
-    segments = _deletable_segments(contents)
+    segments = [] if keeps_log else _deletable_segments(contents)
     plan = partial(plan_expiry, contents.images, segments, is_backup_running=running_since_ms is not None)
     expiry = plan(contents.held, policy, now_ms)
     if expiry.images or expiry.segments:
@@ -97,7 +107,7 @@ def expire(
         selections |= {frozenset()} if expiry.segments else set()
         justifying = justifying_images(contents.images, expiry.images, selections, policy, now_ms)
         for image, reason in find_damaged(vault, justifying, progress, record_checks=not dry_run).items():
-            raise _damage_error(vault, image, reason)
+            raise damage_error(vault, image, reason)
         _check_afterwards(vault, survey(vault, contents), expiry, justifying)
     if expiry.images:  # reading took time, during which backups may have been held or taken
         held = {image for image in expiry.images if vault.exists(f"{HOLDS}/{image}")}
@@ -107,8 +117,9 @@ def expire(
         retire_images(vault, dependants_first(expiry.images, manifests))
         for image in leftovers:
             delete_image(vault, image)
-        if expiry.gap_until > contents.expired_index:
-            record_expired_index(vault, expiry.gap_until)
+        gap_until = expiry.promised_index if is_successor and expiry.segments else expiry.gap_until
+        if gap_until > contents.expired_index and not keeps_log:
+            record_expired_index(vault, gap_until)
         for segment in expiry.segments:
             vault.delete(segment.name)
         _remove_empty_directories(vault, contents, begun_before_ms)
@@ -133,7 +144,7 @@ def _check_afterwards(
     after = before.after_deleting(expiry.images, expiry.segments)
     for image in justifying:
         if reason := after.obstacle(image.image):
-            raise _damage_error(vault, image.image, reason)
+            raise damage_error(vault, image.image, reason)
     for first, last in before.lacking_in(after, expiry.promised_index):
         raise UnfitArchive(
             f"Nothing is deleted from {vault.url}: the log indexes {first} to {last} could no longer be restored.",
@@ -146,7 +157,7 @@ def cap_at_log_end(vault: Vault, contents: VaultContents, now_ms: int) -> int:
     return min(now_ms, listing_end_ms(vault, contents.marks, contents.segments, contents.images))
 
 
-def _damage_error(vault: Vault, image: str, reason: str) -> UnfitArchive:
+def damage_error(vault: Vault, image: str, reason: str) -> UnfitArchive:
     return UnfitArchive(
         f"Nothing is deleted from {vault.url} while it has a damaged base backup: {image} ({reason}).",
         f"Check it with `rewinddb verify`. If it is not needed, delete it: `rewinddb expire --image {image}`.",

@@ -99,7 +99,9 @@ def recording_damage(vault: WritableVault, image: BaseState) -> Iterator[None]:
     try:
         yield
     except UnfitArchive as error:
-        if not isinstance(error, UnknownKey) and (damaged := damaged_ancestor(image, error)):
+        cause = error if error.object_name else error.__cause__  # a restore wraps it to suggest another backup
+        damaged = damaged_ancestor(image, cause) if isinstance(cause, UnfitArchive) else None
+        if damaged and not isinstance(cause, UnknownKey):
             with suppress(VaultUnavailable):  # the vault may be read-only; keep the original error
                 record_damage(vault, [damaged])
         raise

@@ -5,6 +5,7 @@ Invariant: nothing is deleted before that backup has been read in full. Holds ar
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
@@ -34,14 +35,22 @@ def purge_before(vault: WritableVault, image: str, progress: Progress) -> list[s
         raise UnfitArchive(f"{image} in {vault.url} is not a full backup.")
     for reason in find_damaged(vault, [manifest], progress).values():
         raise UnfitArchive(f"The new backup {image} in {vault.url} is damaged: {reason}")
-    log_index = manifest.log_index
+    return _delete_through(vault, image, manifest.log_index, manifest.time_ms, progress)
+
+
+def purge_all(vault: WritableVault, progress: Progress) -> list[str]:
+    """Deletes all base backups and log of a predecessor, once its successor is purged. Returns the backups' names."""
+    return _delete_through(vault, "", sys.maxsize, 0, progress)
+
+
+def _delete_through(vault: WritableVault, image: str, log_index: int, time_ms: int, progress: Progress) -> list[str]:
     older = _older_images(vault, image, log_index)
     for name in older:
         if vault.exists(f"{HOLDS}/{name}"):
             raise StillRequired(f"The backup {name} in {vault.url} is held.", "Release it, and purge again.")
     retire_images(vault, older[::-1], progress)  # a backup goes before those that it depends on
     for _ in range(MAX_ROUNDS):
-        _delete_log(vault, log_index, manifest.time_ms, progress)
+        _delete_log(vault, log_index, time_ms, progress)
         left = [name for name in _older_images(vault, image, log_index) if vault.files(f"{IMAGES}/{name}")]
         left += _older_filters(vault, log_index)
         left += [segment.name for segment in list_segments(vault) if segment.first_index <= log_index]

@@ -86,12 +86,16 @@ def test_demoted_cluster_serves_only_reads_and_administration_until_it_is_promot
     with pytest.raises(ReqlPermissionError), server.connect(user="anna") as anna:
         SYSTEM.table("role_changes").insert({"action": "demote"}).run(anna)
     feeds = [one.changes().run(server.connect()) for one in (TABLE.get("x"), TABLE.get("y"))]
-    slow = r.range(10**7).for_each(lambda n: TABLE.insert({"id": n}))
+    slow = r.range(1000).for_each(lambda n: TABLE.insert({"id": n}))
     slow.run(writer, noreply=True)
     wait_until(lambda: TABLE.count().run(conn), "the first writes")
 
     stop_index = on(server, "demote")["log_index"]
-    rows = TABLE.count().run(conn)
+    assert (rows := TABLE.count().run(conn)) == 1000
+    for read in (TABLE.get(1), TABLE.count(), STATE.do(lambda _: TABLE.get(1))):
+        with pytest.raises(ReqlOpFailedError, match="stale"):
+            read.run(conn, read_mode="majority")
+    assert STATE["state"].run(conn, read_mode="majority") == "demoted"
     assert on(server, "demote")["log_index"] == stop_index
     assert_read_only(conn)
     for feed in feeds:
@@ -162,7 +166,7 @@ def test_erasure_in_a_rehearsal_costs_a_delayed_standby_no_row(primary, follow):
     position = StandbyFiles(delayed.directory).checkpoint.read
     wait_until(lambda: position().position.erased_index, "the erasure on the standby")
     on(primary, "promote", "--discard", STATE["id"].run(conn))
-    wait_until(lambda: STATE["state"].run(conn) == "replaced", "the fence")
+    wait_until(lambda: STATE["state"].run(test.connect()) == "replaced", "the fence")
     wait_until(lambda: not position().position.erased_index, "the standby's new restore")
     on(primary, "demote")
     result, conn = promote(delayed, "--to", "latest")

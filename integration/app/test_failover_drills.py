@@ -5,6 +5,7 @@ import os
 import pytest
 
 from integration.app.failover.drill import Drill
+from rewinddb.backup.vaults.planning.lineage import Lineage
 
 SEEDS = range(*map(int, os.environ.get("FAILOVER_SEEDS", "1:2").split(":")))
 
@@ -13,16 +14,26 @@ SEEDS = range(*map(int, os.environ.get("FAILOVER_SEEDS", "1:2").split(":")))
 @pytest.mark.parametrize("seed", SEEDS)
 def test_one_cluster_stays_writable_and_restorable(tmp_path, seed):
     with Drill(tmp_path, seed) as drill:
-        drill.set_up()
-        drill.run(handovers=2)
+        drill.set_up(is_aged=seed % 25 == 1)
+        drill.run(handovers=2 if seed % 5 == 1 else 1)
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize(
     ("flaw", "event", "violation"),
-    [("fence", "fail_over", "has accepted a write"), ("bid", "compete", "both standbys were promoted")],
+    [
+        ("fence", "fail_over", "has accepted a write"),
+        ("bid", "compete", "both standbys were promoted"),
+        ("erasure", "run_staging", "a copy has changed production"),
+        ("drill", "run_staging", "pass, but a bootstrap gives"),
+    ],
 )
-def test_drill_notices_a_flaw(tmp_path, flaw, event, violation):
+def test_drill_notices_a_flaw(tmp_path, monkeypatch, flaw, event, violation):
+    def all_descendants(lineage, archive, successors=()):
+        return [one for one in lineage.archives if archive in lineage.predecessors(one)]
+
+    if flaw == "erasure":  # the bootstrap runs in this process
+        monkeypatch.setattr(Lineage, "erasing", all_descendants)
     with Drill(tmp_path, 0, flaw) as drill:
         drill.set_up(is_aged=False)
         with pytest.raises(AssertionError, match=violation):

@@ -1,5 +1,7 @@
-"""An upgrade from version 0.4.0 fences nobody, whatever that version has left in the vault."""
+"""An upgrade fences nobody and deletes nothing, whatever an earlier version has left in the vault."""
 
+import json
+import subprocess
 from contextlib import closing
 
 import pytest
@@ -17,7 +19,7 @@ from rewinddb.model.features import SWITCHOVER
 pytestmark = pytest.mark.release
 
 
-def test_old_failover_test_is_a_warning_that_one_command_settles(tmp_path):
+def test_old_failover_test_is_an_issue_that_one_command_settles(tmp_path):
     previous, url = [OTHER_BUILD] if OTHER_BUILD else Release("9e141138").install(), (tmp_path / "vault").as_uri()
     options = {"is_proxied": False, "commands": [previous]}
     with closing(Cluster(tmp_path, "--readers", "0", **options)) as cluster:
@@ -43,7 +45,7 @@ def test_old_failover_test_is_a_warning_that_one_command_settles(tmp_path):
             put(member.connect(), "production", member.name)
         conn, server = members[0].connect(), members[0].process
         issue = wait_until(lambda: issues(conn).get("cluster_has_rival"), "the warning")
-        assert not issue["critical"] and STATE["state"].run(conn) == "current"
+        assert issue["critical"] and STATE["state"].run(conn) == "current"
         outdated = SYSTEM.table("members").filter(lambda member: ~member["features"].contains(SWITCHOVER))
         wait_until(lambda: outdated.is_empty().run(conn), "the last member's report of its features")
         on(server, "promote", "--discard", issue["info"]["cluster_id"])
@@ -56,3 +58,33 @@ def test_old_failover_test_is_a_warning_that_one_command_settles(tmp_path):
             on(server, "demote")
             result, successor = promote(standby)
             assert result["lossless"] and TABLE.count().run(successor) == 3
+
+
+def test_backups_from_before_an_old_switchover_expire_only_after_a_notice(start, tmp_path):
+    previous, url = [OTHER_BUILD] if OTHER_BUILD else Release("2b62f65e").install(), (tmp_path / "vault").as_uri()
+    old = start("--readers", "0", command=previous)
+    with old.connect() as conn:
+        r.table_create("t").run(conn)
+        add_vault(conn, url, retention={"keep_images": 1})
+        done(conn)
+    with Standby(tmp_path / "new", url, command=previous) as standby:
+        standby.wait_for(0)
+        on(old, "demote")
+        _, conn = promote(standby)
+        put(conn, "new", 1)
+        done(conn, full=True)
+        done(conn, "backup_tasks", task="expire")
+        assert standby.process.stop() == old.stop() == 0
+
+    server = start("--readers", "0", data_dir=tmp_path / "new")
+    conn = server.connect()
+    assert not wait_until(lambda: issues(conn).get("backup_predecessor_expires"), "the notice")["critical"]
+    done(conn, full=True)
+    on(server, "verify")  # it follows the expiry after that backup
+    on(server, "drill")
+    assert any(tmp_path.glob("vault/images/*/manifest"))
+    on(server, "expire")
+    assert not any(tmp_path.glob("vault/images/*/manifest"))
+    wait_until(lambda: "backup_predecessor_expires" not in issues(conn), "the end of the notice")
+    restore = ("restore", "--to", "latest", "--vault", url, "--data-dir", tmp_path / "restored", "--json")
+    assert json.loads(subprocess.check_output([*previous, *restore]))["rows"] == 1

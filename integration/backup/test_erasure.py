@@ -327,7 +327,8 @@ def test_purge_names_the_backups_from_before_a_recovery(start, config, tmp_path)
 
     row = done(conn, "erasures", table="test.people", key=KEY, purge=True)
 
-    assert [one["what"] for one in row["remains"]] == [f"the backups of earlier clusters in {url}"]
+    predecessor = r.db("rethinkdb").table("succession")[0]["predecessor"].run(conn)
+    assert [one["what"] for one in row["remains"]] == [f"the backups in {url}/cluster={predecessor[:8]}"]
     assert url in row["warnings"][0]
 
 

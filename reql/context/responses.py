@@ -163,6 +163,10 @@ class DeferredRead(DeferredResponse):
 class Fibers(Protocol):
     """The scheduler interface available to evaluator code. Every call may raise `Interrupted`."""
 
+    @property
+    def current(self) -> object:
+        """The running fiber."""
+
     def wait(self, deferred: Any, timeout_s: float | None = None) -> Any:
         """Suspends until the Deferred fires, and returns its result or raises. Raises WaitTimeout after timeout_s."""
 

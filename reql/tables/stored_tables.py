@@ -14,6 +14,7 @@ from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlQueryLogicError
 from rewinddb.model.key_splits import Range, split_points, split_range
 from rewinddb.model.keys import bound_key, key_range, prefix_range, primary_key_bytes
+from rewinddb.model.succession import succession_of
 from rewinddb.reql.context.disk import ScanChunk
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import SYSTEM_DB
@@ -68,6 +69,8 @@ class StoredTable:
         table_id = self.table.table_id
         if not env.read_prepared:
             env.read_prepared = env.data.prepare_get(env.read_mode, table_id, encoded)
+        if env.read_mode == "majority":
+            _check_linearizable(env)
         if env.world.disk.is_slow:
             prefetch_rows(env, self.table, [encoded])
         self.traffic.read += 1
@@ -116,6 +119,8 @@ class StoredTable:
         if env.permissions is not None:
             env.permissions.require("read", self.table.database, self.uuid)
         env.prepare_read()
+        if env.read_mode == "majority":
+            _check_linearizable(env)
 
     def index(self, env: Env, name: str) -> Index:
         """The secondary index of that name, when it can be read."""
@@ -646,3 +651,9 @@ def has_constant_name(node: Node) -> bool:
         and all(d.term == Term.DB and d.arguments[0].constant.__class__ is str for d in databases)
         and all(d.arguments[0].constant != SYSTEM_DB for d in databases)
     )
+
+
+def _check_linearizable(env: Env) -> None:
+    """The successor of a demoted or replaced cluster may have changed any row."""
+    if reason := succession_of(env.world.data.catalog, env.world.cluster_id).refusal():
+        raise ReqlOpFailedError(f'{reason}  Its rows may be stale, so it refuses the read mode "majority".')

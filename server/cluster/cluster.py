@@ -53,6 +53,7 @@ from rewinddb.server.cluster.members import (
     split_address,
 )
 from rewinddb.server.data.replica import Replica
+from rewinddb.server.data.write_holds import WriteHold, draining_writers
 from rewinddb.server.host.loop_lag import LoopLag
 from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.periodic_tasks import PeriodicTasks
@@ -93,7 +94,6 @@ class Links(Protocol):
 
 
 WRITE_DRAIN_TIMEOUT_S: Final = 1.0  # no new write starts during this time
-WRITE_DRAIN_POLL_S: Final = 0.01
 
 
 class LeadershipTransfer:
@@ -113,15 +113,17 @@ class LeadershipTransfer:
         """Transfers leadership as soon as that interrupts no query. A later call replaces an earlier one."""
         self._successor = member_id
         if not self._is_waiting:
-            self._is_waiting = self._replica.is_holding = True
-            self._check(self._reactor.seconds() + WRITE_DRAIN_TIMEOUT_S)
+            self._is_waiting = True
+            Deferred.fromCoroutine(self._transfer()).addErrback(lambda failure: log.error("%s", failure.getTraceback()))
 
-    def _check(self, until_s: float) -> None:
-        if self._node.is_leader and self._replica.has_active_writers and self._reactor.seconds() < until_s:
-            self._reactor.callLater(WRITE_DRAIN_POLL_S, self._check, until_s)
-            return
-        self._node.transfer_leadership(self._successor)  # the node rejects proposals from now on
-        self._is_waiting = self._replica.is_holding = False
+    async def _transfer(self) -> None:
+        def has_writers() -> bool:
+            return self._node.is_leader and self._replica.has_active_writers
+
+        until_s = self._reactor.seconds() + WRITE_DRAIN_TIMEOUT_S
+        async with draining_writers(self._replica.holds, WriteHold(), self._reactor, until_s, has_writers):
+            self._is_waiting = False
+            self._node.transfer_leadership(self._successor)  # the node rejects proposals from now on
 
 
 class Cluster:

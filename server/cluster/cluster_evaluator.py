@@ -11,6 +11,7 @@ from typing import Any, Final
 from rewinddb.consensus.core import Role
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import NotLeader, ReqlOpIndeterminateError
+from rewinddb.proxy.forward import RETRY_INTERVAL_S
 from rewinddb.proxy.query_analysis import CHANGES_MARKER, accepts_outdated, rewrite_for_any_member
 from rewinddb.reql.context.responses import DeferredResponse, Evaluator, QueryContext, Response
 from rewinddb.server.data.replica import Replica
@@ -31,7 +32,9 @@ class ClusterEvaluator:
         self._core = leads.core
         self._leads = leads
         self._writers = replica.writers
+        self._holds = replica.holds
         self._fibers = fibers
+        fibers.on_task_end = replica.writers.discard
 
     def try_inline(self, body: bytes, context: QueryContext) -> bytes | DeferredResponse | None:
         if self._core.role is _LEADER:
@@ -45,7 +48,7 @@ class ClusterEvaluator:
             if self._leads.is_paused and rewrite_for_any_member(body) is None:
                 raise NotLeader("this member's rows are damaged")
         fiber = self._fibers.current
-        self._writers.discard(fiber)  # internal tasks leave the fiber in the set
+        self._writers.discard(fiber)  # an internal task may have written before it runs a query
         try:
             return self._start(body, context)
         except NotLeader:
@@ -53,6 +56,8 @@ class ClusterEvaluator:
                 raise ReqlOpIndeterminateError(
                     "Leadership was lost after a part of this query was done.  The rest was not done."
                 ) from None
+            while self._holds and self._leads.can_serve:  # a hold may outlast the caller's wait for a leader
+                self._fibers.sleep(RETRY_INTERVAL_S)
             if CHANGES_MARKER not in body:
                 raise
         finally:

@@ -19,7 +19,7 @@ from typing import Any, Final, TypeVar
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, decode_stored, encode
-from rewinddb.model.effect_types import RawEffect, SingleRowEffect, SystemEffect, TableEffect
+from rewinddb.model.effect_types import RawEffect, SingleRowEffect, TableEffect
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError, ReqlOpIndeterminateError
 from rewinddb.model.lineage import with_lineage_effects
 from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, OriginReader, WritingQuery, catalog_mark
@@ -38,6 +38,7 @@ from rewinddb.server.data.schemas import Schemas
 from rewinddb.server.data.transactions import Transactions, attempt_seconds
 from rewinddb.server.data.unique import UniqueIndexes
 from rewinddb.server.data.unique_builds import UniqueBuilds
+from rewinddb.server.data.write_holds import WriteHold, changes_only
 
 log = logging.getLogger("rewinddb.server")
 
@@ -200,7 +201,7 @@ class Replica:
         self.shortage = ""  # if set, the reason why no rows can be added
         self.may_delete = True  # whether deletes are allowed during a shortage
         self.damage = ""  # if set, why nothing can be written until the storage is repaired
-        self.is_holding = False  # no query may start writing yet, as before a leadership transfer; it is retried
+        self.holds: list[WriteHold] = []
         self.require_feature = require_feature
         self.transactions = Transactions(self, rows, pending, fibers, atomic_limits, seconds)
         schemas, unique = Schemas(self, rows, pending, fibers, self.transactions), UniqueIndexes(rows, pending, fibers)
@@ -342,7 +343,7 @@ class Replica:
         may_batch = len(effects) == 1 and durability == "hard" and effects[0][0] in SingleRowEffect.kinds
         if self.read_only.reasons:
             self.read_only.check(effects, self._fibers.current)
-        is_open = not self.refusal and not self.shortage and not self.is_holding
+        is_open = not self.refusal and not self.shortage and not self.holds
         if may_batch and is_open and self._log.accepts_proposals:  # otherwise `_propose` rejects it right away
             return self._add_to_batch(effects[0], query, new, not is_last)
         position = self._propose(effects, query, new, not is_last)
@@ -483,7 +484,7 @@ class Replica:
         unpacked: list[Effect] | None = None,
         is_exempt: bool = False,
     ) -> tuple[int, int]:
-        if self.refusal and not is_exempt and not self._is_writable(effects):
+        if self.refusal and not is_exempt and not changes_only(self._writable_collections, effects):
             raise self._refusal()
         if not self._log.can_serve:
             raise _not_leader_error()
@@ -493,8 +494,9 @@ class Replica:
             raise ReqlOpFailedError(self.damage)
         if self.shortage and not (self.may_delete and all(effect[0] not in GROWING_EFFECTS for effect in effects)):
             raise ReqlOpFailedError(self.shortage)
-        if self.is_holding and self._fibers.current not in self.writers:
-            raise _not_leader_error()
+        for hold in self.holds:
+            if not hold.admits(effects, self._fibers.current in self.writers):
+                raise _not_leader_error()
         self._close_batch()
         if self._attempts:
             self.transactions.before_write(effects)
@@ -512,10 +514,6 @@ class Replica:
         if self._fibers.current is not None:
             self.writers.add(self._fibers.current)
         return position
-
-    def _is_writable(self, effects: list[Effect]) -> bool:
-        documents = map(SystemEffect.of, effects)
-        return all(one is not None and one.collection in self._writable_collections for one in documents)
 
     def _refusal(self) -> Exception:
         if self._fibers.current in self.writers:

@@ -107,6 +107,7 @@ class SystemDocuments:
         self._lock = lock
         self._event_numbers = count()
         self.queues = QueueRegistry()
+        self.job_waiters: set[object] = set()  # the fibers of the queries that wait for a job
 
     def get(self, collection: Collection[DocumentT], key: str) -> DocumentT | None:
         return collection.get(self.catalog(), key)

@@ -52,10 +52,13 @@ def job_table(
         return row
 
     def wait(change: RowChange) -> JobT:
+        queue.documents.job_waiters.add(change.env.fibers.current)
         try:
             job: JobT = change.env.fibers.wait_for(lambda done: queue.when_done(change.key, done))
         except JobDeleted as error:
             raise ReqlOpFailedError(f"{failed}: {error}") from error
+        finally:
+            queue.documents.job_waiters.discard(change.env.fibers.current)
         if job.state == FAILED:
             raise ReqlOpFailedError(f"{failed}: {job.error}")
         return job

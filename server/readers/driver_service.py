@@ -18,10 +18,11 @@ from rewinddb.garbage_collector import COLLECTOR
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import DropTable, SystemEffect, named
+from rewinddb.model.succession import SUCCESSION
 from rewinddb.model.users import USERS
 from rewinddb.proxy.auth import CredentialCache, UserDirectory
 from rewinddb.proxy.clients import ClientLimits, Clients, PeerProcessClients
-from rewinddb.proxy.connection import SendConnection
+from rewinddb.proxy.connection import Connection, SendConnection
 from rewinddb.proxy.delegated_login import NO_AUTH_SERVERS, AuthServers
 from rewinddb.proxy.fibers import Fiber, FiberPool, Timers
 from rewinddb.proxy.forward import Forwarder
@@ -44,6 +45,7 @@ RETHINKDB_VERSION = "2.4.4"  # the RethinkDB version reported to drivers and too
 MAX_UNAUTHENTICATED = 500  # maximum number of connections that have not yet logged in
 
 NODES_PER_SLICE = 2000
+CLOSE_DELAY_S = 0.25  # the changefeeds of a replaced cluster get their error first
 
 
 def limits_of(settings: Settings) -> ClientLimits:
@@ -69,6 +71,10 @@ def defaults_of(settings: Settings) -> QueryDefaults:
         settings.writes.hooks,
         settings.reql.filter_uses_indexes,
     )
+
+
+def _is_replaced(catalog: Catalog) -> bool:
+    return any(state.replaced_by is not None for state in SUCCESSION.all(catalog).values())
 
 
 class DriverService:
@@ -107,6 +113,7 @@ class DriverService:
         self._feeds = feeds
         self._catalog = catalog
         self._forwarders = forwarders
+        self._was_replaced = _is_replaced(catalog)
         user_of = partial(USERS.get, catalog)
         self.clients = Clients(
             evaluator,
@@ -160,12 +167,26 @@ class DriverService:
             self._feeds.on_table_dropped(effect.table_id)
         elif isinstance(effect, SystemEffect) and effect.collection == SERVERS.name:
             self.update_server_name()
+        elif isinstance(effect, SystemEffect) and effect.collection == SUCCESSION.name:
+            self._close_if_replaced()
 
     def state_replaced(self) -> None:
         """Handles a replacement of the whole applied state, such as by a snapshot."""
         self.update_server_name()
+        self._close_if_replaced()
         self._check_logins(None)
         self._feeds.recheck()
+
+    def _close_if_replaced(self) -> None:
+        """Closes the drivers' connections once, so that their pools connect to the successor."""
+        was_replaced, self._was_replaced = self._was_replaced, _is_replaced(self._catalog)
+        if self._was_replaced and not was_replaced:
+            self.clients.timers.callLater(CLOSE_DELAY_S, self._close_drivers, list(self.clients.connections))
+
+    def _close_drivers(self, connection_ids: Iterable[int]) -> None:
+        for connection in map(self.clients.connections.get, connection_ids):
+            if isinstance(connection, Connection):
+                connection.finish(None)
 
     def _check_logins(self, user: str | None) -> None:
         self.clients.users.check_logins(user)

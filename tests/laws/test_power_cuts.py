@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from rewinddb import os_calls
-from rewinddb.app.new_cluster.restore_directory import restore_to_directory
 from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault
+from rewinddb.backup.recovery.restore.restore_directory import restore_to_directory
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.consensus.messages import Snapshot
 from rewinddb.model.catalog import Catalog

@@ -74,10 +74,14 @@ issues:
   branch_port_taken: Another program uses a branch's port
   branches_full: Branches have reached `branches.max_bytes` and refuse writes
   erasure_not_in_vault: "A vault has not received the [erasure list](erasure.md#the-erasure-list). Make it available again"
+  erasure_not_in_predecessor: "Erasures do not apply to the [backups from before a recovery](erasure.md#after-a-recovery-or-a-failover) until `rewinddb promote`"
+  backup_predecessor_expires: "Retention will begin to delete the [backups of an earlier cluster](retention.md#earlier-clusters). Hold those that you need"
   certificate_expires: A certificate expires within two weeks. Critical once it has expired
   certificate_unusable: A reloaded certificate is unusable, so the previous one remains in use
   clock_leap: "The system clock jumped away from [log time](clocks.md)"
-  cluster_has_rival: "Another cluster [competes for this one's vault](standby.md#rivals). Critical while both write"
+  cluster_has_rival: "Another cluster [competes for this one's vault](standby.md#rivals). Critical while both write, or if the vault's URL does not lead to this cluster"
+  cluster_role_unknown: "A vault has not answered since the server started, so the cluster [may have been replaced](standby.md#the-replaced-cluster). Repair or remove the vault"
+  replication_ended: "This cluster does not [continue its predecessor's live replication](standby.md#live-replication). Run `rewinddb replicate`"
   cluster_not_current: "This cluster is read-only, because it was [demoted or replaced](standby.md#the-replaced-cluster)"
   cluster_unavailable: "There is no leader, so writes fail. See [Failover](cluster.md#failover)"
   constraint_lost: "A table has [lost a unique index, its row expiry or its schema](unique-indexes.md#lost-constraints-and-duplicates)"

@@ -15,7 +15,8 @@ import hashlib
 import shutil
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field, replace
+from contextlib import suppress
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain, islice, zip_longest
 from pathlib import Path
@@ -61,10 +62,10 @@ from rewinddb.backup.vaults.format.vault_contents import (
 )
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.lifecycle.retention import missing_entries
-from rewinddb.backup.vaults.planning.forks import with_predecessors
+from rewinddb.backup.vaults.planning.forks import list_inherited, with_predecessors
 from rewinddb.backup.vaults.planning.history_choice import describe_fork, select_history
-from rewinddb.backup.vaults.planning.recovery_target import LATEST_TARGET
-from rewinddb.backup.vaults.planning.successors import ID_DIGITS, base_url
+from rewinddb.backup.vaults.planning.lineage import Inherited
+from rewinddb.backup.vaults.planning.successors import has_predecessor
 from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError, SyncFailed, UnfitArchive
@@ -99,6 +100,7 @@ class VerifyReport:
     wrong_entries: set[str] = field(default_factory=set)  # likewise, of those with wrong index entries
     segments_read: dict[str, bool] = field(default_factory=dict)  # name -> whether it is intact
     erasures: set[str] = field(default_factory=set)  # IDs of those that the manifests and the log record
+    inherits_backup: bool = False  # so that the log before the first base backup is needed too
 
     def add(self, problem: str, image: str = "") -> None:
         """Records a problem. `image` is the base backup that it makes unrestorable, if any."""
@@ -127,16 +129,21 @@ def verify(
     scratch: Path | None = None,
     part: tuple[int, int] | None = None,
     erasure_wait_s: int = 0,
+    inherited: Inherited | None = None,
 ) -> VerifyReport:
-    """Verifies a vault to the given depth. Raises VaultUnavailable.
+    """Verifies one cluster's location to the given depth. Raises VaultUnavailable.
 
     Args:
         scratch: a directory for the depth `rows`; it is created and removed.
         part: (k, n) to read only the k-th of n parts of the objects.
         erasure_wait_s: how long to wait for an erasure that is in the log to appear in the list.
+        inherited: given if the location is that of a predecessor, which needs no base backup.
     """
     report = VerifyReport(depth)
-    contents = list_contents(vault)
+    contents = list_contents(vault) if inherited is None else list_inherited(vault, inherited)
+    if has_predecessor(vault):
+        with suppress(UnknownKey):  # the check of that predecessor reports it
+            report.inherits_backup = len(with_predecessors(vault, contents).images) > len(contents.images)
     report.images, report.segments = len(contents.images), len(contents.segments)
     for name, reason in contents.damaged:
         report.add(reason if name in reason else f"{name}: {reason}")
@@ -147,6 +154,8 @@ def verify(
     if contents.histories:
         report.add(describe_fork(contents.histories))
     _check_listing(vault, contents, report)
+    if contents.images or (inherited is None and not report.inherits_backup):
+        _check_chain(contents, report)
     if depth in (FILES, ROWS):
         _check_objects(vault, contents, report, progress, part)
     _check_erasures(vault, contents, report, erasure_wait_s)
@@ -201,6 +210,7 @@ def _add_segment(contents: VaultContents, report: VerifyReport, segment: SliceNa
     if len(report.problems) >= MAX_PROBLEMS:
         return
     first = max(segment.first_index, min((image.log_index + 1 for image in contents.images), default=0))
+    first = segment.first_index if report.inherits_backup and not contents.expired_index else first
     for other in contents.segments:  # in log order
         is_intact = report.segments_read.get(other.name, other.name not in contents.damaged_segments)
         if is_intact and other != segment and other.first_index <= first and not contents.histories:
@@ -250,19 +260,6 @@ def _check_listing(vault: Vault, contents: VaultContents, report: VerifyReport) 
     foreign = [name for name in vault.files(LOG) if PARTIAL_MARKER not in name and parse_segment_name(name) is None]
     report.notes += [f"{name} is not an archived segment" for name in foreign]
     report.notes += filter(None, [vault.permissions_warning()])
-    _check_chain(contents if contents.images else _with_inherited_backup(vault, contents, report), report)
-
-
-def _with_inherited_backup(vault: Vault, contents: VaultContents, report: VerifyReport) -> VaultContents:
-    """Adds the base backup from which a successor is restored until it has one, and the log after it."""
-    joined = with_predecessors(vault, contents, LATEST_TARGET)
-    newest = tuple(image for image in joined.images if image.is_whole_server)[-1:]
-    for image in newest:
-        report.notes.append(
-            f"restores start from the predecessor's base backup {image.image}, which was not checked: "
-            f"verify {base_url(vault.url)}/cluster={image.cluster_id[:ID_DIGITS]} too"
-        )
-    return replace(joined, images=newest)
 
 
 def _check_chain(contents: VaultContents, report: VerifyReport) -> None:

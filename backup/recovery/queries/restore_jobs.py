@@ -97,6 +97,7 @@ class TablesRead(Struct, frozen=True, kw_only=True):
     """The last entry at the target, the replication gaps there, and the documents for the request's `keys`.
 
     `foreign_rows` has the number of rows by table ID, if a dry run has read the history of another cluster.
+    `visible_rows` has them if it has read its own, in which another cluster's erasures hide rows.
     """
 
     log_index: int
@@ -104,6 +105,7 @@ class TablesRead(Struct, frozen=True, kw_only=True):
     not_in_step: list[GapReport] = []
     documents: list[PastDocument] = []
     foreign_rows: dict[int, int] | UnsetType = UNSET
+    visible_rows: dict[int, int] = {}
 
 
 RestoreEvent = TablesFound | RowsCounted | EntriesStaged | Heartbeat | ChunkReady
@@ -154,7 +156,9 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
         )
         read = TablesRead(log_index=state.log_index, time_ms=state.time_ms, not_in_step=gaps, documents=documents)
         is_foreign = _is_foreign(request, planned.known)
-        if request.keys is not None or request.scratch is None or (request.is_dry_run and not is_foreign):
+        local = request.source.log
+        must_count = is_foreign or (local is not None and planned.known.has_other_erasures(local.erasures, names))
+        if request.keys is not None or request.scratch is None or (request.is_dry_run and not must_count):
             return read
         staging = EntryStaging(source)
         total, chunks = table_chunks(source, scan, tables, request.scratch / "rebuilt", pipe.step, staging.changed)
@@ -163,7 +167,9 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
             for chunk in chunks:
                 counts[chunk.table_id] += chunk.rows
                 pipe.send(Heartbeat())
-            return replace_fields(read, foreign_rows=counts)
+            if is_foreign or (request.source.vault and request.source.vault.cluster_id is None):  # given by URL
+                return replace_fields(read, foreign_rows=counts)
+            return replace_fields(read, visible_rows=counts)
         pipe.send(RowsCounted(total))
         send_chunks(pipe, request.scratch, chunks)
         if _reuses_entries(request, source, total * max(len(table.indexes) for table in tables)):

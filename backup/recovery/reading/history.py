@@ -67,6 +67,11 @@ class History:
     def corrections(self) -> list[SkewedRange]:
         return skewed_ranges(self.contents.clock_steps)
 
+    def has_other_erasures(self, own: Collection[Erasure], table_ids: Collection[int]) -> bool:
+        """Whether erasures besides a server's `own` apply to these tables, and so may hide rows that it still has."""
+        known = {erasure.id for erasure in own}
+        return any(table_id in table_ids for one in self._erasures if one.id not in known for table_id, _ in one.tables)
+
     def open_rows(self, base: BaseState) -> ImageRows:
         if isinstance(base, ImageManifest):
             return hide_in_rows(self.erased, base, VaultRows(self.vaults[base.cluster_id], base))

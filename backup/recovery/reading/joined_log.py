@@ -1,25 +1,21 @@
 """Joins two copies of a log, such as a vault's and a server's, each of which may lack entries that the other has.
 
-Invariant: entries of different histories are never mixed. A copy of a data directory has the same cluster ID and can
-reach the same log indexes and Raft terms, so only the entries themselves show whether two logs are one history.
+Invariant: entries of different histories are never mixed.
 """
 
 from __future__ import annotations
 
 import logging
-from contextlib import suppress
-from typing import Final
 
 from rewinddb.backup.recovery.reading.local_log import LogSegmentReleased
 from rewinddb.backup.vaults.format.log import Entries, Log
+from rewinddb.backup.vaults.format.log_comparison import compare_logs
 from rewinddb.backup.vaults.format.row_filter import RowFilter
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
-from rewinddb.backup.vaults.format.vault import NotInVault, VaultUnavailable
+from rewinddb.backup.vaults.format.vault import VaultUnavailable
 from rewinddb.model.errors import RewindError, UnfitArchive
 
 logger = logging.getLogger("rewinddb.backup")
-
-COMPARED_ENTRIES: Final = 16  # at a time
 
 
 class DivergedHistory(UnfitArchive):
@@ -42,7 +38,10 @@ class JoinedLog(Log):
     def compare(self, last: int) -> int:
         """Checks that the logs are one history up to `last`. Returns an entry that proves it, or 0 if none can."""
         if last > self._compared_index:
-            self._shared_index, self._compared_index = self._find_shared_entry(last), last
+            result, log_index = compare_logs(*self._logs, last)
+            if result == "different":
+                raise self._diverged(log_index)
+            self._shared_index, self._compared_index = log_index, last
         return self._shared_index
 
     def check(self, last: int) -> None:
@@ -73,35 +72,6 @@ class JoinedLog(Log):
                 done = last
             except (UnfitArchive, VaultUnavailable, LogSegmentReleased) as error:
                 failed[log] = requested.after(done) or 0, error
-
-    def _find_shared_entry(self, last: int) -> int:
-        """Compares backwards up to an entry with effects: Raft's own look the same in every history.
-
-        Skips damaged segments. Raises VaultUnavailable, because the entries might be readable, and different, later.
-        """
-        one, other = self._logs
-        common = [part for low, high in one.ranges for part in other.ranges.between(low, min(high, last))]
-        shared = 0
-        while common and not shared:
-            low, high = common.pop()
-            begin = first = max(low, *(next(log.steps(high, high)).segment.first_index for log in self._logs))
-            pairs = []
-            with suppress(UnfitArchive, NotInVault):
-                start = max(begin, high + 1 - COMPARED_ENTRIES)
-                pairs, first = list(zip(one.read(start, high), other.read(start, high), strict=True)), start
-            for entry, copy in reversed(pairs):
-                if entry != copy:
-                    raise self._diverged(entry.log_index)
-            shared = max((entry.log_index for entry, _ in pairs if entry.payload), default=0)
-            common += [(low, first - 1)] if low < first else []
-        for log, terms in ((one, other.base_terms), (other, one.base_terms)):
-            for index in (index for index in terms if shared < index <= last):
-                found = None
-                with suppress(UnfitArchive, NotInVault):
-                    found = log.term(index)
-                if found not in (None, terms[index]):
-                    raise self._diverged(index)
-        return shared
 
     def _diverged(self, index: int) -> DivergedHistory:
         return DivergedHistory(

@@ -11,12 +11,11 @@ from typing import TYPE_CHECKING
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import VaultRows
-from rewinddb.backup.recovery.reading.log_entries import ForkedLog, VaultLog
+from rewinddb.backup.recovery.reading.log_entries import VaultLog
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult, rebuild
 from rewinddb.backup.vaults.format.plan import ReplayPlan
 from rewinddb.backup.vaults.format.vault import Vault
-from rewinddb.backup.vaults.format.vault_contents import VaultContents
 
 if TYPE_CHECKING:
     from rewinddb.backup.recovery.restore.index_build import BuiltIndexes
@@ -24,14 +23,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class RawSource:
-    """A plan in a vault. It is not a `RestoreSource`, so nothing that returns rows to a user accepts it.
-
-    `contents` are needed for a plan that crosses a fork.
-    """
+    """A plan in a vault. It is not a `RestoreSource`, so nothing that returns rows to a user accepts it."""
 
     vault: Vault
     plan: ReplayPlan
-    contents: VaultContents | None = None
 
     def rebuild(self, scratch: Path, progress: Progress) -> RebuildResult:
         """See `rebuild.rebuild`. The caller must delete `scratch` and never serve it."""
@@ -45,7 +40,4 @@ class RawSource:
 
     def _source(self) -> RestoreSource:
         base, segments = self.plan.image, (step.segment for step in self.plan.replays)
-        if self.contents is not None and self.contents.inherited:
-            rows = VaultRows(self.contents.holder(base, self.vault), base)
-            return RestoreSource(self.plan, ForkedLog(self.vault, self.contents), rows)
         return RestoreSource(self.plan, VaultLog(self.vault, base.cluster_id, segments), VaultRows(self.vault, base))

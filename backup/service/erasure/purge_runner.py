@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -38,8 +38,11 @@ class PurgeRunner:
         self._eraser = eraser
         self._member = member
 
-    async def purge_vaults(self, job: Job[ErasureJob]) -> None:
-        """Leaves only a new full backup and the log after it in every vault. Raises RewindError."""
+    async def purge_vaults(self, job: Job[ErasureJob], predecessors: Mapping[str, list[str]]) -> None:
+        """Leaves only a new full backup and the log after it in every vault. Raises RewindError.
+
+        `predecessors` has, by vault ID, the IDs of the earlier clusters that the preview has included.
+        """
         backups, vaults = self._backups, list(self._documents.all(VAULTS).values())
         if not vaults:
             return
@@ -49,10 +52,10 @@ class PurgeRunner:
             job.row = replace(job.row, phase="deleting older history")
             for vault in vaults:
                 await self._wait_for_archiving(job, vault, backup.log_index or 0)
-                await self._purge(job, vault, backup)
+                await self._purge(job, vault, backup, predecessors.get(vault.id, []))
             with backups.archiving_stopped():  # it may have merged deleted segments meanwhile
                 for vault in vaults:
-                    await self._purge(job, vault, backup)
+                    await self._purge(job, vault, backup, [])
         for vault in vaults:
             await job.wait_for(backups.tasks.refresh_listing(vault), keeps_running=True)
 
@@ -110,9 +113,16 @@ class PurgeRunner:
         status = self._backups.archiver.statuses.get(vault.id)
         return 0 if status is None else status.shipped_index or 0
 
-    async def _purge(self, job: Job[ErasureJob], vault: VaultDocument, backup: BackupJob) -> None:
+    async def _purge(
+        self, job: Job[ErasureJob], vault: VaultDocument, backup: BackupJob, predecessors: list[str]
+    ) -> None:
         backups = self._backups
         ref = VaultRef(vault.access, True, backups.context.cluster_id)
-        request = PurgeVault(vault=ref, writer=ServerJob(backups.context.data_dir), image=backup.images[0].image)
+        request = PurgeVault(
+            vault=ref,
+            writer=ServerJob(backups.context.data_dir),
+            image=backup.images[0].image,
+            predecessors=predecessors,
+        )
         deleted = await job.wait_for(backups.tasks.run(request))
         await self._documents.change(partial(mark_expired, vault.name, deleted))

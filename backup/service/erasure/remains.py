@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from rewinddb.backup.service.documents import VaultDocument
 from rewinddb.backup.service.erasure.request import Remainder
+from rewinddb.backup.service.erasure.vault_jobs import OtherCluster
+from rewinddb.backup.service.succession.handover import EXTENDING_ERASURES
 from rewinddb.backup.vaults.format.locations import canonical_scheme
 from rewinddb.backup.vaults.lifecycle.retention import DAY_MS, parse_policy
 from rewinddb.backup.vaults.planning.inventory import VaultListing
-from rewinddb.backup.vaults.planning.successors import base_url, is_successor_location
 from rewinddb.conf.settings import Settings
 from rewinddb.model.formatting import format_size, plural
 from rewinddb.server.jobs.documents import Timestamp
@@ -42,23 +43,27 @@ def in_branch(server: str, name: str) -> Remainder:
     return Remainder(where=f"branch {name} on {server}", what="storage files and log", until="it is dropped")
 
 
-def of_earlier_clusters(vault: VaultDocument) -> Iterator[Remainder]:
-    """A cluster that was recovered or copied from another writes below that one's backups, and leaves them alone."""
-    if (url := base_url(vault.url)) != vault.url.rstrip("/"):
-        what = f"the backups of earlier clusters in {url}"
-        yield Remainder(where=f"vault {vault.name}", what=what, until=f"you delete them; keep {vault.url}")
-
-
-def warnings_of_earlier_clusters(vault: VaultDocument) -> Iterator[str]:
-    """A successor's erasures apply to its predecessors, but those of a copy do not apply to the original."""
-    for one in of_earlier_clusters(vault):
-        if is_successor_location(vault.url):
-            yield (
-                f"The bytes remain in {one.what}. A restore from a predecessor leaves the rows out only if this "
-                "cluster was promoted, with `rewinddb standby promote` or `rewinddb promote`."
+def of_other_clusters(vault: VaultDocument, others: Iterable[OtherCluster], is_purge: bool) -> Iterator[Remainder]:
+    for other in others:
+        where, what = f"vault {vault.name}", f"the backups in {other.url}"
+        if other.protection:
+            yield Remainder(where=where, what=what, until=f"they are deleted there: {other.protection}")
+        elif not is_purge:
+            until = "they expire" if vault.retention else "you delete them: the vault has no retention policy"
+            yield Remainder(where=where, what=what, until=until)
+            yield from (
+                Remainder(where=where, what=f"base backup {one}", until="its hold is released") for one in other.held
             )
-        else:
-            yield f"A restore from {one.what} still returns the rows."
+
+
+def warnings_of_other_clusters(others: Iterable[OtherCluster]) -> Iterator[str]:
+    for other in others:
+        if other.is_predecessor and not other.hides_rows:
+            yield f"A restore from the earlier cluster {other.url} still returns the rows. {EXTENDING_ERASURES}"
+        elif not other.hides_rows:
+            yield f"A restore from {other.url} still returns the rows that it has."
+        elif other.protection:
+            yield f"The bytes remain in {other.url}, although a restore leaves the rows out: {other.protection}."
 
 
 def in_deleted_objects(vault: VaultDocument) -> Iterator[Remainder]:

@@ -13,9 +13,10 @@ import secrets
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
 from typing import Final
 
-from rewinddb.backup.service.documents import VAULTS
+from rewinddb.backup.service.documents import VAULTS, VaultDocument
 from rewinddb.backup.service.erasure import remains
 from rewinddb.backup.service.erasure.delivery import ListDelivery
 from rewinddb.backup.service.erasure.eraser import Eraser, PlannedErasure
@@ -26,12 +27,15 @@ from rewinddb.backup.service.erasure.purge_runner import PurgeRunner
 from rewinddb.backup.service.erasure.related_tables import Coverage, Relation, TableGraph
 from rewinddb.backup.service.erasure.report import Findings
 from rewinddb.backup.service.erasure.request import ERASURES, ErasureJob, Remainder
+from rewinddb.backup.service.erasure.vault_jobs import FindOtherClusters, OtherCluster
 from rewinddb.backup.service.service import BackupService
+from rewinddb.backup.vaults.archiving.writers import ServerJob
 from rewinddb.model.documents import replace
 from rewinddb.model.erasure import ERASURE_LIST, SECRET_BYTES, ErasureList, KeyDigests
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_size, plural
 from rewinddb.model.origin import WritingQuery
+from rewinddb.model.succession import handover_of
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.documents import LogEvent, Timestamp
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job
@@ -63,6 +67,7 @@ class ErasureRunner:
         self._backups = backups
         self._eraser = eraser
         self._member = member
+        self._others: dict[str, list[OtherCluster]] = {}  # by vault ID, as the running job has found them
 
     async def run(self, job: Job[ErasureJob]) -> ErasureJob:
         keys = self.keys.pop(job.id, None)
@@ -72,9 +77,11 @@ class ErasureRunner:
         job.row = replace(row, phase="finding the tables")
         past = await job.wait_for(self._eraser.read_tables())
         unread = [one.message for one in past.unread]
+        self._others = {}
         for vault in self._documents.all(VAULTS).values():
             if not past.is_unread(vault.name):
                 await job.wait_for(backups.tasks.refresh_listing(vault), keeps_running=True)
+                unread += await job.wait_for(self._find_other_clusters(vault))
         counted = _CountedVersions()
         covered, _ = await self._preview(job, past, keys, counted, past.is_unread)
         if row.purge:
@@ -100,6 +107,19 @@ class ErasureRunner:
         return replace(job.row, phase=None)
 
     # -- planning
+
+    async def _find_other_clusters(self, vault: VaultDocument) -> list[str]:
+        """Returns the errors."""
+        context = self._backups.context
+        uptime_s = handover_of(self._documents.catalog(), context.cluster_id).uptime_s
+        request = FindOtherClusters(
+            vault=vault.ref, writer=ServerJob(context.data_dir), succession=context.succession, uptime_s=uptime_s
+        )
+        try:
+            self._others[vault.id] = await self._backups.tasks.run(request)
+        except RewindError as error:
+            return [f"The other clusters in vault {vault.name} cannot be listed: {error.message}"]
+        return []
 
     def _cover(self, row: ErasureJob, keys: Sequence[bytes], graph: TableGraph) -> list[Coverage]:
         earlier = next(iter(self._documents.all(ERASURE_LIST).values()), None)
@@ -148,7 +168,9 @@ class ErasureRunner:
         findings = Findings(graph, planned, keys, counted.versions, current)
         row = findings.describe(row, ErasureList(self._documents.all(ERASURE_LIST).values()))
         vaults = self._documents.all(VAULTS).values()
-        others = [one for vault in vaults for one in remains.of_earlier_clusters(vault)]
+        others = [
+            one for vault in vaults for one in remains.of_other_clusters(vault, self._others.get(vault.id, ()), True)
+        ]
         deleted = [one for vault in vaults for one in remains.in_deleted_objects(vault)]
         window = self._backups.recovery_window()
         job.row = replace(
@@ -156,7 +178,7 @@ class ErasureRunner:
             warnings=[
                 *row.warnings,
                 *(f"Versions may be missing from the counts. {error}" for error in counted.errors if not past.unread),
-                *(warning for vault in vaults for warning in remains.warnings_of_earlier_clusters(vault)),
+                *remains.warnings_of_other_clusters(chain(*self._others.values())),
             ],
             remains=others + deleted if row.purge else list(self._remains()),
             lost_since=self._oldest_time(None if window is None else window.since_ms) if row.purge else None,
@@ -176,7 +198,8 @@ class ErasureRunner:
         """Returns the oldest recovery target, which may be a base backup before a gap."""
         listings = filter(None, map(self._backups.inventory.listing, self._documents.all(VAULTS).values()))
         times = [image.time_ms for listing in listings for image in listing.images]
-        oldest_ms = min(filter(None, [window_ms, *times]), default=None)
+        inherited = (other.oldest_ms for other in chain(*self._others.values()))
+        oldest_ms = min(filter(None, [window_ms, *times, *inherited]), default=None)
         return None if oldest_ms is None else Timestamp.at(oldest_ms)
 
     def _remains(self) -> Iterator[Remainder]:
@@ -186,6 +209,7 @@ class ErasureRunner:
             yield from (remains.in_branch(server, name) for name in ([] if state is None else state.branches))
         for vault in self._documents.all(VAULTS).values():
             yield from remains.in_vault(vault, self._backups.inventory.listing(vault), now_ms)
+            yield from remains.of_other_clusters(vault, self._others.get(vault.id, ()), False)
             yield from remains.in_deleted_objects(vault)
 
     async def _wait_for_room(self, job: Job[ErasureJob], table_ids: Collection[int]) -> list[str]:
@@ -215,6 +239,7 @@ class ErasureRunner:
             listing = self._backups.inventory.listing(vault)
             reasons += [f"Vault {vault.name} is paused."] if vault.pause else []
             held = [] if listing is None else [image.image for image in listing.images if image.held]
+            held += [image for other in self._others.get(vault.id, ()) for image in other.held]
             reasons += [f"The backup {image} in vault {vault.name} is held." for image in held]
         if reasons:
             raise RewindError(f"Nothing was erased, because a purge is not possible. {' '.join(reasons)}")
@@ -232,7 +257,8 @@ class ErasureRunner:
             raise RewindError(" ".join(problems or unread), hint if unread else "")
 
     async def _purge(self, job: Job[ErasureJob], log_index: int) -> None:
-        await self.purges.purge_vaults(job)
+        emptied = {key: [one.cluster_id for one in found if not one.protection] for key, found in self._others.items()}
+        await self.purges.purge_vaults(job, emptied)
         job.check_cancelled()
         await self.purges.request_of_members(log_index)
         problems: list[str] = []

@@ -9,9 +9,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
-from twisted.internet.defer import Deferred, DeferredList, ensureDeferred
+from twisted.internet.defer import Deferred
 
 from rewinddb.backup.service.documents import VAULTS, VaultDocument
 from rewinddb.backup.service.succession.request import ROLE_CHANGES
@@ -28,12 +28,11 @@ from rewinddb.server.cluster.members import INVITATIONS, MEMBERS
 from rewinddb.server.context import ServerContext
 from rewinddb.server.host.work_threads import in_daemon_thread
 from rewinddb.server.jobs.documents import EVENT_LOG
-from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.server.system_tables.server_info import SERVERS
 
 log = logging.getLogger("rewinddb.backup")
 
-LISTING_TIMEOUT_S: Final = 5.0  # at startup, and when a vault is resumed
+LISTING_TIMEOUT_S: Final = 5.0  # before a server serves reads, and when a vault is resumed
 WRITABLE_COLLECTIONS: Final = frozenset(
     {VAULTS.name, MEMBERS, INVITATIONS, SERVERS.name, ROLE_CHANGES.name, EVENT_LOG, ORIGINS}
 )
@@ -47,16 +46,21 @@ class Fence:
         on_change: called with the new state whenever the server stops or resumes accepting writes.
 
     Attributes:
-        problems: by vault ID, the newest claim there if it is invalid.
+        claims: by vault ID, the newest claim there, once it has been read.
     """
 
     def __init__(self, server: ServerContext, on_change: Callable[[Succession], None]) -> None:
         self._server = server
         self._on_change = on_change
         self._seen: Replacement | None = None  # the newest claim of another cluster that this server has read
-        self._is_demoting = self._is_recording = False
+        self._is_demoting = self.is_recording = False
         self._refusal = ""
-        self.problems: dict[str, NewestClaim] = {}
+        self.claims: dict[str, NewestClaim | None] = {}
+
+    @property
+    def problems(self) -> dict[str, NewestClaim]:
+        """The invalid ones among `claims`."""
+        return {key: claim for key, claim in self.claims.items() if claim is not None and claim.problem}
 
     @property
     def stored(self) -> Succession:
@@ -85,56 +89,35 @@ class Fence:
         """Commits a claim that this server has read, if it leads. A failure is logged, and the next tick repeats it."""
 
         def on_done(outcome: object) -> None:
-            self._is_recording = False
+            self.is_recording = False
 
-        if not self._is_recording and self._server.documents.is_leader() and self.state != self.stored:
-            self._is_recording = True
+        if not self.is_recording and self._server.documents.is_leader() and self.state != self.stored:
+            self.is_recording = True
             self._server.documents.change(self._record).addBoth(on_done)
 
     # -- claims
 
     def on_claim(self, vault_id: str, claim: NewestClaim | None) -> None:
         """Takes note of the newest claim in a vault."""
-        self.problems.pop(vault_id, None)
-        if claim is None:
-            return
-        if claim.problem:
-            self.problems[vault_id] = claim
-        elif self.stored.is_fenced_by(claim.number, claim.cluster_id):
+        self.claims[vault_id] = claim
+        if claim is not None and not claim.problem and self.stored.is_fenced_by(claim.number, claim.cluster_id):
             if self._seen is None or claim.number > self._seen.number:
                 self._seen = Replacement(number=claim.number, cluster_id=claim.cluster_id, vault_id=vault_id)
             self.sync()
             self.tick()
 
-    def read_fencing_claim(self, vault: VaultDocument) -> Deferred[NewestClaim | None]:
+    def read_fencing_claim(
+        self, vault: VaultDocument, on_request: Callable[[], object] = lambda: None
+    ) -> Deferred[NewestClaim | None]:
         """A directory is read in a thread, because a worker would delay every start by half a second."""
         server = self._server
         if local_directory(vault.access.url) is None:
-            return server.launcher.start(ReadClaim(vault=vault.ref, succession=self.stored)).done
+            request = ReadClaim(vault=vault.ref, succession=self.stored)
+            return server.launcher.start(request, on_progress=lambda _: on_request()).done
+        on_request()
         return in_daemon_thread(
             server.reactor.callFromThread, "claims", partial(fencing_claim, vault.access, self.stored)
         )
-
-    async def check_at_startup(self) -> None:
-        """Reads the claims before the first write. A vault that fails or is slow does not prevent the start."""
-        server = self._server
-        vaults = [vault for vault in server.documents.all(VAULTS).values() if not vault.pause]
-        if not vaults:
-            return
-        reads = [ensureDeferred(self._check(vault)) for vault in vaults]
-        for read in reads:
-            read.addErrback(lambda failure: log.error("could not read the claims: %s", failure.getTraceback()))
-        timeout = Sleeper(server.timers).sleep(LISTING_TIMEOUT_S)
-        server.replica.is_holding = True  # other members may already forward writes
-        first: list[Deferred[Any]] = [DeferredList(reads), timeout]
-        await DeferredList(first, fireOnOneCallback=True)
-        server.replica.is_holding = False
-
-    async def _check(self, vault: VaultDocument) -> None:
-        try:
-            self.on_claim(vault.id, await self.read_fencing_claim(vault))
-        except RewindError as error:
-            log.warning("vault %s cannot show yet whether this cluster was replaced: %s", vault.name, error)
 
     # -- changes of role
 

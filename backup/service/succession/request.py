@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from rewinddb.backup.service.documents import check_key_and_name
-from rewinddb.backup.vaults.planning.successors import ID_DIGITS
+from rewinddb.backup.vaults.planning.lineage import ID_DIGITS
 from rewinddb.model.documents import Collection, replace
 from rewinddb.model.features import SWITCHOVER
 from rewinddb.reql.context.permissions import ADMIN

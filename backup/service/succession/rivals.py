@@ -1,6 +1,10 @@
 """Checks the vaults for other clusters that may be serving the same applications, and reports them.
 
-A rival is a successor that no claim discards, or a predecessor that still writes. Finding one never stops a cluster.
+A rival is a successor that no claim discards, or a predecessor that still writes or has written since a recovery.
+Finding one never stops a cluster.
+
+Invariant: a cluster that may be a copy or a rehearsal is never given a command that discards another.
+
 A cluster counts as writing once its log has changed between three checks in a row, so no clocks are compared, and the
 last entries of a cluster that has been fenced do not count.
 """
@@ -16,15 +20,15 @@ from typing import Final
 from twisted.internet.defer import ensureDeferred
 
 from rewinddb.backup.service.archiver import OK
-from rewinddb.backup.service.documents import VAULTS, VaultDocument
+from rewinddb.backup.service.documents import TASKS, VAULTS, VaultDocument
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.succession.fence import Fence
-from rewinddb.backup.service.succession.vault_jobs import FindRelatives
+from rewinddb.backup.service.succession.vault_jobs import FindRelatives, Standing
 from rewinddb.backup.vaults.archiving.archive_job import MARK_INTERVAL_S
-from rewinddb.backup.vaults.planning.relatives import Relative
-from rewinddb.backup.vaults.planning.successors import ID_DIGITS
+from rewinddb.backup.vaults.planning.lineage import ID_DIGITS, Relative
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
+from rewinddb.model.succession import handover_of
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -32,6 +36,11 @@ CHECK_INTERVAL_S: Final = 900.0
 ACTIVE_CHECK_INTERVAL_S: Final = MARK_INTERVAL_S + 5  # a running cluster changes its vault more often than this
 RETRY_S: Final = 60.0
 WRITING_CHECKS: Final = 2
+COPY_ADVICE: Final = (
+    "This cluster was started from a backup, and has not been promoted. If it is a copy, such as for staging, restart "
+    "it with `rewinddb serve --as-new-cluster`. Only if it is a recovery that replaces the other cluster for good, run "
+    "`rewinddb promote`, which says what that would discard."
+)
 
 
 def promote_command(discarded: Iterable[str]) -> str:
@@ -44,8 +53,10 @@ class _VaultCheck:
 
     inputs: object = None
     due_s: float = -inf
+    counted_s: float = -inf
     is_running: bool = False
-    relatives: dict[str, Relative] = field(default_factory=dict)
+    standing: Standing = field(default_factory=Standing)
+    ends: dict[str, tuple[int, int]] = field(default_factory=dict)
     changes: dict[str, int] = field(default_factory=dict)
 
     def is_writing(self, cluster_id: str) -> bool:
@@ -63,9 +74,11 @@ class Rivals:
     def tick(self) -> None:
         statuses = self._backups.archiver.statuses
         self._checks = {key: check for key, check in self._checks.items() if key in statuses}
+        tasks = self._backups.documents.all(TASKS).values() if statuses else ()
+        finished = {task.id for task in tasks if task.finished}  # a check or an expiry may have news
         for key, status in statuses.items():
             vault, check = status.document, self._checks.setdefault(key, _VaultCheck())
-            inputs = (vault.url, status.display_state, self._fence.stored)  # they change with a pause or an outage
+            inputs = (vault.url, vault.claimed, status.display_state, self._fence.stored, finished)
             is_due = inputs != check.inputs or self._backups.launcher.seconds() >= check.due_s
             if is_due and not check.is_running:
                 check.inputs = inputs
@@ -77,6 +90,27 @@ class Rivals:
     def invalidate(self) -> None:
         """Forgets what a promotion has settled."""
         self._checks.clear()
+
+    def standings(self) -> Iterator[tuple[VaultDocument, Standing]]:
+        """Yields the result of each vault's last check."""
+        vaults = self._backups.documents.all(VAULTS)
+        return ((vaults[key], check.standing) for key, check in self._checks.items() if key in vaults)
+
+    def suggested_promotion(self, discarded: Iterable[str]) -> str:
+        """Returns the command for a message. Without --discard, it explains what it would replace, and refuses."""
+        state, discarded = self._fence.stored, set(discarded)
+        earlier = {state.family, state.predecessor, *self._predecessors()}
+        is_discarded = any(state.cluster_id in one.content.discarded for one in self._fence.claims.values() if one)
+        return promote_command(() if self._may_be_copy or is_discarded or discarded & earlier else discarded)
+
+    @property
+    def _may_be_copy(self) -> bool:
+        state = self._fence.stored
+        has_claim = handover_of(self._backups.documents.catalog(), state.cluster_id).claim is not None
+        return not has_claim and bool(state.predecessor or self._predecessors())
+
+    def _predecessors(self) -> set[str]:
+        return {one.cluster_id for _, _, one in self._found() if one.is_predecessor}
 
     def writing_predecessors(self) -> set[str]:
         return {
@@ -90,14 +124,20 @@ class Rivals:
     def issues(self) -> Iterator[Issue]:
         holders = {one.cluster_id for one in self._fence.problems.values()} - {self._backups.context.cluster_id}
         reported: set[str] = set()
-        command = promote_command({*self.cluster_ids(), *holders})
+        command = self.suggested_promotion({*self.cluster_ids(), *holders})
         for vault, check, rival in sorted(
-            self._found(), key=lambda found: not found[1].is_writing(found[2].cluster_id)
+            self._found(),
+            key=lambda found: (not found[1].is_writing(found[2].cluster_id), not found[1].standing.misdirection),
         ):
             is_writing = check.is_writing(rival.cluster_id)
             if rival.cluster_id not in reported and (rival.is_rival or is_writing):
                 reported.add(rival.cluster_id)
-                yield _rival_issue(vault, rival, is_writing, command)
+                yield _rival_issue(vault, rival, check, COPY_ADVICE if self._may_be_copy else _advice(command))
+        for vault, standing in self.standings():
+            if standing.misdirection and not reported and vault.id not in self._fence.problems:
+                text = f"The URL of vault {vault.name} does not lead to this cluster. {standing.misdirection}"
+                about = {"vault": vault.name, "cluster_id": None, "is_writing": False}
+                yield Issue("cluster_has_rival", f"url {vault.id}", True, text, about)
         for key, vault in self._backups.documents.all(VAULTS).items():
             if (claim := self._fence.problems.get(key)) is not None and not vault.pause:
                 text = (
@@ -111,33 +151,45 @@ class Rivals:
         vaults = self._backups.documents.all(VAULTS)
         for key, check in self._checks.items():
             if key in vaults:
-                yield from ((vaults[key], check, one) for one in check.relatives.values())
+                yield from ((vaults[key], check, one) for one in check.standing.relatives)
 
     async def _check(self, vault: VaultDocument, check: _VaultCheck) -> None:
         try:
-            found = await self._backups.tasks.run(FindRelatives(vault=vault.ref, succession=self._fence.stored))
+            check.standing = await self._backups.tasks.run(
+                FindRelatives(vault=vault.ref, succession=self._fence.stored)
+            )
         except RewindError as error:
             log.info("could not check vault %s for rivals: %s", vault.name, error)
             check.due_s = self._backups.launcher.seconds() + RETRY_S
             return
         finally:
             check.is_running = False
-        before, check.relatives = check.relatives, {one.cluster_id: one for one in found}
-        changed = [key for key, one in check.relatives.items() if key not in before or one.end != before[key].end]
-        check.changes = {key: check.changes.get(key, 0) + (key in before) for key in changed}
-        check.due_s = self._backups.launcher.seconds() + (ACTIVE_CHECK_INTERVAL_S if changed else CHECK_INTERVAL_S)
+        now_s = self._backups.launcher.seconds()
+        if now_s >= check.counted_s + ACTIVE_CHECK_INTERVAL_S:  # a running cluster need not have written sooner
+            before, check.ends = check.ends, {one.cluster_id: one.end for one in check.standing.relatives}
+            changed = [key for key, end in check.ends.items() if end != before.get(key)]
+            check.changes, check.counted_s = (
+                {key: check.changes.get(key, 0) + (key in before) for key in changed},
+                now_s,
+            )
+        is_active = check.changes or check.ends != {one.cluster_id: one.end for one in check.standing.relatives}
+        check.due_s = now_s + (ACTIVE_CHECK_INTERVAL_S if is_active else CHECK_INTERVAL_S)
 
 
-def _rival_issue(vault: VaultDocument, rival: Relative, is_writing: bool, command: str) -> Issue:
-    if is_writing:
-        text = (
-            f"The cluster {rival.cluster_id} also accepts writes, and archives them into {rival.url}. Stop one of the "
-            f"two. If this cluster is the current one, run `{command}`. Otherwise run `rewinddb demote`."
-        )
+def _advice(command: str) -> str:
+    return f"If this cluster is the current one, run `{command}`, which makes the other one read-only."
+
+
+def _rival_issue(vault: VaultDocument, rival: Relative, check: _VaultCheck, advice: str) -> Issue:
+    is_writing, is_misdirected = check.is_writing(rival.cluster_id), bool(check.standing.misdirection)
+    if rival.is_predecessor:
+        activity = "still runs, and archives" if is_writing else "has continued to archive"
+        text = f"The cluster {rival.cluster_id}, from which this one comes, {activity} into {rival.url}."
+    elif is_writing:
+        text = f"The cluster {rival.cluster_id} also accepts writes, and archives them into {rival.url}."
     else:
-        text = (
-            f"Vault {vault.name} also holds the cluster {rival.cluster_id}, so restores and standbys that use its URL "
-            f"may take that one or fail. If this cluster is the current one, run `{command}`."
-        )
+        text = f"Vault {vault.name} also holds the cluster {rival.cluster_id}."
+    if is_misdirected:
+        text += f" Restores and standbys that use the URL of vault {vault.name} fail, or take another cluster."
     info = {"vault": vault.name, "cluster_id": rival.cluster_id, "is_writing": is_writing}
-    return Issue("cluster_has_rival", rival.cluster_id, is_writing, text, info)
+    return Issue("cluster_has_rival", rival.cluster_id, is_writing or is_misdirected, f"{text} {advice}", info)

@@ -1,6 +1,6 @@
 """Carries out `rewinddb demote` and `rewinddb promote`. Both can be repeated.
 
-    demote     check the vaults ──► close the gate, commit ──► wait until the vaults have that entry
+    demote     check the vaults ──► let writers finish ──► close the gate, commit ──► wait until it is archived
     promote    check the vaults and --discard ──► claim in all vaults ──► commit, open the gate
 
 Invariant: a new leader continues a demotion, but never a promotion, which may fence another cluster and so must not
@@ -10,34 +10,44 @@ happen when its operator has left.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+from itertools import chain, takewhile
 from typing import Final
 
-from rewinddb.backup.service.documents import VAULTS, VaultDocument
+from rewinddb.backup.service.documents import BACKUPS, VAULTS, VaultDocument, new_backup
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.succession.fence import Fence
 from rewinddb.backup.service.succession.request import DEMOTE, RoleChange
 from rewinddb.backup.service.succession.rivals import Rivals, promote_command
+from rewinddb.backup.service.succession.running_writers import RunningWriters
 from rewinddb.backup.service.succession.vault_jobs import FamilyView, InspectFamily, VaultClaim, WriteClaims
 from rewinddb.backup.service.vault_progress import VaultBehind
 from rewinddb.backup.vaults.archiving.writers import ServerJob
 from rewinddb.backup.vaults.format.claims import Claim, ClaimName
+from rewinddb.backup.vaults.planning.lineage import ID_DIGITS
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
+from rewinddb.model.succession import handover_of
 from rewinddb.server.jobs.queue import STEPPED_DOWN, Job
 
 CATCH_UP_TIMEOUT_S: Final = 10.0  # before a demotion stops writes
 ARCHIVE_TIMEOUT_S: Final = 60.0
 MAX_PROMOTION_WAIT_MS: Final = 120_000  # in the queue, behind a demotion
+COPY_WARNING: Final = (
+    " This cluster was started from its backups. If that one is production and this one a copy, do not: restart this "
+    "one with `rewinddb serve --as-new-cluster` instead."
+)
 
 
 class RoleChanger:
-    def __init__(self, backups: BackupService, fence: Fence, rivals: Rivals) -> None:
+    def __init__(self, backups: BackupService, fence: Fence, rivals: Rivals, writers: RunningWriters) -> None:
         self._backups = backups
         self._documents = backups.documents
         self._fence = fence
         self._rivals = rivals
+        self._writers = writers
         self._writer = ServerJob(backups.context.data_dir)
 
     async def run(self, job: Job[RoleChange]) -> RoleChange:
@@ -47,9 +57,10 @@ class RoleChanger:
 
     async def _demote(self, job: Job[RoleChange]) -> RoleChange:
         if not self._fence.stored.is_demoted:
-            await job.wait_for(self._check_demotion())
-            job.disable_cancel()
-            await self._fence.demote()
+            await job.wait_for(self._check_demotion(job))
+            async with self._writers.finished(partial(self._check_still_current, job)):
+                job.disable_cancel()
+                await self._fence.demote()
         stop_index = self._fence.stored.stop_index
         if all(vault.pause for vault in self._vaults()):
             raise RewindError("The cluster is demoted, but no vault is archiving.", "Resume one, and repeat this.")
@@ -60,7 +71,7 @@ class RoleChanger:
             )
         return replace(job.row, log_index=stop_index)
 
-    async def _check_demotion(self) -> None:
+    async def _check_demotion(self, job: Job[RoleChange]) -> None:
         """A demotion must be able to finish, and `promote` to reverse it."""
         if all(vault.pause for vault in self._vaults()):
             raise RewindError(
@@ -68,11 +79,17 @@ class RoleChanger:
                 "Add one with `rewinddb vault add`, or resume it.",
             )
         views = await self._inspect()
-        if (replacement := self._fence.state.replaced_by) is not None:
-            raise RewindError(f"The cluster {replacement.cluster_id} has already replaced this one.")
+        self._check_still_current(job)
         self._require_lease(views)
         if behind := await self._archive(self._backups.state.archivable_index, CATCH_UP_TIMEOUT_S):
             raise RewindError(f"The cluster is not demoted, because {_describe(behind)}")
+
+    def _check_still_current(self, job: Job[RoleChange]) -> None:
+        job.check_cancelled()
+        if not self._documents.is_leader():
+            raise RewindError(STEPPED_DOWN)
+        if (replacement := self._fence.state.replaced_by) is not None:
+            raise RewindError(f"The cluster {replacement.cluster_id} has already replaced this one.")
 
     # -- promotion
 
@@ -85,19 +102,21 @@ class RoleChanger:
         if any(view.lease_error for view in views.values()) and not self._fence.state.is_current:
             with self._backups.archiver.resumed():  # it takes the lease over, as after a move of the data directory
                 await job.wait_for(self._archive(self._backups.state.archivable_index, ARCHIVE_TIMEOUT_S))
-        state = self._fence.state
+        state, content = self._fence.state, self._claim_content(job.row.discard, list(views.values()))
         request = WriteClaims(
-            claims=[self._claim_in(vault, views[vault.id]) for vault in self._vaults() if vault.id in views],
+            claims=[self._claim_in(vault, views[vault.id], content) for vault in self._vaults() if vault.id in views],
             succession=state,
             above=max(state.number, state.replaced_by.number if state.replaced_by else 0),
             writer=self._writer,
         )
         job.disable_cancel()
-        number = await self._backups.tasks.wait_for(self._backups.launcher.start(request))
-        row = replace(job.row, claim=number)
+        won = await self._backups.tasks.wait_for(self._backups.launcher.start(request))
+        row = replace(job.row, claim=won.number)
 
         def effects(catalog: Catalog) -> list[Effect]:
-            return [*self._fence.promotion_effects(number, catalog), *job.finish(row, catalog)]
+            backup = new_backup(won.emptied, self._documents.now_ms(), row.requested_by)
+            queued = [BACKUPS.put(catalog, backup.id, backup)] if won.emptied else []
+            return [*self._fence.promotion_effects(won.number, catalog), *queued, *job.finish(row, catalog)]
 
         await self._documents.change(effects)
         self._rivals.invalidate()
@@ -111,26 +130,38 @@ class RoleChanger:
         }
         known = set(required)
         for view in views:
-            required |= {one.cluster_id for one in view.relatives if one.is_rival}
-            earlier = {state.predecessor, *(one.cluster_id for one in view.relatives if one.is_predecessor)}
+            required |= {one.cluster_id for one in view.standing.relatives if one.is_rival}
+            earlier = {state.predecessor, *(one.cluster_id for one in view.standing.relatives if one.is_predecessor)}
             if (newest := view.newest) and (newest.number > state.number or newest.cluster_id not in earlier):
                 required.add(newest.cluster_id)
-            known |= {*view.holders, *(one.cluster_id for one in view.relatives)}
+            known |= {*view.holders, *(one.cluster_id for one in view.standing.relatives)}
         required.discard(state.cluster_id)
         if missing := sorted(one for one in required if not one.startswith(tuple(prefixes))):
+            warning = COPY_WARNING if state.predecessor in missing or state.family in missing else ""
             raise RewindError(
                 f"This would replace the cluster {' and '.join(missing)}, whose writes are not in this one.",
-                f"To make it read-only and discard those writes, run `{promote_command(required)}`.",
+                f"To make it read-only and discard those writes, run `{promote_command(required)}`.{warning}",
             )
         for prefix in prefixes:
             if not any(one.startswith(prefix) for one in known - {state.cluster_id}):
                 raise RewindError(f"No vault shows another cluster {prefix}.", "`rewinddb status` names the rivals.")
 
-    def _claim_in(self, vault: VaultDocument, view: FamilyView) -> VaultClaim:
-        state, newest = self._fence.state, view.newest
-        noted = None if newest is None else ClaimName(state.family, newest.number, newest.cluster_id)
-        discarded = tuple(one.cluster_id for one in view.relatives if not one.is_predecessor)
-        return VaultClaim(vault.ref, noted, Claim(state.predecessor, discarded))
+    def _claim_content(self, prefixes: Sequence[str], views: Sequence[FamilyView]) -> Claim:
+        """It settles all handovers, except from a predecessor that it discards, whose own writes may be needed."""
+        state, standings = self._fence.state, [view.standing for view in views]
+        earlier = handover_of(self._documents.catalog(), state.cluster_id).claim or Claim()
+        lines = sorted([earlier.ancestors, *(one.ancestors for one in standings)], key=len, reverse=True)
+        ancestors = tuple(dict.fromkeys(filter(None, chain([state.predecessor[:ID_DIGITS]], *lines))))
+        others = {one.cluster_id for standing in standings for one in standing.relatives}
+        discarded = tuple(sorted(one for one in others if one[:ID_DIGITS] not in ancestors))
+        named = {prefix[:ID_DIGITS] for prefix in prefixes}
+        settled = len(list(takewhile(lambda one: one not in named, ancestors)))
+        return Claim(state.predecessor, discarded, ancestors, settled)
+
+    def _claim_in(self, vault: VaultDocument, view: FamilyView, content: Claim) -> VaultClaim:
+        newest = view.newest
+        noted = None if newest is None else ClaimName(self._fence.state.family, newest.number, newest.cluster_id)
+        return VaultClaim(vault.ref, noted, content)
 
     # -- vaults
 

@@ -8,11 +8,15 @@ from typing import TypedDict
 
 from rewinddb.backup.service.documents import VaultDocument
 from rewinddb.backup.service.service import BackupService
+from rewinddb.backup.service.succession.claim_delivery import ClaimDelivery
 from rewinddb.backup.service.succession.fence import LISTING_TIMEOUT_S, Fence
 from rewinddb.backup.service.succession.first_backup import first_backup_effects
+from rewinddb.backup.service.succession.handover import HandoverRecorder
 from rewinddb.backup.service.succession.request import ROLE_CHANGES, describe_role_change, parse_role_change
-from rewinddb.backup.service.succession.rivals import Rivals, promote_command
+from rewinddb.backup.service.succession.rivals import Rivals
 from rewinddb.backup.service.succession.role_changes import RoleChanger
+from rewinddb.backup.service.succession.running_writers import RunningWriters
+from rewinddb.backup.service.succession.startup_check import StartupCheck
 from rewinddb.model.documents import Row
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
@@ -48,12 +52,16 @@ class SuccessionService:
         self._end_feeds = end_feeds
         self.fence = Fence(server, self._on_change)
         self._rivals = Rivals(backups, self.fence)
+        self._delivery = ClaimDelivery(backups, self.fence, self._rivals)
+        self._handover = HandoverRecorder(backups, self.fence, self._rivals)
+        writers = RunningWriters(server, backups)
+        self.startup_check = StartupCheck(server, self.fence, writers.hold_jobs)
         documents = server.documents
         queue = JobQueue(
             ROLE_CHANGES,
             documents,
             seconds=server.launcher.seconds,
-            work=RoleChanger(backups, self.fence, self._rivals).run,
+            work=RoleChanger(backups, self.fence, self._rivals, writers).run,
             describe=describe_role_change,
             is_resumable=True,
         )
@@ -68,7 +76,10 @@ class SuccessionService:
     def tick(self) -> None:
         documents = self._server.documents
         self.fence.tick()
+        self.startup_check.tick()
         self._rivals.tick()
+        self._handover.tick()
+        self._delivery.tick()
         may_back_up = documents.is_leader() and self.fence.state.is_current
         if may_back_up and any(first_backup_effects(documents.catalog(), documents.now_ms())):
             queued = documents.change(lambda catalog: first_backup_effects(catalog, documents.now_ms()))
@@ -95,7 +106,7 @@ class SuccessionService:
             raise refuse(
                 f"Resuming vault `{vault.name}` would make this cluster read-only, because the cluster "
                 f"{claim.cluster_id} was promoted there.  If this cluster is the current one, first run "
-                f"`{promote_command([claim.cluster_id])}`."
+                f"`{self._rivals.suggested_promotion([claim.cluster_id])}`."
             )
 
     def _rows(self, env: Env, identifier_format: str) -> Iterator[Row]:
@@ -114,10 +125,11 @@ class SuccessionService:
     def _issues(self) -> Iterator[Issue]:
         state = self.fence.state
         if state.is_current:
-            yield from self._rivals.issues()
+            for source in (self.startup_check, self._rivals, self._delivery, self._handover):
+                yield from source.issues()
             return
         successor = None if state.replaced_by is None else state.replaced_by.cluster_id
-        command = promote_command({*self._rivals.cluster_ids(), *filter(None, [successor])})
+        command = self._rivals.suggested_promotion({*self._rivals.cluster_ids(), *filter(None, [successor])})
         if successor is None:
             text = (
                 "This cluster was demoted, and is read-only. Run `rewinddb standby promote` on its standby, or make "

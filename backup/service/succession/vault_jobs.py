@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
+from itertools import dropwhile
 
 from msgspec import Struct
 
+from rewinddb.backup.stores.factory import import_client
 from rewinddb.backup.vault_requests import VaultRequest
 from rewinddb.backup.vaults.archiving.claiming import ClaimSite, win_claim
 from rewinddb.backup.vaults.archiving.lease import LeaseHeld
-from rewinddb.backup.vaults.archiving.writers import ServerJob
+from rewinddb.backup.vaults.archiving.writers import ServerJob, writing_to
 from rewinddb.backup.vaults.format.access import VaultAccess, VaultRef, open_vault
 from rewinddb.backup.vaults.format.claims import (
     Claim,
@@ -21,18 +23,45 @@ from rewinddb.backup.vaults.format.claims import (
     read_claim,
 )
 from rewinddb.backup.vaults.format.vault import Vault
+from rewinddb.backup.vaults.format.vault_contents import expired_index
 from rewinddb.backup.vaults.format.writable import WritableVault
-from rewinddb.backup.vaults.planning.relatives import Relative, find_relatives
-from rewinddb.backup.vaults.planning.successors import base_url, list_cluster_archives, nested_locations
+from rewinddb.backup.vaults.inheritance.spreading import Obstacle, spread_claim
+from rewinddb.backup.vaults.planning.lineage import Relative
+from rewinddb.backup.vaults.planning.restorable import has_backup_since
+from rewinddb.backup.vaults.planning.successors import (
+    base_url,
+    nested_locations,
+    own_archive,
+    read_lineage,
+)
+from rewinddb.model.errors import RewindError
 from rewinddb.model.succession import Succession
 from rewinddb.server.jobs.messages import SimpleRequest
 from rewinddb.server.jobs.pipe import SimplePipe
 
 
 class ReadClaim(VaultRequest[NewestClaim | None], tag="read_fencing_claim", frozen=True, kw_only=True):
-    """Returns the newest claim of a cluster's family, if it would fence that cluster."""
+    """Returns the newest claim of a cluster's family, if it would fence that cluster. Reports progress just before."""
 
     succession: Succession
+
+
+class Standing(Struct, frozen=True, kw_only=True):
+    """A cluster's position in one vault's `Lineage`.
+
+    Attributes:
+        misdirection: why the vault's URL does not lead to it, or "".
+        inherited: the IDs of the predecessors that still have backups or log.
+        unannounced: those of them whose handover an earlier version has recorded.
+        unclaimed: the IDs of the clusters in its history whose erasures do not reach all of those.
+    """
+
+    relatives: list[Relative] = []
+    ancestors: tuple[str, ...] = ()
+    misdirection: str = ""
+    inherited: list[str] = []
+    unannounced: list[str] = []
+    unclaimed: list[str] = []
 
 
 class FamilyView(Struct, frozen=True, kw_only=True):
@@ -43,13 +72,13 @@ class FamilyView(Struct, frozen=True, kw_only=True):
         lease_error: why the cluster may not write to the vault, or "".
     """
 
-    relatives: list[Relative] = []
+    standing: Standing = Standing()
     newest: NewestClaim | None = None
     holders: list[str] = []
     lease_error: str = ""
 
 
-class FindRelatives(VaultRequest[list[Relative]], tag="list_relatives", frozen=True, kw_only=True):
+class FindRelatives(VaultRequest[Standing], tag="list_relatives", frozen=True, kw_only=True):
     succession: Succession
 
 
@@ -66,8 +95,22 @@ class VaultClaim(Struct, frozen=True):
     content: Claim
 
 
-class WriteClaims(SimpleRequest[int], tag="write_claims", frozen=True, kw_only=True):
-    """Claims one number in all vaults, greater than `above`, and returns it."""
+class SpreadClaim(VaultRequest[Obstacle | None], tag="store_claim", frozen=True, kw_only=True):
+    """See `spread_claim`."""
+
+    claim: NewestClaim
+    writer: ServerJob
+
+
+class ClaimWon(Struct, frozen=True):
+    """`emptied` names the vaults in which a discarded successor may have deleted this cluster's backups."""
+
+    number: int
+    emptied: list[str]
+
+
+class WriteClaims(SimpleRequest[ClaimWon], tag="write_claims", frozen=True, kw_only=True):
+    """Claims one number in all vaults, greater than `above`."""
 
     claims: list[VaultClaim]
     succession: Succession
@@ -85,11 +128,13 @@ def fencing_claim(access: VaultAccess, succession: Succession) -> NewestClaim | 
 
 
 def read_fencing_claim(request: ReadClaim, pipe: SimplePipe) -> NewestClaim | None:
+    import_client(request.vault.access.url)
+    pipe.progress("request", 0, 0)
     return fencing_claim(request.vault.access, request.succession)
 
 
-def list_relatives(request: FindRelatives, pipe: SimplePipe) -> list[Relative]:
-    return _relatives(request.vault.access, request.succession)
+def list_relatives(request: FindRelatives, pipe: SimplePipe) -> Standing:
+    return _standing(request.vault.access, request.succession)
 
 
 def inspect_family(request: InspectFamily, pipe: SimplePipe) -> FamilyView:
@@ -102,27 +147,51 @@ def inspect_family(request: InspectFamily, pipe: SimplePipe) -> FamilyView:
     names = list_claims(base, request.succession.family)
     return FamilyView(
         newest=None if (name := newest_name(names)) is None else read_claim(base, name),
-        relatives=_relatives(access, request.succession),
+        standing=_standing(access, request.succession),
         holders=sorted({name.cluster_id for name in names}),
         lease_error=lease_error,
     )
 
 
-def write_claims(request: WriteClaims, pipe: SimplePipe) -> int:
+def write_claims(request: WriteClaims, pipe: SimplePipe) -> ClaimWon:
     sites = []
     for one in request.claims:
         permit = request.writer.attach(one.vault.open()).permit  # the lease is at the cluster's own location
         base = _open_at(one.vault.access, base_url(one.vault.access.url))
         sites.append(ClaimSite(WritableVault(base, permit), one.noted, one.content))
-    return win_claim(sites, request.succession.family, request.succession.cluster_id, request.above)
+    number = win_claim(sites, request.succession.family, request.succession.cluster_id, request.above)
+    vaults = (one.vault for one in request.claims if one.content.discarded)
+    return ClaimWon(number, [vault.access.name for vault in vaults if _may_be_emptied(vault)])
 
 
-def _relatives(access: VaultAccess, succession: Succession) -> list[Relative]:
+def store_claim(request: SpreadClaim, pipe: SimplePipe) -> Obstacle | None:
+    with writing_to(request.vault.open(), request.writer) as vault:
+        return spread_claim(vault, request.claim, pipe.step)
+
+
+def _may_be_emptied(ref: VaultRef) -> bool:
+    try:
+        return (index := expired_index(vault := ref.open())) > 0 and not has_backup_since(vault, index)
+    except RewindError:  # the claim is written, so the promotion must not fail; a backup reports the error
+        return True
+
+
+def _standing(access: VaultAccess, succession: Succession) -> Standing:
     open_at = partial(_open_at, access)
     if not nested_locations(access.url, open_at):
-        return []
-    archives = list_cluster_archives(access.url, open_at)
-    return find_relatives(succession.cluster_id, succession.family, archives, succession.predecessor)
+        return Standing()
+    lineage = read_lineage(access.url, open_at)
+    own = own_archive(lineage, access.url, succession)
+    inherited = list(dropwhile(lambda one: not one.archive.has_data, lineage.inherited(own)))
+    with_data = [one for one in inherited if one.archive.has_data]
+    return Standing(
+        relatives=lineage.relatives(own),
+        ancestors=lineage.ancestors(own),
+        misdirection=lineage.misdirection(own) if own.has_data and own.is_restorable else "",
+        inherited=[one.archive.cluster_id for one in with_data],
+        unannounced=[one.archive.cluster_id for one in with_data if one.successor.predecessor_index is None],
+        unclaimed=[one.successor.cluster_id for one in inherited if not lineage.is_claimed(one.successor)],
+    )
 
 
 def _open_at(access: VaultAccess, url: str) -> Vault:

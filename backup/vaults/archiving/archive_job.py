@@ -39,7 +39,6 @@ from rewinddb.backup.vaults.archiving.writers import ServerJob
 from rewinddb.backup.vaults.format.access import (
     VaultAccess,
     VaultMissing,
-    claim_if_new,
     file_fingerprints,
     open_vault,
 )
@@ -48,6 +47,7 @@ from rewinddb.backup.vaults.format.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import LOG, MARKS, check_keys
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.planning.restorable import has_backup_since
+from rewinddb.backup.vaults.planning.successors import claim_location
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import UnfitArchive
@@ -206,7 +206,7 @@ class ArchiveLoop:
                 )
         data_dir = request.log_dir.parent
         labelled = ServerJob(data_dir).attach(vault)
-        claim_if_new(labelled, request.cluster_id, self._is_known, self._now_ms(), request.ancestry)
+        claim_location(labelled, request.cluster_id, self._is_known, self._now_ms(), request.ancestry)
         check_keys(vault)
         if self._lease is None:
             self._has_lease = False
@@ -238,7 +238,7 @@ class ArchiveLoop:
             self._has_lease = True
             self._host.executor.submit(opened.maintenance.remove_late, known).result()
         try:
-            shipper.begin(True, start_after, known)
+            shipper.begin(True, start_after, known, is_last_writer=self._has_lease)
         except HistoryMismatch as error:
             if other_writer := lease.other_writer():
                 error.message = f"{error.message} {other_writer} was the last one to write there."

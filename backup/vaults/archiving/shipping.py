@@ -16,12 +16,12 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final
 
-from rewinddb.backup.vaults.archiving.compaction import Compactor, HistoryMismatch
+from rewinddb.backup.vaults.archiving.compaction import Compactor
 from rewinddb.backup.vaults.archiving.compaction_plan import is_large
 from rewinddb.backup.vaults.archiving.filter_writer import FilterWriter
-from rewinddb.backup.vaults.archiving.lease import AS_NEW_CLUSTER_HINT
 from rewinddb.backup.vaults.archiving.lease_tokens import IDLE_RENEW_INTERVAL_S, RENEW_INTERVAL_S
 from rewinddb.backup.vaults.archiving.log_repair import LogRepair
+from rewinddb.backup.vaults.archiving.resumption import ArchivedLog, WalLog, check_continues
 from rewinddb.backup.vaults.archiving.segment_listing import SegmentListing
 from rewinddb.backup.vaults.archiving.segment_writer import seal_records, store_segment
 from rewinddb.backup.vaults.archiving.write_guard import Lease, WriteGuard
@@ -30,7 +30,12 @@ from rewinddb.backup.vaults.format.manifest import SliceName
 from rewinddb.backup.vaults.format.plan import IdleMark
 from rewinddb.backup.vaults.format.sealing import UnknownKey, seal
 from rewinddb.backup.vaults.format.vault import Vault, VaultUnavailable
-from rewinddb.backup.vaults.format.vault_contents import list_marks, list_segments, mark_name, read_segment
+from rewinddb.backup.vaults.format.vault_contents import (
+    expired_index,
+    list_marks,
+    list_segments,
+    mark_name,
+)
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import UnfitArchive
@@ -102,10 +107,11 @@ class Shipper:
         self.shipped_index = 0
         self.shipped_ms = 0
 
-    def begin(self, is_known: bool, start_after: int, known: Known) -> None:
+    def begin(self, is_known: bool, start_after: int, known: Known, is_last_writer: bool = False) -> None:
         """Determines where archiving resumes. A new vault is claimed and starts after entry `start_after`.
 
-        `is_known` means that the vault was claimed before. Raises HistoryMismatch.
+        `is_known` means that the vault was claimed before, and `is_last_writer` that the last lease token is this
+        server's or another member's. Raises HistoryMismatch.
         """
         if self._has_begun or self._listing.is_invalid:  # otherwise `remove_late` has just listed it
             self._listing.reload()
@@ -115,43 +121,28 @@ class Shipper:
         self._has_begun = self._is_in_doubt = True
         self._damaged.clear()
         for last in sorted(self._listing.segments(), key=lambda segment: (-segment.last_index, -segment.stored_bytes)):
-            if self._can_resume_after(last, known):
+            if self._can_resume_after(last, known, is_last_writer):
                 break
             self._damaged.append(last)
             start_after = max(start_after, last.first_index - 1)
-        else:
-            self.shipped_index = start_after
+        else:  # what a successor has expired or purged here must not return
+            self.shipped_index = max(start_after, min(expired_index(self._vault), known.last_index))
             return
         self._last, self.shipped_index, self.shipped_ms = last, last.last_index, last.last_ms
         self._mark = max(list_marks(self._vault), key=lambda mark: (mark.index, mark.time_ms), default=None)
 
-    def _can_resume_after(self, last: SliceName, known: Known) -> bool:
+    def _can_resume_after(self, last: SliceName, known: Known, is_last_writer: bool) -> bool:
         """Whether archiving can resume after `last`. False if it is damaged and the WAL can replace all of it."""
         try:
-            self._check_history(last, known)
-        except (HistoryMismatch, UnknownKey):
+            archived = ArchivedLog(self._vault, self._listing.segments(), last)
+        except UnknownKey:
             raise
         except UnfitArchive:
             if last.first_index < known.first_index or last.last_index > known.last_index:
                 raise
             return False
+        check_continues(archived, WalLog(self._tail, known), self._cluster_id, is_last_writer)
         return True
-
-    def _check_history(self, last: SliceName, known: Known) -> None:
-        """Raises HistoryMismatch unless the last archived entry matches this server's log."""
-        part = read_segment(self._vault, last)
-        index, raft_term, _, data = part.entries[-1]
-        same = part.cluster_id == self._cluster_id and index <= known.last_index
-        if same and index >= known.first_index:
-            local = self._tail.read(index, known._replace(last_index=index), 1)
-            same = (local[0].raft_term, local[0].payload) == (raft_term, data)
-        if not same:
-            raise HistoryMismatch(
-                f"The vault {self._vault.url} holds entry {index} of the log, which this server does not have: "
-                "the server's data are older than the vault, or of another history.",
-                "Give this server a new vault, or restore from this one into a new data directory. "
-                f"{AS_NEW_CLUSTER_HINT}",
-            )
 
     def ship(self, known: Known, fetched: Sequence[Record] = ()) -> ShippedSegment | None:
         """Archives the next segment of committed entries. Returns None if there are none.

@@ -20,6 +20,7 @@ from rewinddb.backup.vaults.format.sealing import key_for, unseal
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.succession import Claim as Claim
 from rewinddb.model.undecodable import UNDECODABLE
 
 CLAIMS: Final = "claims"
@@ -37,18 +38,6 @@ class ClaimName(NamedTuple):
     @property
     def name(self) -> str:
         return f"{CLAIMS}/{self.family}/{self.number:010d}-{self.cluster_id}{'-bid' if self.is_bid else ''}"
-
-
-class Claim(msgspec.Struct, frozen=True):
-    """The content of a claim.
-
-    Attributes:
-        predecessor: the ID of the cluster that its holder continues, or "".
-        discarded: the IDs of the successors that are not part of its holder's history.
-    """
-
-    predecessor: str = ""
-    discarded: tuple[str, ...] = ()
 
 
 class NewestClaim(msgspec.Struct, frozen=True):
@@ -97,3 +86,8 @@ def write_claim(base: WritableVault, name: ClaimName, content: Claim) -> None:
     """Stores a claim or a bid, and reads it back. Raises VaultUnavailable or UnfitArchive."""
     sha256, _ = base.put(name.name, msgspec.json.encode(content))
     base.get(name.name, sha256)
+
+
+def copy_claim(base: WritableVault, name: ClaimName, content: Claim) -> None:
+    """Like `write_claim`, for a claim that was won in another vault. Another job may be copying it too."""
+    base.replace(name.name, msgspec.json.encode(content))

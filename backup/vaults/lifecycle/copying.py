@@ -40,6 +40,7 @@ from rewinddb.backup.vaults.planning.restorable import (
     Restorable,
     survey,
 )
+from rewinddb.backup.vaults.planning.successors import parse_ancestry
 from rewinddb.model.errors import UnfitArchive
 
 log = logging.getLogger("rewinddb.backup")
@@ -63,6 +64,7 @@ def copy_vault(
     progress: Progress,
     images: Collection[str] | None = None,
     running_since_ms: int | None = None,
+    list_source: Callable[[Vault], VaultContents] = list_contents,
 ) -> CopyResult:
     """Copies what the target lacks: the log, and all base backups or those in `images` with their chains.
 
@@ -72,10 +74,10 @@ def copy_vault(
     label = source.label()
     if label is None:
         raise UnfitArchive(f"{source.url} holds no {LABEL}: it is not a vault.")
-    target.claim(label["cluster_id"], label.get("created_ms", 0))
+    target.claim(label["cluster_id"], label.get("created_ms", 0), parse_ancestry(label))
     with check_still_mounted(target):
         add_erasures(target, read_erasures(source))  # first, so that no row is ever there without its erasure
-        contents = without_wrong_rows(list_contents(source))
+        contents = without_wrong_rows(list_source(source))
         requested = [
             image
             for image in contents.images

@@ -138,7 +138,8 @@ def missing_entries(
     if not full:
         return []
     held, newest = IndexRanges.of(segments), max((mark.index for mark in marks), default=0)
-    return held.gaps(max(min(full), expired_index) + 1, held.last) + held.gaps(max(held.last, *full) + 1, newest)
+    at_end = held.gaps(max(held.last, expired_index, *full) + 1, newest)
+    return held.gaps(max(min(full), expired_index) + 1, held.last) + at_end
 
 
 def qualifying_images(images: Sequence[ImageManifest], policy: RetentionPolicy, now_ms: int) -> list[ImageManifest]:

@@ -1,13 +1,14 @@
 """Extends a cluster's listing across the forks that its label and those of its predecessors record.
 
 A successor's log continues its predecessor's after `fork_index`, so that it can be restored before its first base
-backup. The result is only for reading: retention, copies and repairs work on one location.
+backup. The result is only for reading: whatever writes or deletes works on one location at a time.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from itertools import dropwhile
 from typing import Final
 
 from rewinddb.backup.vaults.format.manifest import SliceName
@@ -16,13 +17,14 @@ from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import InheritedLog, VaultContents, list_contents
 from rewinddb.backup.vaults.planning.history_choice import common_prefix
+from rewinddb.backup.vaults.planning.lineage import Inherited
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget
-from rewinddb.backup.vaults.planning.relatives import erasing_archives
 from rewinddb.backup.vaults.planning.successors import (
+    base_url,
+    has_predecessor,
     is_successor_location,
-    list_cluster_archives,
-    log_parts,
     nested_locations,
+    read_lineage,
 )
 
 ENOUGH_BACKUPS: Final = 2  # before a target, so that a restore can be retried with another one
@@ -45,15 +47,16 @@ def with_predecessors(vault: Vault, contents: VaultContents, target: RecoveryTar
     Also sets `erasing`: the locations, by cluster ID, whose erasures hide all versions of a row here. Raises
     VaultUnavailable, or UnknownKey if a predecessor that cannot be decrypted is needed.
     """
-    if not any(map(is_successor_location, nested_locations(vault.url, vault.at))):
+    nested = nested_locations(vault.url, vault.at)
+    if not any(map(is_successor_location, nested)) and not (nested and has_predecessor(vault.at(base_url(vault.url)))):
         return contents
-    archives = list_cluster_archives(vault.url, vault.at)
-    own = next((one for one in archives if one.url == vault.url.rstrip("/")), None)
-    if own is None:
+    lineage = read_lineage(vault.url, vault.at)
+    if (own := lineage.at(vault.url)) is None:
         return contents
-    erasing = erasing_archives(own, archives, vault.successors)
+    erasing = lineage.erasing(own, vault.successors)
     contents = replace(contents, erasing={one.cluster_id: vault.at(one.url) for one in erasing})
-    for archive, _, fork_index in log_parts(own, archives)[-2::-1]:
+    parts = list(dropwhile(lambda part: not part.archive.has_data, lineage.log_parts(own)[:-1]))
+    for archive, _, fork_index in reversed(parts):
         assert fork_index is not None
         if (usable := _count_backups(contents, target)) >= ENOUGH_BACKUPS and target is not None:
             break
@@ -102,3 +105,16 @@ def cut_segments(segments: Iterable[SliceName], last: int) -> list[SliceName]:
         for one in segments
         if one.first_index <= last
     ]
+
+
+def list_inherited(location: Vault, inherited: Inherited) -> VaultContents:
+    """Lists what a successor has inherited at a predecessor's location. Raises the errors of `list_contents`."""
+    contents, last = list_contents(location), inherited.last_index
+    if last is None or not inherited.is_independent:
+        return contents
+    return replace(
+        contents,
+        images=tuple(one for one in contents.images if one.log_index <= last),
+        segments=tuple(one for one in contents.segments if one.first_index <= last),
+        marks=tuple(one for one in contents.marks if one.index <= last),
+    )

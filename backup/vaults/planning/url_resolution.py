@@ -1,4 +1,4 @@
-"""Resolves a vault's URL that a user gave to the location of one of its clusters (see `successors`).
+"""Resolves a vault's URL that a user gave to the location of one of its clusters (see `lineage`).
 
     VAULT                the current cluster, or an earlier one if that has the recovery target
     VAULT/cluster=ID     the cluster whose ID begins with ID
@@ -13,27 +13,15 @@ import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from itertools import dropwhile
 from typing import Final, NamedTuple
 
 from rewinddb.backup.vaults.format.access import VaultAccess, open_vault
 from rewinddb.backup.vaults.format.claims import list_claims
 from rewinddb.backup.vaults.format.vault import Vault
+from rewinddb.backup.vaults.planning.lineage import CLOCK_SLACK_MS, AmbiguousCluster, ClusterArchive, Lineage
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget
-from rewinddb.backup.vaults.planning.successors import (
-    CLOCK_SLACK_MS,
-    ID_DIGITS,
-    AmbiguousCluster,
-    ClusterArchive,
-    base_url,
-    check_not_replaced,
-    discarded_ids,
-    find_archive,
-    is_claimed,
-    later_writers,
-    list_cluster_archives,
-    nested_locations,
-    succession,
-)
+from rewinddb.backup.vaults.planning.successors import base_url, nested_locations, read_lineage
 from rewinddb.model.formatting import format_time
 
 RUNNING_MS: Final = 30_000  # a running cluster writes into its vault more often than this
@@ -47,12 +35,14 @@ class ResolvedUrl(NamedTuple):
         notes: warnings that name the other clusters which the user may have meant.
         passed: the URLs of the clusters that the URL led past.
         successors: see `VaultRef`.
+        is_holder: the URL has led to the holder of the newest claim.
     """
 
     access: VaultAccess
     notes: tuple[str, ...] = ()
     passed: tuple[str, ...] = ()
     successors: tuple[str, ...] = ()
+    is_holder: bool = False
 
 
 def resolve_url(access: VaultAccess, target: RecoveryTarget, image: str | None, now_ms: int) -> ResolvedUrl:
@@ -64,61 +54,58 @@ def resolve_url(access: VaultAccess, target: RecoveryTarget, image: str | None, 
     choice, url = CLUSTER_CHOICE.search(access.url), CLUSTER_CHOICE.sub("", access.url).rstrip("/")
     if choice is None and not nested_locations(url, open_at) and not list_claims(open_at(base_url(url))):
         return ResolvedUrl(access)
-    archives = list_cluster_archives(url, open_at)
-    if choice is None and url != base_url(url) and all(one.url != url for one in archives):
+    lineage = read_lineage(url, open_at)
+    if choice is None and url != lineage.url and lineage.at(url) is None:
         return ResolvedUrl(access)  # there is no vault, which the caller reports
     try:
         if choice is not None:
-            return ResolvedUrl(replace(access, url=find_archive(archives, url, choice[1]).url))
-        *passed, chosen = _path_to(archives, url, target, image, now_ms)
+            return ResolvedUrl(replace(access, url=lineage.chosen(choice[1]).url))
+        *passed, chosen = _path_to(lineage, url, target, image, now_ms)
     except AmbiguousCluster as error:
-        error.hint = f"Choose one with {_as_options(archives)}." if archives else "Check the URL."
+        options = _as_options(lineage, lineage.archives)
+        error.hint = f"Choose one with {options}." if options else "Check the URL."
         raise
     notes = []
-    if passed:
+    successors: tuple[str, ...] = ()
+    with suppress(AmbiguousCluster):
+        *_, current = lineage.succession(url)
+        line = [*lineage.predecessors(current), current]
+        successors = tuple(one.cluster_id for one in dropwhile(lambda one: one != chosen, line))[1:]
+    if chosen.url != url and (earlier := [one for one in passed if one.has_data]):
         notes.append(
-            f"Using the cluster {chosen.cluster_id[:ID_DIGITS]} at {chosen.url}, which was recovered from this vault. "
-            f"For the data before that, use {_as_options(passed)}."
+            f"Using the cluster {chosen.short_id} at {chosen.url}, which was recovered from this vault. "
+            f"For the data before that, use {_as_options(lineage, earlier)}."
         )
-    notes += _doubts(chosen, archives, target)
-    for other in later_writers(chosen, archives):
+    notes += _doubts(chosen, lineage, target)
+    for other in lineage.later_writers(chosen):
         if _is_running(chosen, now_ms) and not other.predecessor and other.end_ms - chosen.end_ms <= CLOCK_SLACK_MS:
             continue  # a copy that runs beside it
         notes.append(
             f"The cluster at {other.url} was written later, until {format_time(other.end_ms)}. "
-            f"For its data, use {_as_options([other])}."
+            f"For its data, use {_as_options(lineage, [other])}."
         )
-    successors = []
-    with suppress(AmbiguousCluster):
-        successors = [one.cluster_id for one in succession(find_archive(archives, url), archives)][len(passed) + 1 :]
-    return ResolvedUrl(replace(access, url=chosen.url), tuple(notes), tuple(map(exact_url, passed)), tuple(successors))
-
-
-def exact_url(archive: ClusterArchive) -> str:
-    """Returns a URL that leads to this cluster, whatever its successors."""
-    return f"{base_url(archive.url)}/cluster={archive.cluster_id[:ID_DIGITS]}"
+    passed_urls, is_holder = tuple(map(lineage.exact_url, passed)), lineage.held_claim(chosen) is not None
+    return ResolvedUrl(replace(access, url=chosen.url), tuple(notes), passed_urls, successors, is_holder)
 
 
 def _path_to(
-    archives: Sequence[ClusterArchive], url: str, target: RecoveryTarget, image: str | None, now_ms: int
+    lineage: Lineage, url: str, target: RecoveryTarget, image: str | None, now_ms: int
 ) -> list[ClusterArchive]:
     """Returns the clusters from the one at `url` to the first that has the target, or else to the current one."""
     path: list[ClusterArchive] = []
-    for archive in succession(find_archive(archives, url), archives):
+    first = lineage.at(url)
+    for archive in lineage.succession(url):
         path.append(archive)
-        if _has(archive, _claimed_successor(archive, archives), target, image):
+        certain = (one for one in _direct_successors(archive, lineage) if lineage.is_claimed(one) or one == first)
+        if _has(archive, next(certain, None), target, image):
             return path
-    if url == base_url(url) and not _is_running(path[-1], now_ms):  # any other URL already says which copy is meant
-        check_not_replaced(path[-1], archives)
+    if url == lineage.url and not _is_running(path[-1], now_ms):  # any other URL already says which copy is meant
+        lineage.check_not_replaced(path[-1])
     return path
 
 
-def _claimed_successor(archive: ClusterArchive, archives: Sequence[ClusterArchive]) -> ClusterArchive | None:
-    return next((one for one in _direct_successors(archive, archives) if is_claimed(one, archives)), None)
-
-
-def _direct_successors(archive: ClusterArchive, archives: Sequence[ClusterArchive]) -> list[ClusterArchive]:
-    return [one for one in archives if one.predecessor == archive.cluster_id[:ID_DIGITS] != ""]
+def _direct_successors(archive: ClusterArchive, lineage: Lineage) -> list[ClusterArchive]:
+    return [one for one in lineage.archives if one.predecessor == archive.short_id != ""]
 
 
 def _has(archive: ClusterArchive, successor: ClusterArchive | None, target: RecoveryTarget, image: str | None) -> bool:
@@ -135,20 +122,20 @@ def _has(archive: ClusterArchive, successor: ClusterArchive | None, target: Reco
     return target.time_ms <= archive.end_ms or (fork_index is not None and archive.last_index > fork_index)
 
 
-def _doubts(chosen: ClusterArchive, archives: Sequence[ClusterArchive], target: RecoveryTarget) -> Iterator[str]:
+def _doubts(chosen: ClusterArchive, lineage: Lineage, target: RecoveryTarget) -> Iterator[str]:
     """Yields a warning for an incomplete promotion, and for a successor without a claim that has the target too."""
-    if chosen.claim is not None and all(one.cluster_id != chosen.claim.cluster_id for one in archives):
-        yield f"The promotion of the cluster {chosen.claim.cluster_id} has left no data in this vault."
-    for one in _direct_successors(chosen, archives):
+    if (claim := lineage.claims.get(chosen.family)) is not None and lineage.named(claim.cluster_id) is None:
+        yield f"The promotion of the cluster {claim.cluster_id} has left no data in this vault."
+    for one in _direct_successors(chosen, lineage):
         is_later = target.time_ms is not None and target.time_ms > one.created_ms
         is_later |= target.index is not None and one.fork_index is not None and target.index > one.fork_index
-        if is_later and one.cluster_id not in discarded_ids(archives) and _has(one, None, target, None):
-            yield f"The cluster at {one.url} has that target too. For its data, use {_as_options([one])}."
+        if is_later and one.cluster_id not in lineage.discarded and _has(one, None, target, None):
+            yield f"The cluster at {one.url} has that target too. For its data, use {_as_options(lineage, [one])}."
 
 
 def _is_running(archive: ClusterArchive, now_ms: int) -> bool:
     return abs(now_ms - archive.end_ms) <= RUNNING_MS
 
 
-def _as_options(archives: Sequence[ClusterArchive]) -> str:
-    return " or ".join(f"--vault {shlex.quote(exact_url(archive))}" for archive in archives)
+def _as_options(lineage: Lineage, archives: Sequence[ClusterArchive]) -> str:
+    return " or ".join(f"--vault {shlex.quote(lineage.exact_url(archive))}" for archive in archives)

@@ -7,6 +7,7 @@ from rethinkdb import errors, r
 
 from integration import DEADLINE_S
 from integration.kit.aging import SYSTEM, AgingCluster
+from integration.kit.cli import run_cli
 from integration.kit.clusters import Member
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
@@ -14,18 +15,17 @@ from rewinddb.app.standby.control import read_status
 from rewinddb.app.standby.files import StandbyFiles
 
 TABLE = r.table("t")
-MEMBERS = 3
 
 
 class Site(AgingCluster):
     """`written` has the keys of the acknowledged writes, and `doubtful` those of writes with an unknown outcome."""
 
-    def __init__(self, folder, flaw):
+    def __init__(self, folder, flaw, ahead_s):
         self.stall_file = folder / "stall"
-        command = ["env", f"PROMOTION_STALL={self.stall_file}", f"FAILOVER_FLAW={flaw}", *COMMAND]
+        command = ["env", f"PROMOTION_STALL={self.stall_file}", f"FAILOVER_FLAW={flaw}", f"CLOCK_AHEAD_S={ahead_s}"]
         super().__init__(folder, patches=("fast_standby", "promotion_steps"), is_proxied=False)
         [patched] = {tuple(next(self.commands))}
-        self.commands = iter(lambda: [*command[:3], *patched], None)
+        self.commands = iter(lambda: [*command, *patched], None)
         self.written, self.doubtful = set(), set()
         self._standby_flags = ()
 
@@ -64,6 +64,21 @@ class Site(AgingCluster):
     def command(self, *words):
         """Starts a command against a running member."""
         return start_command(*words, "-c", f"127.0.0.1:{self.any().driver_port}")
+
+    def execute(self, *words):
+        """Like `outcome(self.command(...))`, without the start of an interpreter."""
+        return execute(*words, "-c", f"127.0.0.1:{self.any().driver_port}")
+
+    def job(self, table, /, **request):
+        """Runs a job, and returns its error or None."""
+        return self.run(SYSTEM.table(table).insert({**request, "wait": True})).get("first_error")
+
+    def wait_until_backed_up(self):
+        """Waits until no backup or expiry is due, and all vaults have the log."""
+        jobs = SYSTEM.table("backups").union(SYSTEM.table("backup_tasks"))
+        wait_until(lambda: self.run(jobs.filter(lambda job: ~job.has_fields("finished")).is_empty()), "the jobs")
+        behind = SYSTEM.table("vaults").filter(lambda one: ~one["pause"] & ((one["state"] != "ok") | (one["gap"] != 0)))
+        wait_until(lambda: not self.run(behind.coerce_to("array")), "archiving")
 
     def kill_all(self):
         for member in self.members:
@@ -107,6 +122,9 @@ class Site(AgingCluster):
     def start_promotion(self):
         return start_command("standby", "promote", "--data-dir", self.members[0].folder)
 
+    def promote(self):
+        return execute("standby", "promote", "--data-dir", self.members[0].folder)
+
     def restart_standby(self):
         [member] = self.members
         member.kill()
@@ -125,6 +143,11 @@ class Site(AgingCluster):
 def start_command(*words):
     arguments = [*COMMAND, *map(str, words), "--json"]
     return subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+
+
+def execute(*words):
+    result = run_cli(*words, "--json", expect=(0, 1))
+    return result.exit_code, json.loads(result.stdout)
 
 
 def outcome(command):

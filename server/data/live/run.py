@@ -105,6 +105,10 @@ class LiveRun:
 
     # -- `Fibers`
 
+    @property
+    def current(self) -> object:
+        return self._pool.current
+
     def wait(self, deferred: Any, timeout_s: float | None = None) -> Any:
         return self._suspend(lambda: self._pool.wait(deferred, timeout_s))
 

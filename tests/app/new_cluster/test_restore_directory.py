@@ -6,10 +6,10 @@ import pytest
 from rethinkdb import r
 
 from rewinddb import publishing
-from rewinddb.app.new_cluster import restore_directory as module
-from rewinddb.app.new_cluster.restore_directory import restore_to_directory
 from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault
+from rewinddb.backup.recovery.restore import restore_directory as module
 from rewinddb.backup.recovery.restore.partial_restore import plan_full_restore
+from rewinddb.backup.recovery.restore.restore_directory import restore_to_directory
 from rewinddb.backup.vaults.format.plan import NoBaseImage
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.consensus.logstore import LogStore

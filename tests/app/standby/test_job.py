@@ -324,7 +324,7 @@ def test_promotion_is_in_the_vault_before_the_server_starts(site):
         successor = staged.identity.cluster_id
     label = OfflineVault(cluster_location(site.vault.url, successor, CLUSTER)).label()
     assert label.items() >= {"cluster_id": successor, "family": CLUSTER, "fork_index": fork_index}.items()
-    assert read_newest_claim(site.vault, CLUSTER) == NewestClaim(1, successor, Claim(CLUSTER))
+    assert read_newest_claim(site.vault, CLUSTER) == NewestClaim(1, successor, Claim(CLUSTER, ancestors=(CLUSTER,)))
     assert "the next start completes it" in control.read_status(site.files).detail
 
 

@@ -33,6 +33,7 @@ class FakeServer:
 
     def __init__(self):
         self.writers = set()
+        self.holds = []
 
     def maybe_yield(self):
         pass

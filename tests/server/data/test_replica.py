@@ -8,6 +8,7 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind, decode, d
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.server.data.replica import MAX_SOFT_UNAPPLIED_BYTES, Replica, WriteRestrictions
+from rewinddb.server.data.write_holds import WriteHold
 from tests.commit_kit import commit, commit_later, promise
 from tests.server.data.replica_fakes import (
     ROW,
@@ -280,7 +281,7 @@ def test_leaving_leader_accepts_only_active_writers(world, durability):
     amid, new = Fiber(), Fiber()
     log.fibers.current = amid
     commit(replica, ROW, "soft")
-    replica.is_holding = True
+    replica.holds.append(WriteHold())
     assert not isinstance(Run(promise, replica, ROW, durability).result, NotLeader)
     assert len(log.entries) == 2
     log.fibers.current = new
@@ -290,7 +291,7 @@ def test_leaving_leader_accepts_only_active_writers(world, durability):
     assert replica.has_active_writers
     amid.item = None  # its query has ended
     assert not replica.has_active_writers
-    replica.is_holding = False
+    replica.holds.clear()
     assert not isinstance(Run(promise, replica, ROW, durability).result, NotLeader)
 
 

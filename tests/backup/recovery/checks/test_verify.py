@@ -617,6 +617,9 @@ def test_drill_compares_the_newest_image_if_no_log_follows(tmp_path, history):
     vault = OfflineVault(f"file://{tmp_path}/vault")
     history.steps(20)
     history.image(vault)
+    with pytest.raises(RewindError, match="no readable vault"):  # as in a bootstrap
+        drill(vault, tmp_path / "scratch", nothing)
+    vault.claim(CLUSTER, 0)
     only = to_builtins(drill(vault, tmp_path / "scratch", nothing))
     assert (only["problems"], only["compared_with_log"], only["entries"]) == ([], False, 0)
     history.steps(20)

@@ -37,7 +37,9 @@ from tests.backup.vault_kit import OfflineVault
 
 @pytest.fixture
 def past(tmp_path: Path) -> ScriptedHistory:
-    return ScriptedHistory(tmp_path).fill(6)
+    history = ScriptedHistory(tmp_path).fill(6)
+    history.vault.claim(CLUSTER, 0)
+    return history
 
 
 @pytest.fixture

@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from rewinddb.backup.recovery.checks.drill import drill
-from rewinddb.backup.recovery.checks.verify import FILES, verify
+from rewinddb.backup.recovery.checks.verify import FILES
+from rewinddb.backup.recovery.checks.verify_history import verify_history
 from rewinddb.backup.recovery.queries.versions import document_versions
 from rewinddb.backup.recovery.reading.history import local_history, vault_history
 from rewinddb.backup.recovery.reading.history_source import HistorySource
@@ -140,10 +141,11 @@ def test_predecessor_does_not_add_its_local_log_to_its_successor(first):
 
 def test_listing_verification_and_drill_cover_a_successor_without_a_backup(first, tmp_path):
     vault = fork(first, 6, B, 9).vault
+    write_claim(first.vault, ClaimName(A, 1, B), Claim(A))
     listing = list_vault(vault)
     assert (listing.images, [(one.first_index, one.last_index) for one in listing.ranges]) == ([], [(2, 9)])
-    report = verify(vault, FILES, ignore_progress)
-    assert report.problems == [] and any("/cluster=aaaaaaaa" in note for note in report.notes)
+    report = verify_history(vault, FILES, ignore_progress)
+    assert (report.problems, report.images) == ([], 1)
     drilled = drill(vault, tmp_path / "scratch", ignore_progress)
     assert (drilled.log_index, drilled.rows, drilled.problems) == (9, 1, [])
 

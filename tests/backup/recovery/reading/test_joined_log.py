@@ -13,13 +13,13 @@ import pytest
 
 from rewinddb.backup.recovery.reading.history import local_history, vault_history
 from rewinddb.backup.recovery.reading.joined_log import (
-    COMPARED_ENTRIES,
     DivergedHistory,
     JoinedLog,
 )
 from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalLogInfo, LocalSegment, LogSegmentReleased
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_vault
 from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.vaults.format.log_comparison import COMPARED_ENTRIES
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.format.plan import LogEndsEarly, LogGap
 from rewinddb.backup.vaults.format.row_filter import rows_of

@@ -14,7 +14,7 @@ from rewinddb.backup.vaults.archiving.lease import LeaseHeld
 from rewinddb.backup.vaults.archiving.segment_listing import MAX_LATE_WRITE_MS, REFRESH_INTERVAL_S
 from rewinddb.backup.vaults.archiving.shipping import LastSegmentMissing, ShippedSegment, Shipper
 from rewinddb.backup.vaults.format.access import VaultMissing
-from rewinddb.backup.vaults.format.manifest import ArchivedSegment, encode_segment
+from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.format.plan import IdleMark
 from rewinddb.backup.vaults.format.sealing import ZSTD, Keyring, UnknownKey, new_key
 from rewinddb.backup.vaults.format.segment_ranges import covered_segments, gaps_between
@@ -25,6 +25,7 @@ from rewinddb.backup.vaults.format.vault_contents import (
     list_segments,
     mark_name,
     read_segment,
+    record_expired_index,
 )
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, encode
 from rewinddb.model.errors import UnfitArchive
@@ -108,9 +109,9 @@ def shipper_to(vault, log, time=None, slice_bytes=40):
     return Shipper(vault, log, "c1", time.ms, time, slice_bytes)
 
 
-def begun(vault, log, **options):
+def begun(vault, log, is_last_writer=True, **options):
     shipper = shipper_to(vault, log, **options)
-    shipper.begin(False, 0, log.known)
+    shipper.begin(False, 0, log.known, is_last_writer)
     return shipper
 
 
@@ -1022,3 +1023,26 @@ def test_only_segments_that_hold_an_entry_are_compared(log):
     entries = [(at, 1 + (at == 6), 0, encode([], at * 1000)) for at in (5, 6, 7)]
     vault.put(segment_name(5, 7).name, encode_segment(ArchivedSegment("c1", entries)))
     assert spans(shipper_to(vault, log).remove_late(log.known)) == [(5, 7)]
+
+
+@pytest.mark.parametrize(("first", "is_accepted"), [(4, True), (5, False), (6, False)])
+def test_other_server_needs_an_equal_entry_with_effects(first, is_accepted):
+    """The vault ends with entry 5, that of an election."""
+    vault, log = new_vault(), Log(first)
+    log.write(8 - first)
+    log.records[:] = [one._replace(payload=b"") if one.log_index == 5 else one for one in log.records]
+    put_segment(vault, 1, 4)
+    vault.put(SliceName(5, 5, 4000, 4000).name, encode_segment(ArchivedSegment("c1", [(5, 1, 0, b"")])))
+    assert begun(vault, log, is_last_writer=True).shipped_index == 5
+    if is_accepted:
+        assert begun(vault, log, is_last_writer=False).shipped_index == 5
+    else:
+        with pytest.raises(HistoryMismatch, match="share no change"):
+            begun(vault, log, is_last_writer=False)
+
+
+def test_log_that_a_successor_has_deleted_is_not_archived_again():
+    vault, log = new_vault(), Log(1)
+    log.write(8)
+    record_expired_index(vault, 6)
+    assert begun(vault, log).shipped_index == 6

@@ -92,7 +92,7 @@ def test_missing_entries_are_those_in_no_segment_after_the_oldest_full_backup():
         lacking = [
             index
             for index in range(whole[0] + 1 if whole else 30, 30)
-            if index not in there and (expired < index < end or max(end, whole[-1]) < index <= marked)
+            if index not in there and (expired < index < end or max(end, expired, whole[-1]) < index <= marked)
         ]
         found = missing_entries(images, segments, marks, expired)
         assert [index for first, last in found for index in range(first, last + 1)] == lacking

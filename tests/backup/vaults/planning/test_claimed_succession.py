@@ -4,14 +4,9 @@ import pytest
 
 from rewinddb.backup.vaults.format.access import access_for_url
 from rewinddb.backup.vaults.format.claims import Claim, ClaimName, write_claim
+from rewinddb.backup.vaults.planning.lineage import AmbiguousCluster
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.planning.relatives import erasing_archives, find_relatives
-from rewinddb.backup.vaults.planning.successors import (
-    AmbiguousCluster,
-    cluster_location,
-    list_cluster_archives,
-    log_parts,
-)
+from rewinddb.backup.vaults.planning.successors import cluster_location, read_lineage
 from rewinddb.backup.vaults.planning.url_resolution import resolve_url
 from rewinddb.model.formatting import format_time
 from rewinddb.model.succession import Ancestry
@@ -47,13 +42,12 @@ class Family:
         self.notes = " ".join(resolved.notes)
         return self.urls[resolved.access.url]
 
-    def archive(self, cluster_id):
-        archives = list_cluster_archives(self.url, OfflineVault)
-        return next(one for one in archives if one.cluster_id == cluster_id), archives
+    @property
+    def lineage(self):
+        return read_lineage(self.url, OfflineVault)
 
     def rivals(self, cluster_id):
-        archive, archives = self.archive(cluster_id)
-        return [one.cluster_id for one in find_relatives(cluster_id, archive.family, archives) if one.is_rival]
+        return [one.cluster_id for one in self.lineage.relatives(self.lineage.named(cluster_id)) if one.is_rival]
 
 
 @pytest.fixture
@@ -77,12 +71,12 @@ def test_successor_has_the_targets_after_its_claim_although_the_predecessor_wrot
     assert family.resolve(target) == expected
 
 
-def test_successor_without_a_claim_is_judged_by_the_times_of_writes(family):
+def test_successor_without_a_claim_is_a_rival_once_its_predecessor_has_written_more(family):
     family.add(B, A, 200, 300, fork_index=100)
     with pytest.raises(AmbiguousCluster, match="kept writing"):
         family.resolve()
     assert family.resolve(format_time(250_000)) == A and "has that target too" in family.notes
-    assert (family.rivals(A), family.rivals(B)) == ([B], [])
+    assert (family.rivals(A), family.rivals(B)) == ([B], [A])
 
 
 def test_discarded_test_is_reached_only_by_its_own_url(family):
@@ -124,7 +118,7 @@ def test_history_has_each_entry_from_one_cluster(family):
     family.add(B, A, 200, 300, fork_index=100)
     family.add(C, B, 400, None, fork_index=250)
     family.add(D, C, 500, 600, fork_index=250)
-    parts = [(part.archive.cluster_id, *part[1:]) for part in log_parts(*family.archive(D))]
+    parts = [(part.archive.cluster_id, *part[1:]) for part in family.lineage.log_parts(family.lineage.named(D))]
     assert parts == [(A, 1, 100), (B, 101, 250), (D, 251, None)]
 
 
@@ -132,5 +126,7 @@ def test_erasures_reach_predecessors_and_discarded_clusters_but_do_not_leave_tho
     family.add(B, A, 600, 700, fork_index=500)
     family.add(C, A, 800, 900, fork_index=500)
     family.claim(2, C, A, B)
-    erasing = {one: [other.cluster_id for other in erasing_archives(*family.archive(one))] for one in (A, B, C)}
+    erasing = {
+        one: [other.cluster_id for other in family.lineage.erasing(family.lineage.named(one))] for one in (A, B, C)
+    }
     assert erasing == {A: [C], B: [A, C], C: []}

@@ -21,7 +21,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.keys import primary_key_bytes
 from tests.backup.history_requests import diff_targets, find_versions, read_catalog, read_tables
-from tests.backup.random_history import History
+from tests.backup.random_history import CLUSTER, History
 from tests.backup.vault_kit import OfflineVault
 
 
@@ -164,6 +164,7 @@ def test_drill_reports_gaps(tmp_path):
     history.write((PUT_ROW, 2, primary_key_bytes(7), b'{"id":7}'))
     history.ship(vault)
     history.close()
+    vault.claim(CLUSTER, 0)
     found = to_builtins(drill(vault, tmp_path / "scratch", lambda *_: None))
     assert found["not_in_step"] == [{"table": "shop.orders", "since": "1970-01-01T00:00:02.000Z", "until": None}]
 

@@ -2,12 +2,8 @@
 
 import pytest
 
-from rewinddb.backup.vaults.planning.successors import (
-    AmbiguousCluster,
-    ClusterArchive,
-    cluster_location,
-    current_archive,
-)
+from rewinddb.backup.vaults.planning.lineage import AmbiguousCluster, ClusterArchive, Lineage
+from rewinddb.backup.vaults.planning.successors import cluster_location
 
 URL = "s3://b/prod"
 A, B, C = "aaaaaaaa-1", "bbbbbbbb-2", "cccccccc-3"
@@ -39,7 +35,7 @@ def test_locations_never_nest():
     ],
 )
 def test_the_chain_of_successors_is_followed(others, expected):
-    assert current_archive([FIRST, *others], URL).cluster_id == expected
+    assert Lineage(URL, [FIRST, *others]).current(URL).cluster_id == expected
 
 
 @pytest.mark.parametrize(
@@ -53,14 +49,14 @@ def test_the_chain_of_successors_is_followed(others, expected):
 )
 def test_ambiguous_lineage_is_refused(others):
     with pytest.raises(AmbiguousCluster):
-        current_archive([FIRST, *others], URL)
-    assert current_archive([FIRST, *others], URL, "aaaa") == FIRST
-    assert current_archive([FIRST, *others], URL, B) == others[0]
-    assert current_archive([FIRST, *others], others[-1].url) == others[-1]
+        Lineage(URL, [FIRST, *others]).current(URL)
+    assert Lineage(URL, [FIRST, *others]).current(URL, "aaaa") == FIRST
+    assert Lineage(URL, [FIRST, *others]).current(URL, B) == others[0]
+    assert Lineage(URL, [FIRST, *others]).current(others[-1].url) == others[-1]
 
 
 def test_only_a_vault_without_any_cluster_is_empty():
-    assert current_archive([], URL) is None
-    for archives, cluster in (([], "aaaa"), ([archive(B, A, 200, 300)], "")):
+    assert Lineage(URL, []).current(URL) is None
+    for archives, cluster in (([], "aaaa"), ([archive(B, "", 200, 300)], "")):
         with pytest.raises(AmbiguousCluster):
-            current_archive(archives, URL, cluster)
+            Lineage(URL, archives).current(URL, cluster)

@@ -5,8 +5,9 @@ import re
 import pytest
 
 from rewinddb.backup.vaults.format.access import access_for_url
+from rewinddb.backup.vaults.planning.lineage import AmbiguousCluster
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.planning.successors import AmbiguousCluster, cluster_location
+from rewinddb.backup.vaults.planning.successors import cluster_location
 from rewinddb.backup.vaults.planning.url_resolution import ResolvedUrl, resolve_url
 from tests.backup.vault_kit import OfflineVault, put_image, put_segment
 

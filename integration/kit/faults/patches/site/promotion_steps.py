@@ -1,7 +1,7 @@
 """A promotion stalls at a chosen step, for as long as the file that PROMOTION_STALL names holds that step's name.
 
-It then creates the same path with the suffix `.reached`. FAILOVER_FLAW removes the fence or the bid, to show that a
-test notices.
+It then creates the same path with the suffix `.reached`. FAILOVER_FLAW removes the fence, the bid or the checks of
+the vault's URL, to show that a test notices. CLOCK_AHEAD_S shifts the system clock.
 """
 
 import os
@@ -11,6 +11,13 @@ from contextlib import suppress
 from pathlib import Path
 
 CONSTANTS = {}
+
+
+def shifted(clock, per_second):
+    return lambda: clock() + int(os.environ.get("CLOCK_AHEAD_S", "0")) * per_second
+
+
+time.time, time.time_ns = shifted(time.time, 1), shifted(time.time_ns, 10**9)
 
 
 def stall_file():
@@ -66,7 +73,19 @@ def change_fence(module):
     module.Fence.on_claim = lambda *arguments: None if has_flaw("fence") else on_claim(*arguments)
 
 
+def change_drill(module):
+    find = module._find_location
+    module._find_location = lambda vault, url: vault if has_flaw("drill") else find(vault, url)
+
+
+def change_verification(module):
+    find = module.find_misdirection
+    module.find_misdirection = lambda vault: "" if has_flaw("drill") else find(vault)
+
+
 CHANGES = {
+    "rewinddb.backup.recovery.checks.drill": change_drill,
+    "rewinddb.backup.vault_jobs": change_verification,
     "rewinddb.backup.vaults.archiving.claiming": change_claiming,
     "rewinddb.app.standby.promotion": change_promotion,
     "rewinddb.backup.service.succession.fence": change_fence,

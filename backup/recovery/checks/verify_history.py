@@ -1,0 +1,82 @@
+"""Verifies a cluster's whole history: its own location, those of its predecessors, and the log across each fork."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from itertools import pairwise
+from pathlib import Path
+
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.checks.verify import VerifyReport, verify
+from rewinddb.backup.vaults.format.sealing import UnknownKey
+from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
+from rewinddb.backup.vaults.format.vault_contents import IMAGES, expired_index, list_contents
+from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.inheritance.predecessors import Predecessors, find_predecessors
+from rewinddb.backup.vaults.lifecycle.concurrent_deletion import repeat_after_deletions
+from rewinddb.backup.vaults.lifecycle.retention import missing_entries
+from rewinddb.backup.vaults.planning.forks import with_predecessors
+from rewinddb.backup.vaults.planning.lineage import Inherited
+
+
+def verify_history(
+    vault: WritableVault,
+    depth: str,
+    progress: Progress,
+    scratch: Path | None = None,
+    part: tuple[int, int] | None = None,
+    erasure_wait_s: int = 0,
+) -> VerifyReport:
+    """See `verify`. Only the holder of the newest claim marks the damage that it finds in a predecessor."""
+
+    def check(location: WritableVault, wait_s: int, inherited: Inherited | None = None) -> VerifyReport:
+        work = partial(verify, location, depth, progress, scratch, part, wait_s, inherited)
+        return repeat_after_deletions(location, work, lambda report: report.problems)
+
+    report, predecessors = check(vault, erasure_wait_s), find_predecessors(vault)
+    if predecessors is None:
+        return report
+    for inherited in predecessors.inherited:
+        location, prefix = predecessors.open(inherited.archive), f"in the earlier cluster {inherited.archive.short_id}"
+        try:
+            if inherited.archive.has_data or location.names(IMAGES):
+                _merge(report, check(location, 0, inherited), prefix)
+        except UnknownKey as error:
+            report.add(f"{prefix}: {error}")
+    with suppress(UnknownKey):  # which has been reported
+        _check_forks(predecessors, report)
+    return report
+
+
+def _merge(report: VerifyReport, other: VerifyReport, prefix: str) -> None:
+    report.images += other.images
+    report.segments += other.segments
+    report.objects += other.objects
+    report.bytes += other.bytes
+    report.rows += other.rows
+    report.notes += [f"{prefix}: {note}" for note in other.notes]
+    for problem in other.problems:
+        report.add(f"{prefix}: {problem}")
+
+
+def _check_forks(predecessors: Predecessors, report: VerifyReport) -> None:
+    """Reports the gaps that no single location shows."""
+    vault, parts = predecessors.vault, predecessors.lineage.log_parts(predecessors.own)
+    joined = with_predecessors(vault, list_contents(vault))
+    full = [one.log_index for one in joined.images if one.is_whole_server]
+    expired, never_kept = [], []
+    for archive, _, last_index in parts:
+        index = expired_index(vault.at(archive.url))
+        expired.append(index if last_index is None else min(index, last_index))
+    for _, (newer, first_index, _) in pairwise(parts):
+        if newer.predecessor_index is not None:  # this vault was behind when the predecessor was lost
+            never_kept.append((newer.predecessor_index + 1, first_index - 1))
+        else:  # the retention of earlier versions has deleted log after the fork without a record
+            never_kept.append((first_index, min((one for one in full if one >= first_index), default=0)))
+    for first, last in missing_entries(joined.images, joined.segments, joined.marks, max(expired)):
+        gap = f"the log lacks the entries {first} to {last}: points in time in between cannot be restored"
+        if max(full) >= last and not IndexRanges(never_kept).gaps(first, last):
+            report.notes.append(gap)
+        elif not any(gap in problem for problem in report.problems):
+            report.add(gap)

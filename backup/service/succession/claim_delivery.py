@@ -1,0 +1,91 @@
+"""Copies the cluster's claim into each vault that lacks it: also one that is added later, or was unreachable.
+
+The archivers already watch the claims, so a vault that has it costs no request.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from dataclasses import dataclass
+from math import inf
+from typing import Final
+
+from twisted.internet.defer import ensureDeferred
+
+from rewinddb.backup.service.archiver import OK
+from rewinddb.backup.service.documents import VaultDocument
+from rewinddb.backup.service.service import BackupService
+from rewinddb.backup.service.succession.fence import Fence
+from rewinddb.backup.service.succession.rivals import Rivals
+from rewinddb.backup.service.succession.vault_jobs import SpreadClaim
+from rewinddb.backup.vaults.archiving.writers import ServerJob
+from rewinddb.backup.vaults.format.claims import NewestClaim
+from rewinddb.backup.vaults.inheritance.spreading import Obstacle
+from rewinddb.model.errors import RewindError
+from rewinddb.model.issue import Issue
+from rewinddb.model.succession import handover_of
+
+log = logging.getLogger("rewinddb.backup")
+
+RETRY_S: Final = 30.0
+
+
+@dataclass(slots=True)
+class _Attempt:
+    vault: VaultDocument
+    due_s: float = -inf
+    obstacle: Obstacle | None = None
+    error: str = ""
+
+
+class ClaimDelivery:
+    """Call `tick` once per second. Only the leader of a current cluster delivers."""
+
+    def __init__(self, backups: BackupService, fence: Fence, rivals: Rivals) -> None:
+        self._backups = backups
+        self._fence = fence
+        self._rivals = rivals
+        self._attempts: dict[str, _Attempt] = {}  # by vault ID
+
+    def tick(self) -> None:
+        state, before, self._attempts = self._fence.state, self._attempts, {}
+        handover = handover_of(self._backups.documents.catalog(), state.cluster_id)
+        if handover.claim is None or handover.number != state.number or not state.is_current:
+            return
+        claim = NewestClaim(handover.number, state.cluster_id, handover.claim)
+        for key, status in self._backups.archiver.statuses.items():
+            newest, vault = self._fence.claims.get(key, claim), status.document  # an unread vault may have it
+            if vault.pause or (newest and newest.cluster_id == claim.cluster_id and newest.number >= claim.number):
+                continue
+            self._attempts[key] = attempt = before.get(key) or _Attempt(vault)
+            if vault.claimed and status.state == OK and self._backups.launcher.seconds() >= attempt.due_s:
+                attempt.vault, attempt.due_s = vault, inf
+                done = ensureDeferred(self._deliver(attempt, claim))
+                done.addErrback(lambda failure: log.error("%s", failure.getTraceback()))
+
+    def issues(self) -> Iterator[Issue]:
+        for key, attempt in self._attempts.items():
+            name, obstacle = attempt.vault.name, attempt.obstacle
+            text = f"Vault {name} lacks this cluster's claim, so it does not stop a replaced cluster."
+            info = {"vault": name, "cluster_id": obstacle and obstacle.cluster_id, "is_writing": False}
+            if obstacle is not None and key not in self._fence.problems:
+                text += (
+                    f" The cluster {obstacle.cluster_id} {obstacle.reason}. If this cluster is a test, run `rewinddb "
+                    f"vault remove {name}`. Only if it replaces that one for good, run `rewinddb promote`."
+                )
+                yield Issue("cluster_has_rival", f"unclaimed {key}", True, text, info)
+            elif attempt.error:
+                yield Issue("cluster_has_rival", f"unclaimed {key}", False, f"{text} {attempt.error}", info)
+
+    async def _deliver(self, attempt: _Attempt, claim: NewestClaim) -> None:
+        backups = self._backups
+        request = SpreadClaim(vault=attempt.vault.ref, claim=claim, writer=ServerJob(backups.context.data_dir))
+        try:
+            attempt.obstacle, attempt.error = await backups.tasks.run(request), ""
+            if attempt.obstacle is None:
+                self._rivals.invalidate()
+        except RewindError as error:
+            attempt.error = error.message
+        finally:
+            attempt.due_s = backups.launcher.seconds() + RETRY_S

@@ -1,0 +1,94 @@
+"""Maintains the document `Handover`, and reports what a successor has not taken over yet."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace
+from rewinddb.model.erasure import ERASURE_LIST
+from rewinddb.model.formatting import format_duration
+from rewinddb.model.issue import Issue
+from rewinddb.model.succession import SETTLED_AFTER_S, Handover, handover_of
+
+if TYPE_CHECKING:  # a standby imports this module too
+    from rewinddb.backup.service.service import BackupService
+    from rewinddb.backup.service.succession.fence import Fence
+    from rewinddb.backup.service.succession.rivals import Rivals
+
+UPTIME_STEP_S: Final = 3600
+ENDED_SOURCE_ISSUE_MS: Final = 7 * 86_400_000
+SOURCES: Final = "sources"  # a collection of `migration`, which is above this package
+EXTENDING_ERASURES: Final = (
+    "If this cluster has replaced that one for good, `rewinddb promote` extends all its erasures there, and makes that "
+    "cluster read-only. Do not run it on a copy."
+)
+
+
+def describe_ended_replication(url: str) -> str:
+    return (
+        f"The previous cluster replicated {url}, but this one does not, so the source's changes are not backed up. To "
+        f"continue, run `rewinddb replicate {shlex.quote(url)} --replace` with its former options."
+    )
+
+
+class HandoverRecorder:
+    """Call `tick` once per second."""
+
+    def __init__(self, backups: BackupService, fence: Fence, rivals: Rivals) -> None:
+        self._documents = backups.documents
+        self._seconds = backups.launcher.seconds
+        self._cluster_id = backups.context.cluster_id
+        self._fence = fence
+        self._rivals = rivals
+        self._ticked_s = self._seconds()
+        self._unrecorded_s = 0.0
+        self._is_writing = False
+
+    def tick(self) -> None:
+        def on_done(outcome: object) -> None:
+            self._is_writing = False  # a failure was logged
+
+        before_s, self._ticked_s = self._ticked_s, self._seconds()
+        if self._is_writing or not self._documents.is_leader() or not self._fence.state.is_current:
+            return
+        stored = handover_of(catalog := self._documents.catalog(), self._cluster_id)
+        has_inherited = any(standing.inherited for _, standing in self._rivals.standings())
+        if stored.claim is not None and stored.uptime_s < SETTLED_AFTER_S and has_inherited:
+            self._unrecorded_s += self._ticked_s - before_s
+        steps, self._unrecorded_s = divmod(self._unrecorded_s, UPTIME_STEP_S)
+        updated = replace(self._updated(stored, catalog), uptime_s=stored.uptime_s + int(steps) * UPTIME_STEP_S)
+        if updated != stored:
+            self._is_writing = True
+            self._documents.change(lambda catalog: [updated.put(catalog)]).addBoth(on_done)
+
+    def _updated(self, handover: Handover, catalog: Catalog) -> Handover:
+        number = self._fence.stored.number
+        for claim in filter(None, self._fence.claims.values()):
+            if claim.cluster_id == self._cluster_id and handover.number < claim.number == number and not claim.problem:
+                handover = replace(handover, claim=claim.content, number=number)
+        return replace(handover, ended_source="") if catalog.documents(SOURCES) else handover
+
+    def issues(self) -> Iterator[Issue]:
+        handover = handover_of(self._documents.catalog(), self._cluster_id)
+        if (url := handover.ended_source) and self._documents.now_ms() < handover.ended_ms + ENDED_SOURCE_ISSUE_MS:
+            yield Issue("replication_ended", "", False, describe_ended_replication(url), {"url": url})
+        for vault, standing in self._rivals.standings():
+            erasures = self._documents.all(ERASURE_LIST).values() if standing.unclaimed else ()
+            if any(one.cluster_id in standing.unclaimed for one in erasures):
+                text = (
+                    f"A restore from vault {vault.name} that names the earlier cluster {standing.inherited[0]} still "
+                    f"returns erased rows. {EXTENDING_ERASURES}"
+                )
+                yield Issue("erasure_not_in_predecessor", vault.name, False, text, {"vault": vault.name})
+            remaining_s = SETTLED_AFTER_S - handover.uptime_s
+            if standing.unannounced and vault.retention and handover.claim is not None and remaining_s > 0:
+                text = (
+                    f"In {format_duration(remaining_s)}, the retention policy of vault {vault.name} begins to delete "
+                    f"the backups of the earlier cluster {' and '.join(standing.unannounced)}. `rewinddb expire "
+                    "--dry-run` lists them, and `rewinddb hold NAME` keeps one."
+                )
+                info = {"vault": vault.name, "cluster_ids": standing.unannounced}
+                yield Issue("backup_predecessor_expires", vault.name, False, text, info)

@@ -1,0 +1,75 @@
+"""Lets the queries and jobs that have begun to write finish before a demotion, so that none is applied in part."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import Any, Final
+
+from rewinddb.backup.service.service import BackupService
+from rewinddb.backup.service.succession.fence import WRITABLE_COLLECTIONS
+from rewinddb.model.errors import RewindError
+from rewinddb.server.context import ServerContext
+from rewinddb.server.data.write_holds import DRAIN_POLL_S, WriteHold, draining_writers
+from rewinddb.server.jobs.queue import JobQueue
+
+DRAIN_TIMEOUT_S: Final = 60.0
+
+
+class RunningWriters:
+    def __init__(self, server: ServerContext, backups: BackupService) -> None:
+        self._server = server
+        self._sleeper = backups.context.sleeper
+        self._queues: dict[str, JobQueue[Any]] = {"restore": backups.restore_queue, "undo": backups.undo_queue}
+
+    def hold_jobs(self, change: int) -> None:
+        """See `JobQueue.holds`."""
+        for queue in self._queues.values():
+            queue.holds += change
+
+    @asynccontextmanager
+    async def finished(self, check: Callable[[], None]) -> AsyncIterator[None]:
+        """Admits no new writer during the block. Raises RewindError if one remains, and the errors of `check`."""
+        server = self._server
+        until_s = server.reactor.seconds() + DRAIN_TIMEOUT_S
+
+        def has_queries() -> bool:
+            check()
+            return bool(self._queries())
+
+        self.hold_jobs(1)
+        try:
+            while self._jobs() and server.reactor.seconds() < until_s:  # first, since a hold would fail their next step
+                check()
+                await self._sleeper.sleep(DRAIN_POLL_S)
+            _refuse(self._jobs())
+            hold = WriteHold(WRITABLE_COLLECTIONS)
+            async with draining_writers(server.replica.holds, hold, server.reactor, until_s, has_queries):
+                _refuse([self._describe(item) for item in self._queries()])
+                yield
+        finally:
+            self.hold_jobs(-1)
+
+    def _jobs(self) -> list[str]:
+        return [f"the {kind} {queue.running.row.name}" for kind, queue in self._queues.items() if queue.running]
+
+    def _queries(self) -> list[Any]:
+        """Live replication never finishes, and a query that waits for a job may be waiting for this demotion."""
+        replica, waiting = self._server.replica, self._server.documents.job_waiters
+        fibers = (one for one in replica.writers if one is not replica.read_only.exempt_fiber)
+        return [fiber.item for fiber in fibers if fiber.item is not None and fiber not in waiting]
+
+    def _describe(self, item: Any) -> str:
+        clients = self._server.clients
+        if hasattr(item, "as_running_query"):  # another member or process has forwarded it
+            query = item.as_running_query()
+            return f"the query {clients.query_log.name(query.user, query.address, query.body)}"
+        return "a task of the server" if (name := clients.describe_item(item)) is None else f"the query {name}"
+
+
+def _refuse(writers: list[str]) -> None:
+    if writers:
+        raise RewindError(
+            f"The cluster is not demoted, because {writers[0]} is still writing after {DRAIN_TIMEOUT_S:.0f} seconds.",
+            "Wait until it has finished, or cancel it, and repeat `rewinddb demote`.",
+        )

@@ -1,0 +1,87 @@
+"""Opens the locations of a cluster's predecessors.
+
+Invariant: each write there is preceded by a check that the cluster still holds the vault's newest claim.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+from rewinddb.backup.vaults.format.access import VaultMissing
+from rewinddb.backup.vaults.format.claims import ClaimName, list_claims, newest_name
+from rewinddb.backup.vaults.format.vault import Vault, VaultUnavailable
+from rewinddb.backup.vaults.format.vault_contents import IMAGES
+from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.inheritance.stopped import read_final_state
+from rewinddb.backup.vaults.planning.lineage import NOT_PROMOTED, ClusterArchive, Inherited, Lineage
+from rewinddb.backup.vaults.planning.successors import has_predecessor, read_lineage
+
+
+class ClaimRequired(VaultUnavailable):
+    """A cluster without the newest claim was about to change another cluster's backups."""
+
+
+@dataclass(frozen=True)
+class Predecessors:
+    """Those of the cluster `own`, whose location is `vault`. This is also the `WritePermit` for their locations."""
+
+    vault: WritableVault
+    lineage: Lineage
+    own: ClusterArchive
+
+    @cached_property
+    def inherited(self) -> list[Inherited]:
+        """All of them, oldest first."""
+        return self.lineage.inherited(self.own)
+
+    def open(self, archive: ClusterArchive) -> WritableVault:
+        assert any(one.archive == archive for one in self.inherited), "it is no predecessor"
+        return WritableVault(self.vault.at(archive.url), self)
+
+    def owner_of(self, image: str) -> ClusterArchive | None:
+        """Returns the predecessor that has a base backup, even a damaged one."""
+        archives = (one.archive for one in reversed(self.inherited))
+        return next((one for one in archives if self.vault.at(one.url).names(f"{IMAGES}/{image}")), None)
+
+    def protections(self, uptime_s: int, is_scheduled: bool = False) -> dict[str, str]:
+        """See `Lineage.protections`. For the handovers of earlier versions, only the log shows a demotion."""
+        demoted = []
+        for older, newer, _, _ in self.inherited if self.lineage.held_claim(self.own) else ():
+            if newer.predecessor_index is None and newer.predecessor == older.short_id:
+                state = read_final_state(self.vault, older)
+                if state is not None and state.is_demoted and state.stop_index <= (newer.fork_index or 0):
+                    demoted.append(older.cluster_id)
+        return self.lineage.protections(self.own, uptime_s, demoted, is_scheduled)
+
+    @property
+    def data_dir(self) -> Path | None:
+        return self.vault.permit.data_dir
+
+    def confirm(self) -> None:
+        """Raises ClaimRequired, or LeaseHeld."""
+        self.vault.permit.confirm()
+        claim, family = self.lineage.held_claim(self.own), self.own.family
+        held = None if claim is None else ClaimName(family, claim.number, claim.cluster_id)
+        if held is None or newest_name(list_claims(self._base, family)) != held:
+            raise ClaimRequired(
+                f"The backups of earlier clusters in {self.lineage.url} are not changed: {NOT_PROMOTED}.",
+                "To work on one of them, use --vault URL/cluster=ID.",
+            )
+
+    @cached_property
+    def _base(self) -> Vault:
+        return self.vault.at(self.lineage.url)
+
+
+def find_predecessors(vault: WritableVault) -> Predecessors | None:
+    """Returns None if a location's cluster is no successor. Raises VaultUnavailable or UnfitArchive."""
+    if not has_predecessor(vault):
+        return None
+    lineage = read_lineage(vault.url, vault.at)
+    if (own := lineage.at(vault.url)) is None:
+        if vault.label() is None:  # it has written nothing yet
+            return None
+        raise VaultMissing(vault)
+    return Predecessors(vault, lineage, own)

@@ -1,0 +1,58 @@
+"""Copies a cluster's claim into another of its vaults.
+
+Invariant: this fences no cluster that is running. A rehearsal on a copy of one vault holds a claim too, and inherits
+production's other vaults.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from rewinddb.backup.vaults.format.access import VaultMissing
+from rewinddb.backup.vaults.format.claims import ClaimName, NewestClaim, copy_claim
+from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.inheritance.stopped import Progress, find_writers, read_final_state
+from rewinddb.backup.vaults.planning.lineage import ID_DIGITS, ClusterArchive, Lineage
+from rewinddb.backup.vaults.planning.successors import read_lineage
+
+
+class Obstacle(NamedTuple):
+    """The cluster because of which a vault does not get the claim. `reason` is a clause about it."""
+
+    cluster_id: str
+    reason: str
+
+
+def spread_claim(vault: WritableVault, claim: NewestClaim, progress: Progress) -> Obstacle | None:
+    """`vault` is the holder's own location. Returns None once its vault has the claim. Raises RewindError."""
+    lineage = read_lineage(vault.url, vault.at)
+    if (own := lineage.at(vault.url)) is None:
+        raise VaultMissing(vault)
+    if (held := lineage.held_claim(own)) is not None and held.number >= claim.number:
+        return None
+    if obstacle := _find_obstacle(vault, lineage, own, claim):
+        return obstacle
+    relatives = filter(None, (lineage.at(one.url) for one in lineage.relatives(own)))
+    fenced = [one for one in relatives if own not in lineage.predecessors(one) and one.has_data]
+    for writer in find_writers(vault, fenced, progress):
+        return Obstacle(writer.cluster_id, "still writes there")
+    if obstacle := _find_obstacle(vault, read_lineage(vault.url, vault.at, lineage), own, claim):
+        return obstacle
+    base = WritableVault(vault.at(lineage.url), vault.permit)
+    copy_claim(base, ClaimName(own.family, claim.number, claim.cluster_id), claim.content)
+    return None
+
+
+def _find_obstacle(vault: WritableVault, lineage: Lineage, own: ClusterArchive, claim: NewestClaim) -> Obstacle | None:
+    newest = lineage.claims.get(own.family)
+    if newest is not None and (newest.problem or newest.cluster_id != own.cluster_id):
+        replaced = {one[:ID_DIGITS] for one in (*lineage.ancestors(own), *claim.content.ancestors)}
+        is_replaced = newest.cluster_id[:ID_DIGITS] in replaced or newest.cluster_id in claim.content.discarded
+        if newest.number >= claim.number or not is_replaced:
+            return Obstacle(newest.cluster_id, "has a competing claim there")
+    for older, newer, _, is_independent in lineage.inherited(own):
+        if is_independent and newer.predecessor_index is not None:  # it may be down only for a restart
+            state = read_final_state(vault, older)
+            if state is None or state.replaced_by is None:
+                return Obstacle(older.cluster_id, "has kept writing there")
+    return None

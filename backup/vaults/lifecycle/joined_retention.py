@@ -1,0 +1,93 @@
+"""Applies one retention policy to the backups of a cluster and its predecessors. Does no I/O.
+
+Invariant: the clocks of two clusters are not compared. A predecessor's backups have the age that they had when it
+stopped, plus the time for which its successors have run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from rewinddb.backup.vaults.format.manifest import ImageManifest
+from rewinddb.backup.vaults.format.vault_contents import VaultContents
+from rewinddb.backup.vaults.lifecycle.retention import (
+    DAY_MS,
+    RetentionPolicy,
+    plan_expiry,
+    protected_images,
+    qualifying_images,
+)
+from rewinddb.backup.vaults.planning.lineage import ClusterArchive
+from rewinddb.model.succession import SETTLED_AFTER_S
+
+GENERATION_SPAN: Final = 1 << 64  # above any log index, since those of two clusters can overlap
+
+
+class Generation(NamedTuple):
+    """One cluster of a history. For `last_index`, see `Inherited`."""
+
+    archive: ClusterArchive
+    contents: VaultContents
+    last_index: int | None = None
+
+
+class JoinedPlan(NamedTuple):
+    """The policy keeps every recovery target from the entry `log_index` of the generation at `position` on.
+
+    Attributes:
+        kept: backup name -> reason for keeping it.
+        justifying: the names of the backups on whose strength the rest is deleted.
+        covered: those that a rule or a hold keeps, and not merely a dependant.
+    """
+
+    position: int
+    log_index: int
+    kept: dict[str, str]
+    justifying: frozenset[str]
+    covered: frozenset[str]
+
+
+def plan_joined_expiry(
+    generations: Sequence[Generation], policy: RetentionPolicy, now_ms: int, uptime_s: int | None
+) -> JoinedPlan:
+    """`generations` are oldest first. `uptime_s` is that of the last one's `Handover`; None to trust all clocks."""
+    began_ms = generations[-1].archive.created_ms
+    if uptime_s is not None and uptime_s < SETTLED_AFTER_S:  # it is still measured, and exposes a jump of the clock
+        now_ms = min(now_ms, began_ms + 1000 * uptime_s)
+    shifts_ms = [0] * len(generations) if uptime_s is None else _clock_shifts(generations)
+    shared: list[ImageManifest] = []
+    diverged: list[ImageManifest] = []  # taken after a fork, so they restore nothing of the successor
+    for position, (_, contents, last_index) in enumerate(generations):
+        for image in contents.images:
+            log_index, time_ms = position * GENERATION_SPAN + image.log_index, image.time_ms + shifts_ms[position]
+            is_shared = last_index is None or image.log_index <= last_index
+            (shared if is_shared else diverged).append(replace(image, log_index=log_index, time_ms=time_ms))
+    held = {name for one in generations for name in one.contents.held}
+    plan = plan_expiry(shared, (), held, policy, now_ms)
+    kept, covered = dict(plan.kept), set(protected_images(shared, held, policy, now_ms))
+    for image in diverged:
+        is_recent = policy.keep_days is not None and image.time_ms >= now_ms - policy.keep_days * DAY_MS
+        if image.image in held or is_recent or image.log_index > plan.promised_index:
+            kept[image.image] = "it is held" if image.image in held else "it has writes that the successor lacks"
+            covered.add(image.image)
+            for ancestor in image.ancestors:
+                kept.setdefault(ancestor.image, f"the base backup {image.image} depends on it")
+    justifying = qualifying_images([one for one in shared if one.image in kept], policy, now_ms)
+    return JoinedPlan(
+        *divmod(plan.promised_index, GENERATION_SPAN),
+        kept,
+        frozenset(one.image for one in justifying),
+        frozenset(covered),
+    )
+
+
+def _clock_shifts(generations: Sequence[Generation]) -> list[int]:
+    """Returns what to add to the times of each generation. No backup becomes older by it."""
+    began_ms, shifts_ms = generations[-1].archive.created_ms, [0]
+    for archive, contents, _ in generations[-2::-1]:
+        end_ms = archive.end_ms or max([archive.created_ms, *(one.time_ms for one in contents.images)])
+        shifts_ms.insert(0, max(began_ms - end_ms, 0))
+        began_ms = archive.created_ms + shifts_ms[0]
+    return shifts_ms

@@ -1,0 +1,473 @@
+"""How the clusters in a vault are related: which one is current, and what each may do to the others. Does no I/O.
+
+Invariant: only a claim (`format/claims`) gives a cluster power over another cluster's backups. A recovery writes none,
+because it looks exactly like a staging server.
+
+The current cluster is the holder of the newest claim. A successor without a claim takes its place for as long as the
+predecessor's log does not grow. The clocks of two clusters are compared only to warn or to refuse, and for labels that
+record no fork.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+
+from rewinddb.backup.vaults.format.claims import NewestClaim
+from rewinddb.model.errors import RewindError
+from rewinddb.model.formatting import format_time
+from rewinddb.model.succession import SETTLED_AFTER_S, Ancestry, ArchiveEnd, Claim
+
+ID_DIGITS: Final = 8
+CLOCK_SLACK_MS: Final = 10_000  # tolerated clock skew between two clusters
+
+NOT_PROMOTED: Final = "this cluster does not hold the vault's newest claim"
+NOT_CURRENT: Final = "the vault's URL does not lead to this cluster"
+NOT_SETTLED: Final = "the handover may be a rehearsal; seven days of operation or `rewinddb promote` settle it"
+NOT_ANNOUNCED: Final = "it is deleted automatically only seven days after the upgrade, or by `rewinddb expire`"
+
+
+class AmbiguousCluster(RewindError):
+    """The vault does not show which of its clusters has the current data."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterArchive:
+    """One cluster's backups in a vault.
+
+    Attributes:
+        predecessor: the short ID of the cluster that it succeeds, or "".
+        last_index: the last entry of its archived log.
+        images: the names of its base backups.
+        has_label: without a readable label, `cluster_id` may be short or empty, and `created_ms` is 0.
+        tail_index: the first entry of its last segment.
+        ancestry: what its label says of its origin; None for the first cluster of a family.
+    """
+
+    url: str
+    cluster_id: str
+    predecessor: str
+    created_ms: int
+    end_ms: int
+    has_backup: bool
+    last_index: int = 0
+    images: frozenset[str] = frozenset()
+    has_label: bool = True
+    tail_index: int = field(default=0, compare=False)
+    ancestry: Ancestry | None = None
+    label_id: str = ""
+
+    @property
+    def short_id(self) -> str:
+        return self.cluster_id[:ID_DIGITS]
+
+    @property
+    def family(self) -> str:
+        return self.cluster_id if self.ancestry is None else self.ancestry.family
+
+    @property
+    def fork_index(self) -> int | None:
+        """The last entry that it shares with its predecessor, if that is recorded."""
+        return None if self.ancestry is None else self.ancestry.fork_index
+
+    @property
+    def predecessor_index(self) -> int | None:
+        """Where its predecessor's log ended when it was created. Versions up to 0.5.0 did not record that."""
+        return None if self.ancestry is None else self.ancestry.predecessor_index
+
+    @property
+    def end(self) -> ArchiveEnd:
+        return ArchiveEnd(self.last_index, self.end_ms, self.label_id)
+
+    @property
+    def has_data(self) -> bool:
+        return self.has_backup or self.last_index > 0
+
+    @property
+    def is_restorable(self) -> bool:
+        """Whether it has a base backup, or continues the log of its predecessor."""
+        return self.has_backup or self.fork_index is not None
+
+    def has_outlived(self, successor: ClusterArchive) -> bool:
+        """Whether it has written to the vault since its direct successor was created."""
+        ancestry = successor.ancestry
+        if successor.predecessor != self.short_id:
+            return False
+        if ancestry is not None and ancestry.predecessor_index is not None:
+            return (self.last_index, self.end_ms) > (ancestry.predecessor_index, ancestry.predecessor_ms or 0)
+        if successor.fork_index is not None:
+            return self.last_index > successor.fork_index
+        return successor.has_label and self.end_ms > successor.created_ms + CLOCK_SLACK_MS
+
+
+class LogPart(NamedTuple):
+    """The entries of a history that one cluster has archived. `last_index` is None for the newest part."""
+
+    archive: ClusterArchive
+    first_index: int
+    last_index: int | None
+
+
+class Inherited(NamedTuple):
+    """A predecessor, and the next cluster in the vault.
+
+    Attributes:
+        last_index: its last entry that the history includes; None if no fork is recorded.
+        is_independent: it has continued beside a successor without a claim, so its later data are its own.
+    """
+
+    archive: ClusterArchive
+    successor: ClusterArchive
+    last_index: int | None
+    is_independent: bool
+
+
+class Relative(Struct, frozen=True, kw_only=True):
+    """A predecessor of a cluster, or a successor of it or of another cluster of its family.
+
+    Attributes:
+        is_independent: see `Inherited`.
+        last_index, end_ms: the end of its archived log.
+    """
+
+    cluster_id: str
+    url: str
+    is_predecessor: bool
+    is_independent: bool
+    is_discarded: bool
+    last_index: int
+    end_ms: int
+
+    @property
+    def is_rival(self) -> bool:
+        """Whether it competes for the vault's URL."""
+        return self.is_independent if self.is_predecessor else not self.is_discarded
+
+    @property
+    def end(self) -> tuple[int, int]:
+        return self.last_index, self.end_ms
+
+
+@dataclass(frozen=True)
+class Lineage:
+    """The clusters of the vault at the base URL `url`, and the newest claim of each family."""
+
+    url: str
+    archives: Sequence[ClusterArchive]
+    claims: Mapping[str, NewestClaim] = field(default_factory=dict)
+
+    def at(self, url: str) -> ClusterArchive | None:
+        return next((one for one in self.archives if one.url == url.rstrip("/")), None)
+
+    def named(self, cluster_id: str) -> ClusterArchive | None:
+        return self._by_id.get(cluster_id[:ID_DIGITS])
+
+    def knows(self, cluster_id: str) -> bool:
+        """Whether the vault has a cluster, or one that descends from it."""
+        return any(cluster_id[:ID_DIGITS] in (one.short_id, *self.ancestors(one)) for one in self.archives)
+
+    def chosen(self, prefix: str) -> ClusterArchive:
+        """Returns the cluster whose ID begins with `prefix`. Raises AmbiguousCluster."""
+        found = [one for one in self.archives if one.cluster_id.startswith(prefix)]
+        if len(found) != 1:
+            raise self._ambiguous(f"It has no single cluster {prefix}")
+        return found[0]
+
+    def exact_url(self, archive: ClusterArchive) -> str:
+        """Returns a URL that leads to this cluster, whatever its successors."""
+        return f"{self.url}/cluster={archive.short_id}"
+
+    # -- which cluster is current
+
+    def current(self, url: str, cluster: str = "") -> ClusterArchive | None:
+        """Returns the cluster that a recovery from `url` restores, or None for an empty vault.
+
+        `cluster`, a prefix of a cluster ID, selects that cluster instead. Raises AmbiguousCluster.
+        """
+        if cluster:
+            return self.chosen(cluster)
+        if not self.archives:
+            return None
+        *_, current = self.succession(url)
+        if url.rstrip("/") == self.url:  # any other URL already says which copy is meant
+            self.check_not_replaced(current)
+        return current
+
+    def succession(self, url: str) -> Iterator[ClusterArchive]:
+        """Yields the clusters from `url` to the current one. Raises AmbiguousCluster on reaching an unclear step."""
+        is_base = url.rstrip("/") == self.url
+        current = self.at(url) or (self._without_first_cluster() if is_base else None)
+        if current is None:
+            raise self._ambiguous(f"It has no single cluster at {url}")
+        passed: list[ClusterArchive] = []
+        while True:
+            claimed = self._claimed_path(current, is_base and not passed)
+            yield from (steps := claimed or [current])
+            passed += steps
+            current = steps[-1]
+            is_side_branch = current.cluster_id in self.discarded
+            successors = [one for one in self._successors(current, is_side_branch) if one not in passed]
+            if not successors:
+                break
+            current = self._unclaimed_step(current, successors)
+        for orphan in self._orphans:
+            is_later = orphan.family == current.family and (orphan.fork_index or -1) >= current.last_index
+            if is_base and is_later and orphan.has_data and orphan not in passed:
+                raise self._ambiguous(f"{orphan.cluster_id} continues the cluster {orphan.predecessor}, which it lacks")
+
+    def recovery_url(self, archive: ClusterArchive) -> str:
+        """Returns the URL that must lead to a cluster: the base URL, unless it is a copy or descends from one."""
+        line, first = [*self.predecessors(archive), archive], self.at(self.url)
+        is_of_first = first is None or line[0].ancestry is None or line[0].family == first.family
+        return self.url if first in line or (line[0].predecessor and is_of_first) else line[0].url
+
+    def misdirection(self, archive: ClusterArchive) -> str:
+        """Says why its `recovery_url` does not lead to a running cluster, or returns ""."""
+        try:
+            *_, current = self.succession(url := self.recovery_url(archive))
+        except AmbiguousCluster as error:
+            return error.message
+        return "" if current == archive else describe_misdirection(url, current, archive)
+
+    def check_not_replaced(self, current: ClusterArchive) -> None:
+        """Raises AmbiguousCluster if a younger copy has run longer without a cluster than beside it."""
+        for one in self._undecided(current):
+            if one.created_ms > current.created_ms:
+                beside_ms, alone_ms = current.end_ms - one.created_ms, one.end_ms - current.end_ms
+                if beside_ms < 0 or alone_ms > max(beside_ms, CLOCK_SLACK_MS):
+                    raise self._ambiguous(f"{one.cluster_id} may have replaced {current.cluster_id}")
+
+    def later_writers(self, archive: ClusterArchive) -> list[ClusterArchive]:
+        """Returns the clusters that have a backup and were written later, except predecessors and discarded ones."""
+        return [one for one in self._undecided(archive) if one.end_ms > archive.end_ms]
+
+    # -- its history
+
+    def predecessors(self, archive: ClusterArchive) -> list[ClusterArchive]:
+        """Returns the clusters from which one descends, as far as the vault has them, oldest first."""
+        found = {archive.url: archive}
+        while (older := self._nearest_ancestor(archive)) is not None and older.url not in found:
+            found[older.url] = archive = older
+        return list(found.values())[:0:-1]
+
+    def inherited(self, archive: ClusterArchive) -> list[Inherited]:
+        """Describes the `predecessors`, oldest first."""
+        found: list[Inherited] = []
+        last_index = None
+        for newer, older in pairwise(reversed([*self.predecessors(archive), archive])):
+            fork_index = newer.fork_index if newer.predecessor == older.short_id else None
+            last_index = fork_index if fork_index is None or last_index is None else min(fork_index, last_index)
+            is_independent = not self.is_claimed(newer) and older.has_outlived(newer)
+            found.insert(0, Inherited(older, newer, last_index, is_independent))
+        return found
+
+    def log_parts(self, archive: ClusterArchive) -> list[LogPart]:
+        """Returns the parts of a cluster's log, oldest first, as far back as the forks are recorded."""
+        parts = [LogPart(archive, (archive.fork_index or 0) + 1, None)]
+        for older, _, last_index, _ in reversed(self.inherited(archive)):
+            if last_index is None:
+                break
+            if (older.fork_index or 0) < last_index:  # otherwise its successor has none of its entries
+                parts.insert(0, LogPart(older, (older.fork_index or 0) + 1, last_index))
+        return parts
+
+    def relatives(self, archive: ClusterArchive) -> list[Relative]:
+        """Copies are no relatives. A successor that is the first of its own family is one."""
+        earlier = {one.archive.url: one.is_independent for one in self.inherited(archive)}
+        return [
+            Relative(
+                cluster_id=one.cluster_id,
+                url=one.url,
+                is_predecessor=one.url in earlier,
+                is_independent=earlier.get(one.url, False),
+                is_discarded=one.cluster_id in self.discarded,
+                last_index=one.last_index,
+                end_ms=max(one.end_ms, one.created_ms),
+            )
+            for one in self.archives
+            if one.cluster_id != archive.cluster_id
+            and (one.url in earlier or any(older.family == archive.family for older in (one, *self.predecessors(one))))
+        ]
+
+    # -- claims
+
+    @cached_property
+    def discarded(self) -> frozenset[str]:
+        """The IDs of the clusters that the newest claims discard."""
+        return frozenset(cluster_id for claim in self.claims.values() for cluster_id in claim.content.discarded)
+
+    def held_claim(self, archive: ClusterArchive) -> NewestClaim | None:
+        """Returns the newest claim of a cluster's family, if it is valid and this cluster holds it."""
+        claim = self.claims.get(archive.family)
+        return claim if claim and claim.cluster_id == archive.cluster_id and self.is_claimed(archive) else None
+
+    def is_claimed(self, archive: ClusterArchive) -> bool:
+        """Whether a cluster holds the newest claim of a family, or is an ancestor of the holder."""
+        return archive.url in self._claimed_urls
+
+    def ancestors(self, archive: ClusterArchive) -> tuple[str, ...]:
+        """Returns `Claim.ancestors` for a cluster. They include those that only claims and labels name."""
+        found: list[str] = []
+        for one in (archive, *reversed(self.predecessors(archive))):
+            found += [one.short_id, one.predecessor, *self._recorded_ancestors(one)]
+        return tuple(dict.fromkeys(filter(None, found)))[1:]
+
+    def next_claim(self, predecessor: ClusterArchive, successor_id: str, is_lossless: bool, uptime_s: int) -> Claim:
+        """Returns the claim of a standby. `uptime_s` is that of the predecessor's `Handover`."""
+        others = {one.cluster_id for one in self.relatives(predecessor) if not one.is_predecessor} - {successor_id}
+        ancestors, settled = self.ancestors(predecessor), 0
+        if (claim := self.held_claim(predecessor)) is not None:
+            others.update(claim.content.discarded)  # another vault may have them
+            settled = len(ancestors) if uptime_s >= SETTLED_AFTER_S else claim.content.settled
+        ancestors = (predecessor.short_id, *ancestors)
+        return Claim(predecessor.cluster_id, tuple(sorted(others)), ancestors, settled + 1 if is_lossless else 0)
+
+    # -- power over other clusters
+
+    def erasing(self, archive: ClusterArchive, successors: Collection[str] = ()) -> list[ClusterArchive]:
+        """Returns the other clusters whose erasures hide all versions of a row in `archive`.
+
+        They are its successors, and for a discarded cluster also those that remain, if they are claimed. One without a
+        claim counts only if it is among `successors`, as whose past `archive` is being read.
+        """
+        is_discarded = archive.cluster_id in self.discarded
+        related = {one.cluster_id for one in self.relatives(archive)} if is_discarded else set()
+        return [
+            one
+            for one in self.archives
+            if (self.is_claimed(one) or one.cluster_id in successors)
+            and (one.cluster_id in related or archive in self.predecessors(one))
+        ]
+
+    def protections(
+        self, archive: ClusterArchive, uptime_s: int, demoted: Collection[str] = (), is_scheduled: bool = False
+    ) -> dict[str, str]:
+        """Says, by the ID of each predecessor, why a cluster may not delete from it; "" if it may.
+
+        What protects one predecessor also protects the older ones, which are its history.
+
+        Args:
+            uptime_s: that of the cluster's `Handover`.
+            demoted: the IDs of the predecessors whose log shows that they were demoted at the fork.
+            is_scheduled: no operator has requested this deletion.
+        """
+        claim, is_recent, found = self.held_claim(archive), uptime_s < SETTLED_AFTER_S, {}
+        reason = NOT_PROMOTED if claim is None else NOT_CURRENT if self.misdirection(archive) else ""
+        settled = () if claim is None else claim.content.ancestors[: claim.content.settled]
+        for older, newer, _, _ in reversed(self.inherited(archive)):
+            if is_recent and older.short_id not in settled and older.cluster_id not in demoted:
+                reason = reason or NOT_SETTLED
+            if is_recent and is_scheduled and newer.predecessor_index is None:
+                reason = reason or NOT_ANNOUNCED
+            found[older.cluster_id] = reason
+        return found
+
+    # -- internals
+
+    @cached_property
+    def _by_id(self) -> dict[str, ClusterArchive]:
+        return {one.short_id: one for one in self.archives if one.cluster_id}
+
+    @cached_property
+    def _claimed_urls(self) -> frozenset[str]:
+        holders = filter(None, (self._holder(claim) for claim in self.claims.values() if not claim.problem))
+        remaining = (holder for holder in holders if holder.cluster_id not in self.discarded)
+        return frozenset(one.url for holder in remaining for one in (holder, *self.predecessors(holder)))
+
+    @cached_property
+    def _orphans(self) -> list[ClusterArchive]:
+        """The successors that are not discarded, and whose direct predecessor the vault lacks."""
+        remaining = (one for one in self.archives if one.cluster_id not in self.discarded)
+        return [one for one in remaining if one.predecessor and self.named(one.predecessor) is None]
+
+    def _holder(self, claim: NewestClaim) -> ClusterArchive | None:
+        """If the holder has no location, its promotion was not completed, and its nearest ancestor stands in."""
+        ids = (claim.cluster_id, claim.content.predecessor, *claim.content.ancestors)
+        return next(filter(None, map(self.named, ids)), None)
+
+    def _recorded_ancestors(self, archive: ClusterArchive) -> Sequence[str]:
+        """Returns a cluster's ancestors, newest first, if the newest claim lists them."""
+        claim = self.claims.get(archive.family)
+        line = () if claim is None else (claim.cluster_id[:ID_DIGITS], *claim.content.ancestors)
+        return line[line.index(archive.predecessor) :] if archive.predecessor in line else ()
+
+    def _nearest_ancestor(self, archive: ClusterArchive) -> ClusterArchive | None:
+        if not archive.predecessor:
+            return None
+        ids = (archive.predecessor, *self._recorded_ancestors(archive), archive.family)
+        return next(filter(None, map(self.named, ids)), None)
+
+    def _without_first_cluster(self) -> ClusterArchive | None:
+        """Returns where the base URL begins if the first cluster's files were deleted."""
+        claimed = [one for one in self._orphans if self.is_claimed(one)]
+        if claimed and len({one.family for one in self._orphans}) == 1:
+            return claimed[0]
+        return self._orphans[0] if len(self._orphans) == 1 else None
+
+    def _claimed_path(self, start: ClusterArchive, is_base: bool) -> list[ClusterArchive]:
+        """Returns the clusters from `start` to the holder of its family's newest claim, if it leads there.
+
+        The base URL leads to the holder from anywhere but its successors, and through all its predecessors.
+        """
+        claim = self.claims.get(start.family)
+        if claim is not None and claim.problem:
+            raise self._ambiguous(f"Its newest claim cannot be used: {claim.problem.removesuffix('.')}")
+        holder = None if claim is None else self._holder(claim)
+        if holder is None or (holder in self.predecessors(start) and start.cluster_id not in self.discarded):
+            holder = start
+        path = [*self.predecessors(holder), holder]
+        return path if is_base else path[path.index(start) :] if start in path else []
+
+    def _successors(self, archive: ClusterArchive, with_discarded: bool) -> list[ClusterArchive]:
+        """Returns the nearest successors with anything to restore, skipping those that have nothing."""
+        found: list[ClusterArchive] = []
+        pending, passed = [archive.short_id], {archive}
+        if (claim := self.claims.get(archive.family)) is not None and self._holder(claim) == archive:
+            pending.append(claim.cluster_id[:ID_DIGITS])
+        while pending:
+            short_id = pending.pop()
+            for one in self.archives:
+                is_younger = one.ancestry is not None or not one.has_label or one.created_ms >= archive.created_ms
+                counts = is_younger and (with_discarded or one.cluster_id not in self.discarded)
+                if one.predecessor == short_id != "" and one not in passed and counts:
+                    passed.add(one)
+                    if one.is_restorable and one.has_data:
+                        found.append(one)
+                    else:
+                        pending.append(one.short_id)
+        return found
+
+    def _unclaimed_step(self, current: ClusterArchive, successors: Sequence[ClusterArchive]) -> ClusterArchive:
+        """A successor that is the first of its own family is beyond doubt once it is claimed in that family."""
+        candidates = list(filter(self.is_claimed, successors)) or successors
+        if len(candidates) > 1:
+            raise self._ambiguous(f"Several clusters were recovered from {current.cluster_id}")
+        if any(one.is_independent for one in self.inherited(candidates[0]) if one.archive == current):
+            raise self._ambiguous(f"{current.cluster_id} kept writing after another cluster was recovered from it")
+        return candidates[0]
+
+    def _undecided(self, archive: ClusterArchive) -> list[ClusterArchive]:
+        line = (archive, *(one.archive for one in self.inherited(archive) if not one.is_independent))
+        return [
+            one for one in self.archives if one.has_backup and one not in line and one.cluster_id not in self.discarded
+        ]
+
+    def _ambiguous(self, why: str) -> AmbiguousCluster:
+        listed = "; ".join(
+            f"{one.short_id} at {one.url}, "
+            + (f"last written {format_time(one.end_ms)}" if one.is_restorable else "without a backup")
+            for one in self.archives
+        )
+        return AmbiguousCluster(
+            f"The vault does not show which cluster is meant. {why}. It holds: {listed or 'nothing'}.",
+            "Choose one with --bootstrap-cluster ID.",
+        )
+
+
+def describe_misdirection(url: str, found: ClusterArchive, expected: ClusterArchive) -> str:
+    return f"A recovery from {url} would restore the cluster {found.cluster_id}, and not {expected.cluster_id}."
