@@ -76,6 +76,7 @@ PARTS: Final = {
         "--sizes 10",
         headlines.recovery,
     ),
+    "damage": Part(BACKUPS, "damage --sizes 50,500", "--sizes 50 --rounds 1"),
     "undo": Part(BACKUPS, "undo --rows 200000", "--rows 10000"),
     "bad_deployment": Part(BACKUPS, "bad_deployment", "--rows 100 --writes 1000 --rounds 1"),
     "branches": Part(BACKUPS, "branches --rows 200000 --seconds 3", "--rows 10000 --changes 1000 --seconds 1"),

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import random
 import threading
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -18,9 +20,9 @@ from benchmarks.load.generator import STAMP, expecting, frames, generate
 from benchmarks.recovery.loaded_server import ROWS, SYSTEM, LoadedServer
 from benchmarks.recovery.restore import with_indexes
 from benchmarks.scale.serving import Endpoint
-from benchmarks.timing import MB, rewinddb
+from benchmarks.timing import MB, rewinddb, run_timed
 from rewinddb.app.new_cluster.bootstrap_job import QUIET_S
-from rewinddb.app.server_process import ServerProcess
+from rewinddb.app.server_process import COMMAND, ServerProcess
 from rewinddb.app.standby.control import read_status
 from rewinddb.app.standby.files import StandbyFiles
 
@@ -43,38 +45,45 @@ def measure(loaded: LoadedServer) -> None:
             loaded.report("from `promote` to the first write", f"{time.monotonic() - start_s:.2f} s")
             loaded.report("CPU time of the promotion", f"{timing.cpu_s:.2f} s")
             assert ROWS.get_all(-1, index="owner").count().run(conn) == 1 and ROWS.count().run(conn) == loaded.rows + 1
-        _measure_switchover(loaded, standby, leader.vault_uri)
+        new, total_s, pause_s = switch_over(loaded, standby, leader.vault_uri)
+        new.kill()
+    loaded.report("switchover, from `demote` to the first write", f"{total_s:.2f} s")
+    loaded.report("of that, without writes", f"{pause_s:.2f} s")
 
 
-def _measure_switchover(loaded: LoadedServer, old: ServerProcess, url: str) -> None:
-    """One client writes without a pause, and moves to the standby when it is refused."""
+def switch_over(
+    loaded: LoadedServer, old: ServerProcess, url: str, program: Sequence[str] = COMMAND
+) -> tuple[ServerProcess, float, float]:
+    """One client writes without a pause, and moves to a new standby when it is refused.
+
+    Returns that server, the seconds from `demote` to its first write, and the seconds without writes.
+    """
     with old.connect() as conn:
         while SYSTEM.table("backups").filter({"state": "successful"}).is_empty().run(conn):
             time.sleep(0.1)
         archived_index = SYSTEM.table("vaults").nth(0)["shipped_index"].run(conn)
-    directory, written_s = loaded.work_dir / "second standby", []
+    directory, written_s = old.data_dir.with_name(f"after {old.data_dir.name}"), []
 
     def write() -> None:
         with old.connect() as conn, suppress(ReqlOpFailedError):
             while True:
-                ROWS.get(-1).update({"n": len(written_s) + 1}).run(conn)
+                ROWS.get(0).update({"n": len(written_s) + 1}).run(conn)
                 written_s.append(time.monotonic())
 
-    with ServerProcess(directory, "--bootstrap-vault", url, "--standby") as standby:
-        _wait_for(standby, archived_index)
-        (writer := threading.Thread(target=write)).start()
-        time.sleep(2)
-        start_s = time.monotonic()
-        rewinddb(old, "demote")
-        _, result = rewinddb(standby, "standby", "promote", "--data-dir", str(directory), remote=False)
-        standby.wait_until_promoted()
-        with standby.connect() as conn:
-            assert ROWS.insert({"id": -2, "owner": -2}).run(conn)["inserted"] == 1
-            end_s = time.monotonic()
-            writer.join()
-            assert result["lossless"] and ROWS.get(-1)["n"].run(conn) == len(written_s)
-    loaded.report("switchover, from `demote` to the first write", f"{end_s - start_s:.2f} s")
-    loaded.report("of that, without writes", f"{end_s - written_s[-1]:.2f} s")
+    standby = ServerProcess(directory, "--bootstrap-vault", url, "--standby", command=program)
+    _wait_for(loaded.cleanup.enter_context(standby), archived_index)
+    (writer := threading.Thread(target=write)).start()
+    time.sleep(2)
+    start_s = time.monotonic()
+    run_timed(None, *program, "demote", "-c", f"127.0.0.1:{old.port}", "--json")
+    _, result = run_timed(None, *program, "standby", "promote", "--data-dir", str(directory), "--json")
+    standby.wait_until_promoted()
+    with standby.connect() as conn:
+        assert ROWS.insert({"owner": -2}).run(conn)["inserted"] == 1
+        end_s = time.monotonic()
+        writer.join()
+        assert json.loads(result)["lossless"] and ROWS.get(0)["n"].run(conn) == len(written_s)
+    return standby, end_s - start_s, end_s - written_s[-1]
 
 
 def _measure_replay(loaded: LoadedServer, leader: LoadedServer, standby: ServerProcess) -> None:

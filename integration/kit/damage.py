@@ -44,7 +44,6 @@ def change_row(data_dir, row):
 
 def data_files(data_dir):
     """The digest of each file of the rows, checkpoints and log. rocksdict writes its own file whenever it reads."""
-    paths = (
-        path for name in ("rows*", "checkpoints/0*", "checkpoints/log", "log") for path in data_dir.glob(f"{name}/*")
-    )
+    directories = ("rows*", "checkpoints/0*", "checkpoints/log", "log")
+    paths = (path for name in directories for path in data_dir.glob(f"{name}/*") if path.is_file())
     return {path: hashlib.sha256(path.read_bytes()).digest() for path in paths if path.name != "rocksdict-config.json"}

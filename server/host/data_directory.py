@@ -183,6 +183,12 @@ class DataDirectory:
         self._replace_file(_CURRENT, f"{name}\n")
         self._rows_name = name
 
+    def restore_rows_name(self) -> bool:
+        """Rewrites the file that names the rows directory if it is damaged or lost, and returns whether it was."""
+        if is_wrong := self._stored_rows_name() != self._rows_name:
+            self.use_rows(self._rows_name)
+        return is_wrong
+
     def begun(self) -> None:
         """Records that this member has participated in its cluster."""
         if not self.identity.is_begun:
@@ -325,10 +331,13 @@ class DataDirectory:
         for directory in (self.path, self.path.parent):
             sync_path(directory)
 
+    def _stored_rows_name(self) -> str:
+        path = self.path / _CURRENT
+        return path.read_text(encoding="utf-8", errors="replace").strip() if path.exists() else _ROWS
+
     def _read_current(self) -> str:
         """If that file is damaged or lost, a sole storage directory is taken. A start checks any against the log."""
-        path = self.path / _CURRENT
-        name = path.read_text(encoding="utf-8", errors="replace").strip() if path.exists() else _ROWS
+        name = self._stored_rows_name()
         names = [one.name for one in self.path.glob(f"{_ROWS}*") if one.is_dir()]
         if name in names:
             return name
