@@ -35,7 +35,7 @@ from rewinddb.app.server_process import COMMAND, ServerProcess
 TITLE: Final = "Damaged storage"
 TURN_S: Final = 0.125
 MAX_TURNS: Final = 320
-TIMEOUT_S: Final = 600.0
+TIMEOUT_S: Final = 180.0
 MEMBERS: Final = SYSTEM.table("members", read_mode="outdated")
 
 Times = Iterator[tuple[str, float]]
@@ -148,6 +148,8 @@ def _measure(folder: Path, size_mb: int, rounds: int, baseline: str | None) -> d
         report(lambda: _time_repair(loaded))
         loaded.server = _start(loaded, loaded.server.data_dir)
         _measure_scrub(loaded)
+        loaded.server.stop()  # its cache would hide the damage from a query
+        loaded.server = _start(loaded, loaded.server.data_dir)
         servers = [loaded.server]
         report(lambda: _time_refill(loaded, servers))
         return loaded.figures[TITLE]
