@@ -53,6 +53,7 @@ from rewinddb.migration.replication.documents import REPLICATED_TABLES, SOURCES
 from rewinddb.migration.replication.logins import SourceLogins
 from rewinddb.migration.replication.ownership import OWNERSHIP
 from rewinddb.migration.replication.service import create_replication
+from rewinddb.migration.source_jobs.service import SourceJobs
 from rewinddb.model.effect import Effect, encode
 from rewinddb.model.effect_types import CreateIndex, SystemEffect
 from rewinddb.model.erasure import ERASURE_LIST
@@ -531,6 +532,7 @@ class Assembly:
         )
 
         self.replication = create_replication(context)
+        self.backups.connect_source(SourceJobs(context, self.backups, self.replication))
         self.cutover = CutoverService(context, backups=self.backups, replication=self.replication)
 
         rows_per_second = self.settings.limits.expiry_rows_per_second

@@ -155,6 +155,7 @@ class Lifecycle:
         server = self._server
         server.is_stopping = True
         server.deleted_log.tick()
+        server.replication.log_proofs()
         await server.departures.announce()
         await self._stop_listening()
         await server.branches.stop()

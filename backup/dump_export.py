@@ -17,6 +17,7 @@ from typing import IO, Any, Final
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
+from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.reading.target_scan import PastTable, scan_to_target, select_tables
 from rewinddb.backup.recovery.restore.definitions import check_definitions
 from rewinddb.backup.recovery.restore.gap_report import format_gaps, resolve_target_time
@@ -91,18 +92,27 @@ def rebuilt_state(
     planned: RestorePlan, names: Collection[TableName], progress: Progress, temp_dir: Path | None = None
 ) -> Iterator[tuple[CheckpointReader, list[RebuiltTable], LogWalk, list[GapReport]]]:
     """Provides the validated rows, tables, catalog and replication gaps at a planned target. Raises RewindError."""
-    sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
     source = planned.source
     scan = scan_to_target(source)
     tables = select_tables(scan, names)
-    check_definitions([PastTable.of(scan.state.catalog, table) for table in tables])
     named = {table.table_id: str(scan.table_name(table)) for table in tables}
     gaps = format_gaps(scan.state.replication_gaps, named, resolve_target_time(source, scan.state))
+    with rebuilt_subset(source, TableSubset(scan, tables), progress, temp_dir) as (image, found):
+        yield image, found, scan.state, gaps
+
+
+@contextmanager
+def rebuilt_subset(
+    source: RestoreSource, subset: TableSubset, progress: Progress, temp_dir: Path | None
+) -> Iterator[tuple[CheckpointReader, list[RebuiltTable]]]:
+    """Provides the validated rows of some tables at a scanned target. Raises RewindError."""
+    sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
+    scan, tables = subset.survey, subset.tables
+    check_definitions([PastTable.of(scan.state.catalog, table) for table in tables])
     with TemporaryDirectory(prefix="rewinddb-restore-", dir=temp_dir, ignore_cleanup_errors=True) as scratch:
-        rebuild(source, Path(scratch, "rows"), progress, TableSubset(scan, tables))
+        rebuild(source, Path(scratch, "rows"), progress, subset)
         with CheckpointReader(Path(scratch, "rows")) as image:
-            found = [RebuiltTable(scan.table_name(table), table, image.count(table.table_id)) for table in tables]
-            yield image, found, scan.state, gaps
+            yield image, [RebuiltTable(scan.table_name(table), table, image.count(table.table_id)) for table in tables]
 
 
 def export(

@@ -100,6 +100,8 @@ def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
 
 
 def _purge_hint(row: Row) -> str:
+    if any(one["where"].startswith("cluster ") for one in row["remains"]):
+        return "--purge removes them now, except from the cluster's files and any deleted objects."
     is_kept = any(one["what"].startswith("deleted objects") for one in row["remains"])
     kept = ["the deleted objects"] if is_kept else []
     if any(one["until"].startswith("they are deleted there") for one in row["remains"]):

@@ -70,6 +70,10 @@ def status(**flags: Any) -> None:
         server_id = client.server_id
         contacted = next((row for row in local_view if row["server_id"] == server_id), None)
         issues = _read_unless(ReqlPermissionError, client, "current_issues", outdated=not has_leader)
+        own = None
+        if is_proxy := contacted is None:  # the cluster behind it has answered
+            own = _read_unless(ReqlRuntimeError, client, "rewinddb_issues", outdated=not has_leader)
+            issues = [*(issues or ()), *(one for one in own if one not in (issues or ()))] if own else issues
         # The user may lack permission for these tables, and servers of earlier releases do not have them.
         processes = _read_unless(ReqlRuntimeError, client, "processes", outdated=not has_leader) or []
         restorable = _read_unless(ReqlRuntimeError, client, "restorable", outdated=not has_leader) or []
@@ -78,6 +82,8 @@ def status(**flags: Any) -> None:
         processes = []
     problems = list(cluster_problems(members, contacted, has_leader=has_leader))
     warnings = [] if vaults is None else list(vault_warnings(vaults))
+    if is_proxy and own is None:
+        warnings.append("The proxy's own issues are not shown: the table `rewinddb_issues` could not be read.")
     document = {
         "members": members,
         "processes": processes,

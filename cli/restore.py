@@ -83,7 +83,7 @@ def restore_point_in_time(
     """Restore a past state into a running server (-c), or into a data directory as a new cluster.
 
     A running server shows the restored tables once they are complete. With --into, the rows that differ are written to
-    another server, such as the RethinkDB cluster that this one replicates.
+    another server, such as the RethinkDB cluster that this one replicates. A proxy of that cluster does so by itself.
     """
     output, vault_args = Output(flags), VaultArguments.pop_from(flags)
     with output.errors():
@@ -172,6 +172,7 @@ def _restore_into_server(
     rate = format_rate(row["rows"], row["seconds"])
     lines = [
         f"{', '.join(row['restored'])} as of log index {row['log_index']} ({row['moment']})",
+        *([f"into the cluster {row['into']}"] if "into" in row else []),
         *format_missing_keys(row.get("not_there", ())),
         *row.get("opened", ()),
         *format_gap_lines(row),

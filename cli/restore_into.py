@@ -7,14 +7,17 @@ the writes between two targets are applied, and only to rows that the other serv
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, NoReturn
 
-from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault, retry_with_older_image
+from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_vault, retry_with_older_image
 from rewinddb.backup.service.restore.request import Affixes, rename_tables
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
+from rewinddb.backup.vaults.planning.proved_states import UnprovedState
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.cli.admin_client import AdminClient, Row, system_table
@@ -22,9 +25,15 @@ from rewinddb.cli.output import Output, RestoreProgressBar, format_missing_keys
 from rewinddb.cli.vault_arguments import VaultArguments, now_ms, parse_target_in_vault
 from rewinddb.dump.driver_client import ConnectionParams, DriverSession, r
 from rewinddb.migration.replication.worker.connect import find_reachable_server
+from rewinddb.migration.restore_into.changed_keys import (
+    ChangedKeys,
+    Differences,
+    differences_in_vault,
+    differences_on_server,
+)
 from rewinddb.migration.restore_into.rescue import Rescue, TableRescue, read_erasure_list
 from rewinddb.migration.restore_into.restore import RemoteRestore, TablePlan
-from rewinddb.migration.restore_into.target_tables import TableAtTarget, tables_at
+from rewinddb.migration.restore_into.target_tables import TableAtTarget, replica_states, tables_at
 from rewinddb.migration.restore_into.vault_tables import rebuilt_tables
 from rewinddb.model.datum import json_text
 from rewinddb.model.erasure import Erasure
@@ -34,6 +43,10 @@ from rewinddb.model.keys import key_from_bytes, primary_key_bytes
 from rewinddb.model.selection import Selection
 
 MAX_LISTED_CONFLICTS: Final = 20
+PROOF_WAIT_S: Final = 5.0  # the proof of a recent target may be on its way to the vault
+
+Position = str | RestorePlan
+"""A recovery target as it was resolved on a server or in a vault."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,13 +66,20 @@ def restore_into_remote(
     if keys is not None and (len(request["tables"]) != 1 or request["databases"]):
         raise BadSetting("--key needs exactly one table: name it with -i DB.TABLE.")
     destination = find_reachable_server(remote.url, remote.password_file, remote.tls_ca_file)
-    with _open_past_tables(output, vault_args, server, request) as tables:
-        if not tables:
-            raise ToolFailed("There were no tables at that time.")
-        affixes = Affixes(*(request.get(name, "") for name in Affixes._fields))
-        names = rename_tables([table.name for table in tables], request["as"], affixes)
-        with closing(RemoteRestore(destination, list(zip(tables, names, strict=True)), keys)) as writer:
-            _write(output, writer, remote.url, tables, request)
+    until_s = time.monotonic() + PROOF_WAIT_S
+    while True:
+        try:
+            with _open_past_tables(output, vault_args, server, request) as (tables, _):
+                if not tables:
+                    raise ToolFailed("There were no tables at that time.")
+                affixes = Affixes(*(request.get(name, "") for name in Affixes._fields))
+                names = rename_tables([table.name for table in tables], request["as"], affixes)
+                with closing(RemoteRestore(destination, list(zip(tables, names, strict=True)), keys)) as writer:
+                    _write(output, writer, remote.url, tables, request)
+        except UnprovedState as error:
+            if not error.is_pending or time.monotonic() > until_s:
+                raise
+        time.sleep(1)
 
 
 def rescue_into_remote(
@@ -70,19 +90,26 @@ def rescue_into_remote(
         raise BadSetting("--since cannot be combined with --replace or --key: it overwrites no row that has changed.")
     destination = find_reachable_server(remote.url, remote.password_file, remote.tls_ca_file)
     with (
-        _open_past_tables(output, vault_args, server, request) as later,
-        _open_past_tables(output, vault_args, server, {**request, "to": since}) as earlier,
+        _open_past_tables(output, vault_args, server, request) as (later, end),
+        _open_past_tables(output, vault_args, server, {**request, "to": since}) as (earlier, start),
     ):
         affixes = Affixes(*(request.get(name, "") for name in Affixes._fields))
         names = rename_tables([table.name for table in later], request["as"], affixes)
         follows_renames = not request["as"] and not any(affixes)
         pairs, erasures = list(zip(later, names, strict=True)), _source_erasures(vault_args, server, request["to"])
-        with closing(Rescue(destination, earlier, pairs, follows_renames, erasures)) as rescue:
+        changed = ChangedKeys(_differences(server, start, end), {table.name: table.rows for table in later})
+        with closing(Rescue(destination, earlier, pairs, follows_renames, erasures, changed.of)) as rescue:
             try:
                 tables = rescue.run(request["dry_run"], output.warn)
             except KeyboardInterrupt:
                 raise ToolFailed("Interrupted.", "Run the same command again to write the rest.") from None
     _report_rescue(output, tables, remote.url, request["dry_run"])
+
+
+def _differences(server: ConnectionParams, start: Position, end: Position) -> Differences:
+    if isinstance(start, RestorePlan) and isinstance(end, RestorePlan):
+        return partial(differences_in_vault, start, end)
+    return partial(differences_on_server, server, str(start), str(end))
 
 
 def _source_erasures(vault_args: VaultArguments, server: ConnectionParams, target: str) -> Sequence[Erasure]:
@@ -115,29 +142,32 @@ def _report_rescue(output: Output, tables: Sequence[TableRescue], url: str, is_d
 @contextmanager
 def _open_past_tables(
     output: Output, vault_args: VaultArguments, server: ConnectionParams, request: Row
-) -> Iterator[list[TableAtTarget]]:
+) -> Iterator[tuple[list[TableAtTarget], Position]]:
     """Opens the selected tables at the recovery target: from the vault if one is named, or else from the server."""
     names, target_text = [*request["databases"], *request["tables"]], request["to"]
     selection = Selection.parse(names)
     if (opened := vault_args.open_for(target_text, server)) is None:
-        yield tables_at(server, _pin_recovery_target(target_text, server), selection)
+        pinned = _pin_recovery_target(target_text, server, selection)
+        yield tables_at(server, pinned, selection), pinned
         return
     vault, target = opened.vault, parse_target_in_vault(opened.vault, target_text)
     with output.progress_bar("loading rows") as bar, ExitStack() as stack:
-        _, tables = retry_with_older_image(
+        plan, tables = retry_with_older_image(
             lambda without: plan_from_vault(vault, target, None, names, without=without),
             lambda planned: stack.enter_context(rebuilt_tables(planned, selection.names, RestoreProgressBar(bar))),
             output.warn,
         )
         bar.stop()
-        yield tables
+        yield tables, plan
 
 
-def _pin_recovery_target(text: str, server: ConnectionParams) -> str:
+def _pin_recovery_target(text: str, server: ConnectionParams, selection: Selection) -> str:
     """Pins a relative recovery target to a time or a log index, so that every query reads the same state."""
     target = parse_recovery_target(text, now_ms())
     if not (target.newest or target.is_relative or target.before_drop is not None):
         return text
+    if not target.is_relative:
+        replica_states(server, text, selection)  # makes a replicating server fetch the latest writes and drops
     with AdminClient(server) as client:
         if target.before_drop is not None:
             return f"index:{client.run(system_table('recovery_targets').get(text))['log_index']}"
@@ -161,7 +191,7 @@ def _write(output: Output, writer: RemoteRestore, url: str, tables: Sequence[Tab
     is_refused = not request["replace"] and any(plan.is_destructive for plan in plans)
     if request["dry_run"]:
         needs = ["Changing or deleting rows needs --replace."] if is_refused else []
-        output.done([*preview, *notes, *needs], document)
+        output.done([*preview, f"into {url}", *notes, *needs], document)
     if is_refused:
         for line in preview:
             output.notice(line)

@@ -58,6 +58,7 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
     """Revert what queries wrote, and keep what others changed since.
 
     `rewinddb writes` lists the query IDs. An undo is itself a query, and can be undone. Running it twice is safe.
+    Through the proxy of a RethinkDB cluster, give only --table and --since, and optionally --until.
     """
     request = without_none(
         {
@@ -74,7 +75,7 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
     )
     output = Output(flags)
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
-        if not queries and "user" not in request and "address" not in request:
+        if not queries and request.keys().isdisjoint(("user", "address")) and not (flags["tables"] and flags["since"]):
             raise BadSetting(
                 "Specify what to undo: a query ID, or --by or --address with --since.",
                 "`rewinddb writes` lists the queries.",

@@ -40,6 +40,10 @@ def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
             yield "No matching writes were found, so there is nothing to undo."
         return
     for query in queries[:MAX_LISTED_QUERIES]:
+        if "source" in row:
+            period = f"from {format_timestamp(query['time'])} to {format_end_time(query['time'], query['until'])} UTC"
+            yield f"{_count(query['rows'], 'write')} to {row['tables'][0]} {period}, in the cluster {row['source']}"
+            continue
         yield _format_origin(query)
         yield from wrap_indented(query["text"], width)
     if omitted := row["more_queries"] + sum(query["queries"] for query in queries[MAX_LISTED_QUERIES:]):

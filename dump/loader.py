@@ -70,6 +70,7 @@ class LoadedTable:
 
     Attributes:
         has_hook: writes must bypass a write hook.
+        keeps_rows: a row that already exists stays as it is.
         has_generated_keys: some rows had no primary key, and would be duplicated by a second load.
     """
 
@@ -78,6 +79,7 @@ class LoadedTable:
     is_new: bool
     has_hook: bool = False
     has_generated_keys: bool = False
+    keeps_rows: bool = False
     rows_read: int = 0
     rows_written: int = 0
     rows_replaced: int = 0
@@ -199,6 +201,8 @@ class RowLoader:
 
     def _insert(self, session: DriverSession, table: LoadedTable, rows: list[bytes], conflict: Any) -> Any:
         options: dict[str, Any] = {"durability": "hard", "conflict": conflict}
+        if table.keeps_rows:
+            options["conflict"] = lambda key, old, new: old
         if table.has_hook:
             options["ignore_write_hook"] = True
         into = r.db(table.name.database).table(table.name.table)

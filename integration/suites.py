@@ -36,7 +36,7 @@ EXTENDED = (
     "test_query_limits.py*",
     "test_rethinkdb_files.py*",
     "test_reverse_proxy.py*",
-    "test_sharded_source.py*",
+    "test_sharded_*",
     "test_site.py*",
     "test_soak.py*",
     "test_user_limits.py*",
@@ -108,7 +108,7 @@ REQUIREMENTS = (
     (
         "a RethinkDB server, named by the environment variable RETHINKDB",
         lambda: BINARY,
-        ("test_cutover_cluster.py*", "test_replication_shards.py*", "test_sharded_source.py*"),
+        ("test_cutover_cluster.py*", "test_replication_shards.py*", "test_sharded_*"),
     ),
     ("a C compiler, to slow down a server's disk", _has("cc"), ("test_slow_disk.py*",)),
     ("a C compiler, to build the load generator", _has("cc"), ("test_load_generator.py*",)),

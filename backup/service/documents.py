@@ -102,7 +102,10 @@ class StoredImage(Document, frozen=True, kw_only=True):
 
 
 class BackupJob(JobDocument, frozen=True, kw_only=True):
-    """A row of `rethinkdb.backups`. `server` is the member that takes the backup; `full` forbids increments."""
+    """A row of `rethinkdb.backups`. `server` is the member that takes the backup; `full` forbids increments.
+
+    `incomplete` has the replicated tables that may lack acknowledged writes, each with the reason.
+    """
 
     databases: list[str] = []
     tables: list[str] = []
@@ -114,16 +117,20 @@ class BackupJob(JobDocument, frozen=True, kw_only=True):
     images: list[StoredImage] = []
     warnings: list[str] | UnsetType = UNSET
     tables_done: list[str] | UnsetType = UNSET
+    incomplete: dict[str, str] | UnsetType = UNSET
 
     @property
     def is_whole_server(self) -> bool:
         return not self.databases and not self.tables
 
     def without_progress(self) -> Self:
-        return replace(super().without_progress(), server=None, images=[])
+        return replace(super().without_progress(), server=None, images=[], incomplete=UNSET)
 
     def describe_failure(self, reason: str) -> str:
-        note = f" (It is complete in vault {', '.join(image.vault for image in self.images)}.)" if self.images else ""
+        subject = "The other tables are" if self.incomplete else "It is"
+        note = (
+            f" ({subject} complete in vault {', '.join(image.vault for image in self.images)}.)" if self.images else ""
+        )
         return reason.removesuffix(note) + note
 
 

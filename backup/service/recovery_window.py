@@ -11,6 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from rewinddb.backup.vaults.planning.inventory import VaultListing
+from rewinddb.backup.vaults.planning.replication_gaps import GapReport, gaps_field
 from rewinddb.model.formatting import format_duration
 from rewinddb.model.issue import Issue
 from rewinddb.model.pseudo_time import make_time
@@ -86,14 +87,23 @@ def recovery_window_issues(window: RecoveryWindow, now_ms: int, desired_ms: int)
             yield Issue("past_short", name, False, text, {"table": name, "since": _time(since_ms)})
 
 
-def restorable_table(window: Callable[[], RecoveryWindow | None], now_ms: Callable[[], int]) -> SystemTable:
-    """Builds `rethinkdb.restorable`: the overall recovery window, and the tables with a shorter one."""
+def restorable_table(
+    window: Callable[[], RecoveryWindow | None],
+    now_ms: Callable[[], int],
+    gaps: Callable[[int], list[GapReport]] = lambda since_ms: [],
+) -> SystemTable:
+    """Builds `rethinkdb.restorable`: the overall recovery window with its `gaps`, and the tables with a shorter one."""
 
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         known = window()
         if known is None:
             return  # there is no leader
-        yield {"id": EVERYTHING, "since": _time(known.since_ms), "description": describe_window(known, now_ms())}
+        yield {
+            "id": EVERYTHING,
+            "since": _time(known.since_ms),
+            "description": describe_window(known, now_ms()),
+            **gaps_field(gaps(known.since_ms or 0)),
+        }
         for name, since_ms in known.less.items():
             yield {
                 "id": name,

@@ -31,9 +31,10 @@ from rewinddb.backup.service.issues import BackupIssues
 from rewinddb.backup.service.peer_log import PeerLog
 from rewinddb.backup.service.peers import BackupPeers
 from rewinddb.backup.service.recovery_window import RecoveryWindow, compute_recovery_window, recovery_window_issues
+from rewinddb.backup.service.replicated_source import ReplicatedSource
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.index_builds import RestoredIndexBuilds
-from rewinddb.backup.service.restore.request import RESTORES
+from rewinddb.backup.service.restore.request import RESTORES, RestoreJob
 from rewinddb.backup.service.restore.restore_runner import RestoreRunner, describe_restore
 from rewinddb.backup.service.restore.row_receiver import RestorePorts
 from rewinddb.backup.service.scheduler import BackupScheduler
@@ -44,6 +45,7 @@ from rewinddb.backup.service.vault_checks import VaultChecks
 from rewinddb.backup.service.vault_inventory import VaultInventory, VaultStatus, listing_interval_s
 from rewinddb.backup.service.vault_progress import VaultProgress
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner, describe_task
+from rewinddb.backup.vaults.planning.replication_gaps import GapReport
 from rewinddb.model.issue import Issue
 from rewinddb.reql.context.env import Env
 from rewinddb.server import VERSION
@@ -120,6 +122,7 @@ class BackupService:
         # Read on the leader.
         self.issue_sources: list[Callable[[], Iterable[Issue]]] = [self.backup_issues.issues, self.scheduler.issues]
         self.check_resume: Callable[[Env, VaultDocument], None] | None = None  # raises if it may not be resumed
+        self.replicated: ReplicatedSource | None = None
         self._is_begun = self._is_archiving_stopped = False
         self._image_requests: ImageRequestHandler | None = None
         self._listed: dict[str, tuple[float, str]] = {}  # vault ID -> (time of the last listing, state then)
@@ -173,7 +176,7 @@ class BackupService:
             recover=self.tasks.recover,
         )
         self.restore_queue = JobQueue(
-            RESTORES, documents, seconds=seconds, work=self.restores.restore, describe=describe_restore
+            RESTORES, documents, seconds=seconds, work=self._restore, describe=describe_restore
         )
         self.undo_queue = JobQueue(
             UNDOS, documents, seconds=seconds, work=self.undos.undo, describe=describe_undo, is_resumable=True
@@ -191,6 +194,9 @@ class BackupService:
         self._backups.set_servers(lambda: cluster.name, Delegation(cluster, self.context.sleeper, seconds).servers)
         self._image_requests = ImageRequestHandler(self.context, self._source, cluster.send, lambda: cluster.leader_id)
         cluster.add_handler(REQUEST_PREFIX, self._image_requests.on_message)
+
+    def connect_source(self, replicated: ReplicatedSource) -> None:
+        self.replicated = self._backups.replicated = self.undos.replicated = replicated
 
     def begin(self) -> None:
         """Called when startup has written its entries. Nothing is archived before, since they may move the vaults."""
@@ -259,6 +265,9 @@ class BackupService:
         summary = self.summary()
         return None if summary is None else summary.reach
 
+    def replication_gaps(self, since_ms: int) -> list[GapReport]:
+        return [] if self.replicated is None else self.replicated.gaps(since_ms)
+
     def issues(self) -> list[Issue]:
         """Returns the backup issues for `current_issues`, on any member."""
         summary = self.summary()
@@ -300,6 +309,10 @@ class BackupService:
         )
 
     # -- internals
+
+    async def _restore(self, job: Job[RestoreJob]) -> RestoreJob:
+        locally = self.restores.restore
+        return await (locally(job) if self.replicated is None else self.replicated.restore(job, locally))
 
     async def _back_up(self, job: Job[BackupJob]) -> BackupJob:
         return await self._with_retention(job, self._backups.back_up)

@@ -73,7 +73,7 @@ def backup_tables(service: BackupService, is_enabled: bool = True) -> list[Syste
         undos_table(service.undo_queue),
         service.undos.conflicts.table(),
         *history_tables(service.history),
-        restorable_table(service.recovery_window, documents.now_ms),
+        restorable_table(service.recovery_window, documents.now_ms, service.replication_gaps),
         _table(VAULTS.name, vault_rows, partial(_write_vault, service) if is_enabled else _reject_write),
         _table(
             SCHEDULES.name, service.scheduler.rows, partial(_write_schedule, service) if is_enabled else _reject_write

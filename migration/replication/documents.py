@@ -7,6 +7,7 @@ from typing import Any, Final
 from msgspec import UNSET, UnsetType
 
 from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES
+from rewinddb.migration.cutover.worker.layouts import Layout
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Collection, Document, Number
 from rewinddb.model.effect import Effect
@@ -79,12 +80,43 @@ class SyncState(Document, frozen=True, kw_only=True):
     in_step: bool
     since_ms: Number
     lost_ms: Number | UnsetType = UNSET
+    proved_ms: Number | UnsetType = UNSET
+    proved_index: int | UnsetType = UNSET
+    in_backup: bool | UnsetType = UNSET
+    dropped: bool | UnsetType = UNSET
 
 
 class LeaderHeartbeat(Document, frozen=True, kw_only=True):
-    """The last time at which a leader with tables in sync was known to be running."""
+    """The last time at which a leader was known to be running, and until when all tables in sync are proved."""
 
     seen_ms: Number
+    proved_ms: Number = 0
+
+
+class PastGaps(Document, frozen=True, kw_only=True):
+    """The start and end of a table's closed gaps, oldest first, for listing them without reading the log."""
+
+    gaps: list[tuple[Number, Number]]
+
+
+UserPermissions = dict[str, dict[str, bool]]
+"""The permissions that are set on one database or table, by user."""
+
+
+class Placement(Document, frozen=True, kw_only=True):
+    """Where a table is stored at the source, and who may use it there.
+
+    Attributes:
+        id: Its ID at the source.
+        servers: The IDs of the servers in `shards`; empty if unknown.
+        grants, database_grants: None if the source's permissions could never be read.
+    """
+
+    id: str
+    shards: Layout = []
+    servers: list[str] = []
+    grants: UserPermissions | None = None
+    database_grants: UserPermissions | None = None
 
 
 class DifferingKey(Document, frozen=True, kw_only=True):
@@ -111,6 +143,9 @@ REPLICATED_USERS: Final = Collection("followed_users", ReplicatedUser)  # by nam
 SYNC_STATES: Final = Collection(COPY_STATES, SyncState)  # by local table ID; also holds the heartbeat, so avoid `all`
 HEARTBEATS: Final = Collection(COPY_STATES, LeaderHeartbeat)
 COMPARISONS: Final = Collection("copy_comparisons", ComparisonDocument)  # the last one, by local table ID
+PAST_GAPS: Final = Collection("copy_gaps", PastGaps)  # by local table ID
+PLACEMENTS: Final = Collection("copy_placements", Placement)  # by local table ID
+PER_TABLE: Final = (SYNC_STATES, COMPARISONS, PAST_GAPS, PLACEMENTS)
 
 NEVER_IN_SYNC: Final = SyncState(in_step=False, since_ms=0)
 
@@ -127,5 +162,5 @@ def replicas(catalog: Catalog) -> dict[str, Table]:
 
 def stop_replication_effects(catalog: Catalog) -> list[Effect]:
     """Returns the effects that end replication. Replicated tables and users become ordinary ones."""
-    collections = (SOURCES, REPLICATED_TABLES, SYNC_STATES, COMPARISONS, REPLICATED_USERS)
+    collections = (SOURCES, REPLICATED_TABLES, *PER_TABLE, REPLICATED_USERS)
     return [collection.delete(key) for collection in collections for key in catalog.documents(collection.name)]

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from rewinddb.migration.replication.table_proofs import TableProofs
 from rewinddb.migration.replication.worker.comparison import TableComparison
 from rewinddb.migration.replication.worker.merge import TableMerge
+
+DROP_NOTICE_S: Final = 5.0  # a feed that ended longer before its table vanished had another reason
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,12 +36,15 @@ class ReplicatedTable:
     """One table of the source.
 
     Attributes:
-        since_ms: Since when it has been in sync, or None if it is not.
-        last_in_sync_ms: When it was last known to be in sync.
-        last_change_ms: When the newest change was received.
-        lagged_ms: When a change was last written later than MAX_LAG_MS, or 0 if changes are timely again.
+        since_ms: Since when it is reported as in sync, or None. That outlasts a short gap in `proofs`.
+        unbroken_ms: Since when the log has each single change; None until the present feed's scan is complete.
+        last_change_ms: When the newest change was written.
+        arrivals: Grows while its feed delivers anything.
+        closed_s: When its feed ended, if that was in a proved period and no other was opened.
+        is_unlisted: The source does not list it, but it may still exist.
+        ended_by_drop: It became unlisted straight from a proved period.
         exists_at_source: False for a selected name that the source does not have.
-        barrier: The newest `Replicator.request_barrier` that it has passed.
+        barrier: The newest barrier that its present feed has passed.
     """
 
     name: str
@@ -46,9 +52,13 @@ class ReplicatedTable:
     merge: TableMerge | None = None  # None while no feed is open
     feed: int = 0
     since_ms: int | None = None
-    last_in_sync_ms: int = 0
+    proofs: TableProofs = field(default_factory=TableProofs)
+    unbroken_ms: int | None = None
     last_change_ms: int = 0
-    lagged_ms: int = 0
+    arrivals: int = 0
+    closed_s: float | None = None
+    is_unlisted: bool = False
+    ended_by_drop: bool = False
     rows: int = 0  # the source's estimate
     problem: str = ""  # about its definition
     feed_error: str = ""  # cleared when it is in sync again
@@ -61,11 +71,27 @@ class ReplicatedTable:
     exists_at_source: bool = True
     barrier: int = 0
 
-    def mark_out_of_sync(self, known_ms: int) -> None:
-        """`known_ms` is a time at which it was still in sync."""
-        if self.since_ms is not None:
-            self.last_in_sync_ms = max(self.since_ms, self.last_change_ms, known_ms)
-            self.since_ms = None
+    @property
+    def is_copied(self) -> bool:
+        """Whether it has all that the source has delivered, so that a barrier would prove it complete."""
+        return self.merge is not None and self.merge.is_in_sync
+
+    def lose_feed(self, now_s: float) -> None:
+        self.proofs.check_overdue(now_s)
+        if self.merge is not None:
+            self.closed_s = None if self.proofs.since_ms is None else now_s
+            self.ended_by_drop &= self.closed_s is not None
+        self.merge = self.comparison = self.since_ms = self.unbroken_ms = None
+        self.barrier = 0
+        self.proofs.lose_feed()
+
+    def set_listed(self, is_listed: bool, now_s: float) -> None:
+        if is_listed or (self.merge is not None and self.proofs.since_ms is None):
+            self.ended_by_drop = False
+        elif not self.is_unlisted:
+            has_just_closed = self.closed_s is not None and now_s - self.closed_s <= DROP_NOTICE_S
+            self.ended_by_drop = self.merge is not None or has_just_closed
+        self.is_unlisted = not is_listed
 
 
 WINDOW_TICKS: Final = 20  # on a slow source, a range takes several seconds

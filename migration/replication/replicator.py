@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -18,11 +18,13 @@ from twisted.python.failure import Failure
 
 from rewinddb.backup.service.restore.writing import PipelinedData
 from rewinddb.migration.cutover.worker.messages import RequestResult
-from rewinddb.migration.replication.documents import SourceDocument, replicas
+from rewinddb.migration.replication.documents import SYNC_STATES, SourceDocument, SyncState, replicas
 from rewinddb.migration.replication.local_copy import BATCH_ROWS, LocalCopy, RowWriter, Scan
+from rewinddb.migration.replication.placements import placement_effects
 from rewinddb.migration.replication.replicated_table import ComparisonResult, ReplicatedTable
 from rewinddb.migration.replication.schema import SchemaSync
 from rewinddb.migration.replication.source_requests import SourceRequests
+from rewinddb.migration.replication.table_proofs import TIMELY_S, due_proofs
 from rewinddb.migration.replication.users import user_effects
 from rewinddb.migration.replication.worker import messages
 from rewinddb.migration.replication.worker.address import replication_origin
@@ -45,9 +47,9 @@ from rewinddb.server.jobs.supervisor import Supervisor
 log = logging.getLogger("rewinddb.server")
 
 TABLE_UNAVAILABLE: Final = "The source cannot describe this table now. Some of its servers may be down."
-LAGGING: Final = "Changes arrive faster than this server can write them."
-MAX_LAG_MS: Final = 10_000  # a table with a longer lag is out of sync
-FAILURE_DETECTION_MS: Final = 35_000  # how long a dead connection or a silent worker can go unnoticed
+LAGGING: Final = "Its changes are late: a shard does not answer, or the network or this server cannot keep up."
+TICK_S: Final = 1.0
+EXPIRE_MISSING_S: Final = 10.0
 ACK_BYTES: Final = 256 << 10  # acknowledgements are batched, because each one wakes the worker
 MAX_READS_IN_FLIGHT: Final = 3  # keeps the worker busy
 
@@ -63,11 +65,13 @@ class Replicator:
     Args:
         seconds: A monotonic clock.
         now_ms: The log's clock.
+        record_proofs: Called when the log should get the tables' proofs before the next tick.
 
     Attributes:
         tables: By ID at the source.
         failure: Why it has ended.
         users_error: Why users are not replicated.
+        scan_arrivals: Grows while the scan of any table proceeds.
     """
 
     def __init__(
@@ -80,6 +84,7 @@ class Replicator:
         supervisor: Supervisor[ReplicationEvent, ReplicationCommand],
         seconds: MonotonicClock,
         now_ms: Callable[[], int],
+        record_proofs: Callable[[], None],
     ) -> None:
         self.source = source
         self.tables: dict[str, ReplicatedTable] = {}
@@ -87,6 +92,9 @@ class Replicator:
         self.is_throttled = False
         self.failure: str | None = None
         self.users_error: str | None = None
+        self.scan_arrivals = 0
+        self._record_proofs = record_proofs
+        self._ticked_s = seconds()
         self._data = data
         self._scan = scan
         self._fibers = fibers
@@ -112,11 +120,19 @@ class Replicator:
             self.requests.fail(reason)
             self._queue.clear()
             for table in self.tables.values():
-                self._lose_feed(table)
+                table.lose_feed(self._seconds())
 
     def tick(self) -> None:
+        now_s = self._seconds()
+        copied = {key: table.proofs for key, table in self.tables.items() if table.is_copied}
+        has_stalled = now_s - self._ticked_s > TICK_S + TIMELY_S
+        self.request_proofs(copied if has_stalled else due_proofs(copied, now_s))
+        self._ticked_s = now_s
+        for table in self.tables.values():
+            if table.proofs.check_overdue(now_s):
+                table.since_ms, table.feed_error = None, LAGGING
         if self._seconds() >= self._expire_missing_s:
-            self._expire_missing_s = self._seconds() + MAX_LAG_MS / 1000
+            self._expire_missing_s = self._seconds() + EXPIRE_MISSING_S
             for table in self.tables.values():
                 if table.merge is not None:
                     table.merge.expire_missing()
@@ -141,15 +157,28 @@ class Replicator:
 
         return is_done
 
+    def request_proofs(self, keys: Iterable[str]) -> int:
+        """Returns the `TableProofs.number` from which these tables have every write acknowledged by now.
+
+        A table that is still being copied requests its proof afterwards.
+        """
+        self._barriers += 1
+        due_s = min(self._seconds(), self._ticked_s + TICK_S)  # changes also wait while this server stalls
+        copied = [key for key in keys if self.tables[key].unbroken_ms is not None]
+        for key in copied:
+            self.tables[key].proofs.request(self._barriers, due_s)
+        if copied:
+            self._send(messages.RequestBarrier(self._barriers, copied))
+        return self._barriers
+
     def request_barrier(self) -> Callable[[], bool]:
         """The result returns whether every write that the source has by now is durable here, or raises RewindError."""
-        self._barriers = number = self._barriers + 1
-        self._send(messages.RequestBarrier(number))
+        number = self.request_proofs(self.tables)
 
         def is_passed() -> bool:
             self._check_running()
             tables = [table for table in self.tables.values() if table.table_id is not None]
-            return all(table.barrier >= number and table.since_ms is not None for table in tables)
+            return all(table.proofs.number >= number and table.is_copied for table in tables)
 
         return is_passed
 
@@ -166,7 +195,7 @@ class Replicator:
     def on_event(self, event: ReplicationEvent) -> None:
         if isinstance(event, RequestResult):
             self.requests.on_result(event)
-        elif not isinstance(event, messages.Heartbeat) or any(table.lagged_ms for table in self.tables.values()):
+        elif not isinstance(event, messages.Heartbeat):
             self._enqueue(event)
 
     def _enqueue(self, item: ReplicationEvent | Callable[[], None]) -> None:
@@ -215,8 +244,6 @@ class Replicator:
                 self._handle_feed_event(item, table, table.table_id)
         elif isinstance(item, SourceCatalog):
             self._apply_catalog(item)
-        elif isinstance(item, messages.Heartbeat):
-            self._clear_lag()
         elif isinstance(item, messages.ThrottleChanged):
             self.is_throttled = item.is_throttled
         elif callable(item):
@@ -229,21 +256,26 @@ class Replicator:
             table.merge = TableMerge(self._local_rows(table_id), self._digest)
             table.feed, table.rows = event.feed, event.estimated_rows
         elif isinstance(event, messages.FeedClosed):
-            self._lose_feed(table)
+            table.lose_feed(self._seconds())
             table.feed_error = table.feed_error or event.reason
         elif table.merge is None or event.feed != table.feed:
             return  # its feed has ended
         elif isinstance(event, messages.ReadFailed):
             table.feed_error = event.reason
         elif isinstance(event, messages.BarrierPassed):
-            self._writer.drain()
             table.barrier = event.number
+        elif isinstance(event, messages.Receiving):
+            if event.is_scan:
+                self.scan_arrivals += 1
+            else:
+                table.arrivals, table.proofs.is_active = table.arrivals + 1, True
         elif isinstance(event, messages.Changes):
             self._on_changes(event, table, table.merge, table_id)
         elif isinstance(event, messages.ReadEvent) and event.is_comparison:
             self._on_comparison_read(event, table, table.merge)
         else:
             self._on_scan_read(event, table, table.merge, table_id)
+        self._update_sync_state(event.table, table)
         self._request_reads()
 
     def _local_rows(self, table_id: int) -> LocalCopy:
@@ -252,10 +284,6 @@ class Replicator:
     def _digest(self, row: bytes) -> bytes:
         self._fibers.maybe_yield()  # a large row takes a third of a millisecond
         return row_digest(row)
-
-    def _lose_feed(self, table: ReplicatedTable) -> None:
-        table.merge = table.comparison = None
-        table.mark_out_of_sync(self._now_ms() - FAILURE_DETECTION_MS)
 
     def _on_changes(self, event: messages.Changes, table: ReplicatedTable, merge: TableMerge, table_id: int) -> None:
         """Writes the changes together with those of the same feed that are queued directly behind them."""
@@ -268,13 +296,16 @@ class Replicator:
             changes += unpack_changes(later.data)
             self._unacknowledged_bytes += later.size
         table.changes += len(changes)
+        table.arrivals, table.last_change_ms = table.arrivals + 1, self._now_ms()
+        if not table.proofs.is_active:
+            table.proofs.is_active = True
+            self._record_proofs()  # a vault that has an accident then also proves the time before it
         table.inserts_and_deletes += sum(old is None or new is None for _, old, new in changes)
         if table.comparison is not None:
             table.comparison.on_changes(changes)
         self._writer.write(table_id, merge.on_changes(changes))
         self._finish_comparison(table, merge)
-        self._record_delay(table, self._seconds() - event.received_s)
-        self._update_sync_state(table, merge)
+        table.delay_ms = max(round((self._seconds() - event.received_s) * 1000), 0)
 
     def _on_scan_read(
         self, event: messages.FeedEvent, table: ReplicatedTable, merge: TableMerge, table_id: int
@@ -292,34 +323,26 @@ class Replicator:
                 self._writer.write(table_id, merge.on_rows(zip(keys, rows, strict=True)))
         else:
             self._writer.write(table_id, merge.on_read_complete())
-        self._update_sync_state(table, merge)
+        self.scan_arrivals += 1
 
-    def _record_delay(self, table: ReplicatedTable, delay_s: float) -> None:
-        now_ms = self._now_ms()
-        table.delay_ms = max(round(delay_s * 1000), 0)
-        table.last_change_ms = now_ms - table.delay_ms
-        if table.delay_ms > MAX_LAG_MS:
-            table.lagged_ms, table.feed_error = now_ms, LAGGING
-            table.mark_out_of_sync(table.last_change_ms)
-        elif table.delay_ms <= MAX_LAG_MS // 2:
-            table.lagged_ms = 0
-
-    def _clear_lag(self) -> None:
-        """A heartbeat has reached the head of the queue, so all earlier changes are written."""
-        for table in self.tables.values():
-            if table.lagged_ms and self._now_ms() - table.lagged_ms > MAX_LAG_MS // 2:
-                table.lagged_ms = 0
-                if table.merge is not None:
-                    self._update_sync_state(table, table.merge)
-
-    def _update_sync_state(self, table: ReplicatedTable, merge: TableMerge) -> None:
-        """A table is in sync only once all of it is on disk."""
-        if not merge.is_in_sync or table.lagged_ms:
-            table.mark_out_of_sync(self._now_ms())
-        elif table.since_ms is None:
-            self._writer.drain()
-            if table.merge is merge:  # otherwise replication has ended meanwhile
-                table.since_ms, table.feed_error = self._now_ms(), ""
+    def _update_sync_state(self, key: str, table: ReplicatedTable) -> None:
+        """Requests the first proof of a table that was just copied, and turns a passed barrier into a proof."""
+        proofs = table.proofs
+        if not table.is_copied:
+            table.since_ms = None
+            proofs.open_gap()
+        elif table.unbroken_ms is None:
+            table.unbroken_ms = self._now_ms()
+            self.request_proofs([key])
+        elif table.barrier > proofs.number and proofs.is_pending:
+            self._writer.drain()  # if replication ends meanwhile, no request is left to answer
+            since_ms = proofs.since_ms
+            if proofs.complete(table.barrier, self._seconds(), self._now_ms(), self._data.applied_index):
+                table.since_ms, table.feed_error = table.since_ms or proofs.since_ms, ""
+            if proofs.since_ms != since_ms:
+                self._record_proofs()
+        if table.is_copied and proofs.since_ms is None and not proofs.is_pending:
+            self.request_proofs([key])  # to end the gap as early as possible
 
     def _request_reads(self) -> None:
         """Scans one table after another: first those that are almost in sync, then the smallest."""
@@ -360,7 +383,7 @@ class Replicator:
         comparing = [
             (key, table, table.comparison)
             for key, table in self.tables.items()
-            if table.comparison is not None and not table.lagged_ms
+            if table.comparison is not None and table.feed_error != LAGGING
         ]
         if any(comparison.has_pending_read for _, _, comparison in comparing):
             return
@@ -392,10 +415,10 @@ class Replicator:
         different, is_whole = comparison.different, not comparison.is_truncated
         table.compared = ComparisonResult(table.comparison_started_ms, comparison.rows, different, is_whole)
         table.comparison = None
-        if different and table.since_ms is not None:  # they may have differed all along
-            table.last_in_sync_ms, table.since_ms = table.since_ms, None
+        if different:  # they may have differed all along
+            table.proofs.open_gap(is_period_wrong=True)
+            table.unbroken_ms = None
         merge.recheck(different)
-        self._update_sync_state(table, merge)
 
     # -- the catalog
 
@@ -406,17 +429,20 @@ class Replicator:
     def _apply_catalog(self, source: SourceCatalog) -> None:
         self._writer.drain()
         problems = dict.fromkeys((ref.id for ref in source.unavailable), TABLE_UNAVAILABLE)
+        listed = set(source.all_tables).difference(source.unlisted_tables)
+        for key, table in self.tables.items():
+            table.set_listed(key in listed or not table.exists_at_source, self._seconds())
 
         def sync_schema(catalog: Catalog, next_id: Callable[[], int]) -> list[Effect]:
             sync = SchemaSync(catalog, next_id, self.source.id, source)
             sync.plan()
             problems.update(sync.problems)
-            return sync.effects
+            return [*self._drop_marks(catalog, source), *sync.effects]
 
         self._change_catalog(sync_schema)
         local, tables = replicas(self._data.catalog), {}
         for ref in (*source.tables, *source.unavailable):
-            tables[ref.id] = table = self.tables.get(ref.id) or ReplicatedTable("")
+            tables[ref.id] = table = self.tables.get(ref.id) or ReplicatedTable("", is_unlisted=ref.id not in listed)
             table.name, table.problem = ref.full_name, problems.get(ref.id, "")
             table.table_id = local[ref.id].table_id if ref.id in local else None
         for name, hint in source.missing.items():
@@ -425,8 +451,20 @@ class Replicator:
         self.tables, self.users_error = tables, source.users_error
         replicated = [schema for schema in source.tables if schema.id in local]
         self._send(messages.SetTables(replicated, [ref.id for ref in source.unavailable]))
-        self._change_catalog(lambda catalog, next_id: user_effects(catalog, self.source.id, source))
+        self._change_catalog(
+            lambda catalog, next_id: [
+                *user_effects(catalog, self.source.id, source),
+                *placement_effects(catalog, source),
+            ]
+        )
         self._catalog = source
+
+    def _drop_marks(self, catalog: Catalog, source: SourceCatalog) -> Iterator[Effect]:
+        """Records which of the tables that are about to be dropped lost their feeds only through that."""
+        for key, table in self.tables.items():
+            if table.ended_by_drop and key not in source.all_tables and table.table_id in catalog.tables:
+                state = SyncState(in_step=False, since_ms=table.proofs.proved_ms + 1, dropped=True)
+                yield SYNC_STATES.put(catalog, str(table.table_id), state)
 
     def _change_catalog(self, make_effects: Callable[[Catalog, Callable[[], int]], list[Effect]]) -> None:
         def change(catalog: Catalog, next_id: Callable[[], int]) -> tuple[list[Any], None]:

@@ -14,8 +14,8 @@ from contextlib import suppress
 from typing import Any
 
 from rewinddb.migration.replication.documents import (
-    COMPARISONS,
     NEVER_IN_SYNC,
+    PER_TABLE,
     REPLICATED_TABLES,
     SOURCES,
     SYNC_STATES,
@@ -129,7 +129,7 @@ class SchemaSync:
     def _detach(self, key: str, table: Table | None) -> None:
         """Turns a replica into an ordinary table."""
         if table is not None:
-            self.effects += [SYNC_STATES.delete(str(table.table_id)), COMPARISONS.delete(str(table.table_id))]
+            self.effects += [collection.delete(str(table.table_id)) for collection in PER_TABLE]
         self.effects.append(REPLICATED_TABLES.delete(key))
 
     def _rename(self, present: list[tuple[TableSchema, Table]]) -> None:

@@ -15,6 +15,7 @@ from msgspec.structs import asdict
 from rewinddb.migration.replication.comparisons import ComparisonScheduler
 from rewinddb.migration.replication.configured_sources import apply_settings, configured_sources
 from rewinddb.migration.replication.documents import (
+    PLACEMENTS,
     REPLICATED_TABLES,
     REPLICATED_USERS,
     SOURCES,
@@ -26,7 +27,7 @@ from rewinddb.migration.replication.local_copy import Scan
 from rewinddb.migration.replication.logins import delegated_users
 from rewinddb.migration.replication.ownership import frozen_tables, is_owner
 from rewinddb.migration.replication.replicated_table import ReplicatedTable, ReplicationProgress
-from rewinddb.migration.replication.replicator import ReplicaData, Replicator
+from rewinddb.migration.replication.replicator import LAGGING, ReplicaData, Replicator
 from rewinddb.migration.replication.schema import read_only_reasons
 from rewinddb.migration.replication.sources_table import sources_table
 from rewinddb.migration.replication.status import (
@@ -95,7 +96,7 @@ class ReplicationService:
         self._documents = documents
         self._server_ids = server_ids
         self._configured = list(configured)
-        self._states = SyncStateRecorder(documents)
+        self.states = SyncStateRecorder(documents, self._tables)
         self._comparisons = ComparisonScheduler(documents)
         self._progress = ReplicationProgress()
         self._supervisor: Supervisor[ReplicationEvent, ReplicationCommand] = Supervisor(
@@ -110,6 +111,14 @@ class ReplicationService:
         """The current replicator, if it is connected to the source."""
         return self._replicator if self._replicator is not None and self._replicator.is_connected else None
 
+    @property
+    def failure(self) -> str:
+        """Why there is no `replicator`."""
+        return self._supervisor.failure or "There is no connection to the source yet."
+
+    def _tables(self) -> list[ReplicatedTable]:
+        return [] if self._replicator is None else list(self._replicator.tables.values())
+
     def tick(self) -> None:
         if not self._documents.is_leader():
             self.stop("This server is no longer the leader.")
@@ -121,7 +130,9 @@ class ReplicationService:
         if self._supervisor.silent_s > WORKER_TIMEOUT_S:
             self._supervisor.fail(f"The replication worker was silent for {WORKER_TIMEOUT_S:.0f} seconds.")
         replicator = self._replicator
-        self._states.tick([] if replicator is None else list(replicator.tables.values()))
+        if replicator is not None and replicator.failure is None:
+            replicator.tick()
+        self.states.tick()
         if source is None or replicator is None or replicator.failure is not None:
             self._replicator = None
             if source is not None and self._supervisor.is_due:
@@ -129,7 +140,6 @@ class ReplicationService:
             return
         if replicator.is_connected:
             self._supervisor.mark_healthy()
-        replicator.tick()
         self._comparisons.tick(source, replicator)
         self._ticks += 1
         if source.replace or self._ticks % SCHEMA_RETRY_TICKS == 0:
@@ -142,6 +152,11 @@ class ReplicationService:
             source = self._select_source()
             if source is not None:
                 self._start(source)
+
+    def log_proofs(self) -> None:
+        """Call before a shutdown, so that its gap starts now and not at the last heartbeat."""
+        if self._documents.is_leader() and (table_ids := {one.table_id for one in self._tables() if one.table_id}):
+            self.states.flush(table_ids).addErrback(ignore_logged_failure)
 
     def stop(self, reason: str = "The server was stopped.") -> None:
         """Stops replicating until the next `tick`."""
@@ -182,11 +197,13 @@ class ReplicationService:
             supervisor=self._supervisor,
             seconds=self._seconds,
             now_ms=self._documents.now_ms,
+            record_proofs=self.states.tick,
         )
         request = ReadSource(
             **asdict(source.settings),
             local_servers=list(self._server_ids()),
             tables={key: link.chosen for key, link in self._documents.all(REPLICATED_TABLES).items()},
+            servers={one.id: one.servers for one in self._documents.all(PLACEMENTS).values()},
             databases=source.databases,
             users=list(self._documents.all(REPLICATED_USERS)),
             delays=self.delays,
@@ -239,7 +256,7 @@ class ReplicationService:
         if table.table_id is None:
             state = NOT_REPLICATED if table.exists_at_source else NOT_AT_SOURCE
         checked, feed_error = 0 if table.merge is None else table.merge.rows_checked, table.feed_error
-        if feed_error and table.merge is not None:
+        if feed_error not in ("", LAGGING) and table.merge is not None:
             feed_error = f"Resynchronizing after this error: {feed_error}"
         return TableStatus(
             table=table.name,

@@ -1,71 +1,118 @@
-"""Records in the log when each replicated table was in sync, so that a restore can report gaps.
+"""Records the proved periods of each replicated table in the log; see `backup.vaults.planning.replication_gaps`.
 
-The log never claims that a table was in sync for longer than it was. A failure is detected late, so the recorded end
-is the last time at which the table was known to be in sync.
+The log never claims more than was proved. A table's newest proof is logged when rows follow or precede it, and that of
+all tables with every such entry and once a minute, so an idle source adds one entry a minute.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from typing import Final
+
+from msgspec import UNSET
+from twisted.internet.defer import Deferred
 
 from rewinddb.backup.vaults.planning.replication_gaps import HEARTBEAT_KEY
 from rewinddb.migration.replication.documents import (
     HEARTBEATS,
     NEVER_IN_SYNC,
+    PAST_GAPS,
     SYNC_STATES,
     LeaderHeartbeat,
+    PastGaps,
     SyncState,
     replicas,
 )
 from rewinddb.migration.replication.replicated_table import ReplicatedTable
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.documents import Number
+from rewinddb.model.documents import Number, replace
 from rewinddb.model.effect import Effect
 from rewinddb.server.jobs.documents import SystemDocuments
 
 HEARTBEAT_INTERVAL_MS: Final = 60_000
+MAX_PAST_GAPS: Final = 50  # per table
 
 
 class SyncStateRecorder:
-    def __init__(self, documents: SystemDocuments) -> None:
+    """Runs on the leader. `tables` returns those that are being replicated.
+
+    Attributes:
+        in_backup: The IDs of the tables that are proved for the base backup that is about to be taken.
+    """
+
+    def __init__(self, documents: SystemDocuments, tables: Callable[[], Collection[ReplicatedTable]]) -> None:
+        self.in_backup: Collection[int] = ()
         self._documents = documents
+        self._tables = tables
         self._is_writing = False
 
-    def tick(self, tables: Collection[ReplicatedTable]) -> None:
-        """Call once per second on the leader, with the tables that are being replicated."""
-        if not self._is_writing and any(self._changes(tables, self._documents.catalog())):
+    def tick(self) -> None:
+        """Call once per second, and when a change should not wait for that."""
+        changes = partial(self._changes, self._tables(), ())
+        if not self._is_writing and any(changes(self._documents.catalog())):
             self._is_writing = True
-            self._documents.change(partial(self._changes, tables)).addBoth(self._on_written)
+            self._documents.change(changes).addBoth(self._on_written)
+
+    def flush(self, table_ids: Collection[int] = ()) -> Deferred[None]:
+        """Logs what is due, and the newest proofs of these tables."""
+        return self._documents.change(partial(self._changes, self._tables(), table_ids))
 
     def _on_written(self, outcome: object) -> None:
         """A failure has been logged, and the next tick retries."""
         self._is_writing = False
 
-    def _changes(self, tables: Collection[ReplicatedTable], catalog: Catalog) -> Iterator[Effect]:
+    def _changes(
+        self, tables: Collection[ReplicatedTable], forced: Collection[int], catalog: Catalog
+    ) -> Iterator[Effect]:
         table_ids = {table.table_id for table in replicas(catalog).values()}
         active = {str(table.table_id): table for table in tables if table.table_id in table_ids}
-        heartbeat = HEARTBEATS.get(catalog, HEARTBEAT_KEY)
-        seen_ms, now_ms = 0 if heartbeat is None else heartbeat.seen_ms, self._documents.now_ms()
+        heartbeat = HEARTBEATS.get(catalog, HEARTBEAT_KEY) or LeaderHeartbeat(seen_ms=0)
+        now_ms = self._documents.now_ms()
+        is_due = not 0 <= now_ms - heartbeat.seen_ms < HEARTBEAT_INTERVAL_MS
         for key in sorted({*catalog.documents(SYNC_STATES.name), *active} - {HEARTBEAT_KEY}):
             stored = SYNC_STATES.get(catalog, key)
-            if (state := _next_state(stored or NEVER_IN_SYNC, active.get(key), seen_ms)) != stored:
+            old = stored or NEVER_IN_SYNC
+            state = _next_state(old, active.get(key), heartbeat, int(key) in forced)
+            state = replace(state, in_backup=int(key) in self.in_backup or UNSET)
+            if state != stored:
+                is_due = True
                 yield SYNC_STATES.put(catalog, key, state)
-        is_any_in_sync = any(table.since_ms is not None for table in active.values())
-        if is_any_in_sync and not 0 <= now_ms - seen_ms < HEARTBEAT_INTERVAL_MS:
-            yield HEARTBEATS.put(catalog, HEARTBEAT_KEY, LeaderHeartbeat(seen_ms=now_ms))
+                if state.in_step and (not old.in_step or old.since_ms != state.since_ms):
+                    yield PAST_GAPS.put(catalog, key, _with_gap(PAST_GAPS.get(catalog, key), state))
+        proved = [table.proofs.proved_ms for table in active.values() if table.proofs.since_ms is not None]
+        if proved and is_due:
+            yield HEARTBEATS.put(catalog, HEARTBEAT_KEY, LeaderHeartbeat(seen_ms=now_ms, proved_ms=min(proved)))
 
 
-def _next_state(stored: SyncState, table: ReplicatedTable | None, seen_ms: Number) -> SyncState:
-    """`seen_ms` is the last heartbeat of a server that replicated the table."""
-    if table is None or table.since_ms is None:
-        if not stored.in_step:
-            return stored
-        lost_ms = seen_ms if table is None else table.last_in_sync_ms
-        return SyncState(in_step=False, since_ms=max(lost_ms, stored.since_ms))
-    if not stored.in_step:
-        return SyncState(in_step=True, since_ms=table.since_ms, lost_ms=stored.since_ms)
-    if stored.since_ms == table.since_ms:
+def _next_state(
+    stored: SyncState, table: ReplicatedTable | None, heartbeat: LeaderHeartbeat, is_forced: bool
+) -> SyncState:
+    if table is None or table.proofs.since_ms is None:
+        return SyncState(in_step=False, since_ms=_gap_start(stored, table, heartbeat))
+    proofs = table.proofs
+    if not stored.in_step or stored.since_ms != proofs.since_ms:
+        stored = SyncState(in_step=True, since_ms=table.proofs.since_ms, lost_ms=_gap_start(stored, table, heartbeat))
+    elif not is_forced and table.last_change_ms < (stored.proved_ms or 0) <= proofs.proved_ms:
         return stored
-    return SyncState(in_step=True, since_ms=table.since_ms, lost_ms=max(table.last_in_sync_ms, stored.since_ms))
+    return replace(stored, proved_ms=proofs.proved_ms, proved_index=proofs.proved_index)
+
+
+def _gap_start(stored: SyncState, table: ReplicatedTable | None, heartbeat: LeaderHeartbeat) -> Number:
+    """Returns the start of the gap that the log has open, or that follows its last period."""
+    if not stored.in_step:
+        return stored.since_ms
+    if table is not None and stored.since_ms in table.proofs.gap_starts:
+        return table.proofs.gap_starts[int(stored.since_ms)]
+    if (proved_ms := stored.proved_ms or 0) < stored.since_ms:  # the period of a release without proofs
+        return max(heartbeat.seen_ms, stored.since_ms)
+    return max(proved_ms, heartbeat.proved_ms) + 1
+
+
+def _with_gap(past: PastGaps | None, state: SyncState) -> PastGaps:
+    """Beyond the limit, the two closest gaps are joined, so that the list still covers all."""
+    gaps = [*(() if past is None else past.gaps), (state.lost_ms or 0, state.since_ms)]
+    if len(gaps) > MAX_PAST_GAPS:
+        at = min(range(len(gaps) - 1), key=lambda at: gaps[at + 1][0] - gaps[at][1])
+        gaps[at : at + 2] = [(gaps[at][0], gaps[at + 1][1])]
+    return PastGaps(gaps=gaps)

@@ -5,8 +5,10 @@ The server computes the digests, so only rows that differ are sent over the netw
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
+
+from rethinkdb.errors import ReqlError
 
 from rewinddb.dump.driver_client import (
     CONNECTION_ERRORS,
@@ -16,7 +18,10 @@ from rewinddb.dump.driver_client import (
 )
 from rewinddb.dump.unique_keys import TargetTable
 from rewinddb.migration.digest_queries import digest_query, rows_between, rows_with_keys
+from rewinddb.migration.restore_into.table_diff import RANGE_ROWS
+from rewinddb.model import datum as d
 from rewinddb.model.errors import ToolFailed
+from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.row_digests import KeyDigests, parse_key_digest
 
 
@@ -33,13 +38,27 @@ class RemoteTable(TargetTable):
         query = digest_query(rows, self.primary_key)
         return list(map(parse_key_digest, self._session.run(f"compare {self.name}", query, **RAW_FORMATS)))
 
+    def batches(self) -> Iterator[list[bytes]]:
+        after = None
+        while True:
+            first = rows_between(self._table, after, None).order_by(index=self.primary_key).limit(RANGE_ROWS)
+            if not (rows := self._read(first)):
+                return
+            yield rows
+            after = primary_key_bytes(d.parse_json(rows[-1])[self.primary_key])
+
     def rows(self, keys: Sequence[bytes]) -> list[bytes]:
+        return self._read(rows_with_keys(self._table, keys))
+
+    def _read(self, query: Any) -> list[bytes]:
         for attempt in range(MAX_ATTEMPTS):
             try:
-                batches = read_rows(self._session.connection, rows_with_keys(self._table, keys), self._session.options)
+                batches = read_rows(self._session.connection, query, self._session.options)
                 return [row for batch in batches for row in batch]
             except CONNECTION_ERRORS as error:
                 self._session.close()
                 if attempt == MAX_ATTEMPTS - 1:
                     raise ToolFailed(f"The connection was lost while {self.name} was read: {error.message}") from error
+            except ReqlError as error:
+                raise ToolFailed(f"read {self.name}: {error.message}") from error
         raise AssertionError("unreachable")

@@ -11,12 +11,15 @@ Invariant: a row is written only if the destination has the earlier version, whi
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
-from typing import Any, Final
+from dataclasses import dataclass, field, replace
+from typing import Final
 
 import msgspec
 
-from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r, server_version
+from rewinddb.backup.vaults.planning.proved_states import Verdict, require_proved
+from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
+from rewinddb.dump.driver_client import ConnectionParams, DriverSession, r, server_version
+from rewinddb.migration.restore_into.conditional_writes import ConditionalWriter, Replacement
 from rewinddb.migration.restore_into.remote_table import RemoteTable
 from rewinddb.migration.restore_into.restore import RemoteRestore, TablePlan
 from rewinddb.migration.restore_into.table_diff import RowSource, diff_ranges
@@ -25,11 +28,10 @@ from rewinddb.model import datum as d
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import plural
-from rewinddb.model.keys import key_from_bytes, primary_key_bytes
+from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
 
 BATCH_ROWS: Final = 200
-BATCH_BYTES: Final = 4 << 20
 
 
 class NoRows:
@@ -44,6 +46,9 @@ class NoRows:
     def rows(self, keys: Sequence[bytes]) -> list[bytes]:
         return []
 
+    def batches(self) -> Iterator[list[bytes]]:
+        return iter(())
+
 
 @dataclass(slots=True)
 class TableRescue:
@@ -52,12 +57,16 @@ class TableRescue:
     Attributes:
         exists: the destination has it. If not, and it is not new, it was dropped there.
         erased: the keys that the destination has erased in it. `skipped` counts those that were met.
+        verdicts: those on both states, if it was a replica.
+        keys: those that differ between the targets, if the log has supplied them.
     """
 
     counts: TablePlan
     earlier: RowSource
     exists: bool
     erased: list[KeyDigests]
+    verdicts: list[Verdict]
+    keys: list[bytes] | None
     conflicts: list[bytes] = field(default_factory=list)
     skipped: int = 0
 
@@ -73,7 +82,8 @@ class Rescue:
     """`tables` pairs each table at the later target with its name at the destination. Methods raise ToolFailed.
 
     With `follows_renames`, a table that the destination has renamed is found by its ID. The rows of
-    `source_erasures` are hidden at both targets, so they can only be reported.
+    `source_erasures` are hidden at both targets, so they can only be reported. `changed_keys` returns the keys that
+    differ in a table that exists at both, or None to have all its rows compared.
     """
 
     def __init__(
@@ -83,7 +93,9 @@ class Rescue:
         tables: Sequence[tuple[TableAtTarget, TableName]],
         follows_renames: bool,
         source_erasures: Sequence[Erasure],
+        changed_keys: Callable[[TableName], list[bytes] | None],
     ) -> None:
+        self._changed_keys = changed_keys
         self._target = target
         self._session = DriverSession(target)
         self._earlier = earlier
@@ -94,6 +106,13 @@ class Rescue:
     def run(self, is_dry: bool, warn: Callable[[str], None]) -> list[TableRescue]:
         """A dry run cannot tell which rows a constraint of the destination would refuse."""
         rescues = list(self._match(warn))
+        for one in rescues:
+            if any(verdict.gap for verdict in one.verdicts):
+                trial = replace(one, counts=replace(one.counts), conflicts=[])
+                self._rescue(trial, is_dry=True)
+                require_proved(one.verdicts if trial.counts.is_destructive else ())
+                for line in format_gap_lines(gaps_field([verdict.gap for verdict in one.verdicts if verdict.gap])):
+                    warn(line)
         if not is_dry and (new := [one for one in rescues if one.counts.is_new]):
             creator = RemoteRestore(self._target, [], None)
             try:
@@ -140,6 +159,8 @@ class Rescue:
                 NoRows() if earlier is None else earlier.side,
                 exists=config is not None,
                 erased=[one.keys for one in erasures if any(uuid in uuids for _, uuid in one.tables)],
+                verdicts=[one.verdict for one in (earlier, later) if one is not None and one.verdict is not None],
+                keys=self._changed_keys(later.name) if earlier is not None and earlier.uuid == later.uuid else None,
             )
         for table in dropped:
             warn(f"{table.name} was dropped between the two targets. It is not dropped at the destination.")
@@ -148,8 +169,8 @@ class Rescue:
         later = table.counts.past.side
         destination = RemoteTable(self._session, table.counts.name, table.counts.past.primary_key)
         refused: list[bytes] = []
-        for change in diff_ranges(later, table.earlier):
-            differing = [*change.deleted, *change.changed, *change.inserted]
+        compared = ([*one.deleted, *one.changed, *one.inserted] for one in diff_ranges(later, table.earlier))
+        for differing in compared if table.keys is None else [table.keys]:
             keys = [key for key in differing if not any(key in erased for erased in table.erased)]
             table.skipped += len(differing) - len(keys)
             refused += self._apply(table, destination, keys, is_dry)
@@ -180,35 +201,12 @@ class Rescue:
     def _write(self, table: TableRescue, keys: list[bytes]) -> set[bytes]:
         """Replaces each row that is still the earlier version, and returns the keys of those that it has replaced."""
         name, primary_key = table.counts.name, table.counts.past.primary_key
-        stored = r.db(name.database).table(name.table)
         old, new = (_by_key(side.rows(keys), primary_key) for side in (table.earlier, table.counts.past.side))
-        has_hook = self._session.run(f"write hook of {name}", stored.get_write_hook().ne(None))
-        options = {"durability": "hard", "return_changes": True} | ({"ignore_write_hook": True} if has_hook else {})
-
-        def replace(item: Any) -> Any:
-            return stored.get(item[0]).replace(
-                lambda row: r.branch(row.eq(r.json(item[1])), r.json(item[2]), row), **options
-            )
-
-        written: set[bytes] = set()
-        for items in _batches([key_from_bytes(key), old.get(key, "null"), new.get(key, "null")] for key in keys):
-            changes = r.expr(items).for_each(replace)["changes"].default([])
-            query = changes.map(lambda change: change["new_val"].default(change["old_val"])[primary_key])
-            replaced = self._session.run(f"write to {name}", query, **RAW_FORMATS)
-            written.update(primary_key_bytes(d.canonical(key)) for key in replaced)
-        return written
+        hook = r.db(name.database).table(name.table).get_write_hook()
+        has_hook = self._session.run(f"write hook of {name}", hook.ne(None))
+        writer = ConditionalWriter(self._session, name, primary_key, has_hook)
+        return writer.replace(Replacement(key, old.get(key), new.get(key)) for key in keys)
 
 
-def _by_key(rows: Iterable[bytes], primary_key: str) -> dict[bytes, str]:
-    return {primary_key_bytes(d.loads(row)[primary_key]): row.decode() for row in rows}
-
-
-def _batches(items: Iterable[list[Any]]) -> Iterator[list[list[Any]]]:
-    batch, size = [], 0
-    for item in items:
-        batch.append(item)
-        if (size := size + len(item[1]) + len(item[2])) >= BATCH_BYTES:
-            yield batch
-            batch, size = [], 0
-    if batch:
-        yield batch
+def _by_key(rows: Iterable[bytes], primary_key: str) -> dict[bytes, bytes]:
+    return {primary_key_bytes(d.loads(row)[primary_key]): row for row in rows}

@@ -3,7 +3,8 @@
     survey    counts the rows to insert, change and delete, and checks them against unique indexes, without writing
     write     compares the differing ranges again and writes the differences
 
-A new table gets its indexes before its rows, so that a rerun after an interruption misses none.
+A new table gets its layout, grants and indexes before its rows, so that a rerun after an interruption misses none. If
+the survey found only rows to insert, nothing is overwritten or deleted, whatever applications write meanwhile.
 """
 
 from __future__ import annotations
@@ -12,12 +13,15 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
+from rewinddb.backup.vaults.planning.proved_states import require_proved
 from rewinddb.dump.cleanup import CreatedObjects
 from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r, server_version
 from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.schema import TableLoadPlan, prepare_tables, restore_expiry, restore_indexes, restore_write_rules
 from rewinddb.dump.stored_functions import is_same_index
+from rewinddb.migration.restore_into.permissions import Need, require_permissions, row_needs
+from rewinddb.migration.restore_into.placement import TableCreator
 from rewinddb.migration.restore_into.remote_table import RemoteTable
 from rewinddb.migration.restore_into.table_diff import RangeDiff, diff_keys, diff_ranges
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
@@ -79,9 +83,21 @@ class RemoteRestore:
         self._tables = tables
         self._keys = keys
         self._session = DriverSession(target)
+        self.written_bytes = 0
+
+    def check_permissions(self) -> None:
+        """Raises ToolFailed if the user lacks any that the restore needs."""
+        listed = r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", "write_hook")
+        configs = {TableName(one["db"], one["name"]): one for one in self._session.run("list tables", listed)}
+        creator = TableCreator(self._session, lambda _: None)
+        needs: list[Need] = [("read", SYSTEM_DATABASE, "server_status")]
+        for past, name in self._tables:
+            needs += row_needs(name, bool(configs.get(name, {}).get("write_hook")))
+            needs += () if name in configs else creator.needs(past, name)
+        require_permissions(self._session, needs)
 
     def survey(self, bar: ProgressBar) -> list[TablePlan]:
-        """Plans the changes. Raises ToolFailed, for example if a target table has a different primary key."""
+        """Plans the changes. Raises ToolFailed, as for another primary key or an unproved state."""
         listed = r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", "primary_key", EXPIRY)
         configs = {TableName(one["db"], one["name"]): one for one in self._session.run("list tables", listed)}
         bar.measure_by_rows(sum(past.rows for past, _ in self._tables))
@@ -95,6 +111,7 @@ class RemoteRestore:
                     "Restore it under another name with --as.",
                 )
             plans.append(plan := self._plan(past, name, key is None, bar))
+            plan.notices += [] if past.verdict is None else past.verdict.notices()
             is_empty = plan.inserted == past.rows and not plan.deleted and self._keys is None
             if is_empty and EXPIRY not in config and past.info.settings.get(EXPIRY):
                 plan.notices.append(paused_notice(str(name)))
@@ -102,6 +119,7 @@ class RemoteRestore:
                 plan.notices.append(expiring_notice(str(name)))
             if not plan.is_new and (indexes := (target := self._side(plan)).unique_indexes()):
                 plan.blockers = find_blockers(past.side, target, indexes, self._changes(plan))
+        require_proved(plan.past.verdict for plan in plans if plan.is_destructive)
         return plans
 
     def _plan(self, past: TableAtTarget, name: TableName, is_new: bool, bar: ProgressBar) -> TablePlan:
@@ -140,6 +158,11 @@ class RemoteRestore:
         try:
             for plan in plans:
                 table = tables[plan.past.name]
+                table.keeps_rows = not plan.is_destructive
+                if self._keys is None and table.keeps_rows and plan.inserted == plan.past.rows:
+                    for rows in plan.past.side.batches():
+                        self._put(loader, table, rows)
+                    continue
                 if plan.blockers is not None:
                     self._free_unique_keys(plan, plan.blockers, table.has_hook, warn)
                 for change in self._changes(plan):
@@ -155,7 +178,15 @@ class RemoteRestore:
         """Creates missing tables with the definitions that they had."""
         planned = {plan.name: TableLoadPlan(plan.past.name, plan.name, plan.past.info) for plan in plans}
         _, version = server_version(self._session)
+        creator, new = TableCreator(self._session, warn), {plan.name for plan in plans if plan.is_new}
+        for one in plans:
+            if one.is_new and one.past.placement is not None:
+                creator.create(one.past, one.past.placement, one.name)
+            elif one.is_new and one.past.verdict is not None:
+                warn(f"The shards, replicas and grants of {one.past.name} were not recorded, so {one.name} lacks them.")
         tables = prepare_tables(self._session, list(planned.values()), version, CreatedObjects(), force=True, create={})
+        for table in tables.values():
+            table.is_new = table.name in new
         if self._keys is None:
             incomplete = [lacking for plan in planned.values() for lacking in self._lacking(plan, tables[plan.source])]
             restore_indexes(self._session, incomplete, version, warn)
@@ -168,7 +199,7 @@ class RemoteRestore:
     def _lacking(self, plan: TableLoadPlan, table: LoadedTable) -> list[TableLoadPlan]:
         """Returns the indexes and hook that an empty table lacks, since an interrupted run may have created it."""
         stored = r.db(table.name.database).table(table.name.table)
-        if not self._session.run(f"read {table.name}", stored.is_empty()):
+        if not table.is_new and not self._session.run(f"read {table.name}", stored.is_empty()):
             return []
         status = self._session.run(f"indexes of {table.name}", stored.index_status(), **RAW_FORMATS)
         present = {index["index"]: index["function"] for index in status}
@@ -199,9 +230,13 @@ class RemoteRestore:
 
     def _apply(self, plan: TablePlan, table: LoadedTable, change: RangeDiff, loader: RowLoader) -> None:
         if keys := [*change.inserted, *change.changed]:
-            loader.put(table, plan.past.side.rows(keys))
-        if change.deleted:
+            self._put(loader, table, plan.past.side.rows(keys))
+        if change.deleted and not table.keeps_rows:
             self._side(plan).delete(change.deleted, table.has_hook)
+
+    def _put(self, loader: RowLoader, table: LoadedTable, rows: list[bytes]) -> None:
+        self.written_bytes += sum(map(len, rows))
+        loader.put(table, rows)
 
     def close(self) -> None:
         self._session.close()

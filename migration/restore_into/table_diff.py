@@ -30,6 +30,9 @@ class RowSource(DigestSource, Protocol):
     def rows(self, keys: Sequence[bytes]) -> list[bytes]:
         """Returns the JSON texts of these rows, in any order."""
 
+    def batches(self) -> Iterator[list[bytes]]:
+        """Yields the JSON texts of all rows."""
+
 
 @dataclass(frozen=True, slots=True)
 class RangeDiff:

@@ -1,4 +1,4 @@
-"""Reads tables at a recovery target directly from a vault, for restoring them into another server.
+"""Reads tables at a recovery target directly from a vault or a server's files, for restoring them into another server.
 
 They are first rebuilt in a scratch directory, where every row is validated.
 """
@@ -7,12 +7,19 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
+from pathlib import Path
 
-from rewinddb.backup.dump_export import encode_table_info, rebuilt_state
+from rewinddb.backup.dump_export import encode_table_info, rebuilt_subset
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
+from rewinddb.backup.recovery.reading.sources import RestoreSource
+from rewinddb.backup.recovery.reading.target_scan import TargetScan, scan_to_target, select_tables
+from rewinddb.backup.recovery.restore.gap_report import judge_tables
+from rewinddb.backup.recovery.restore.rebuild import TableSubset
 from rewinddb.dump.formats.archive_format import parse_info
+from rewinddb.migration.replication.documents import PLACEMENTS
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
+from rewinddb.model.catalog import Table
 from rewinddb.model.row_digests import KeyDigests, row_digest
 from rewinddb.model.selection import TableName
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -42,6 +49,9 @@ class RebuiltRows:
     def rows(self, keys: Sequence[bytes]) -> list[bytes]:
         return [row for _, row in self._stored(keys)]
 
+    def batches(self) -> Iterator[list[bytes]]:
+        return (block.rows for block in self._image.blocks(self._table_id))
+
     def _stored(self, keys: Sequence[bytes]) -> Iterator[tuple[bytes, bytes]]:
         for key in keys:
             for block in self._image.blocks(self._table_id, key, high=key + b"\0"):
@@ -53,15 +63,26 @@ def rebuilt_tables(
     planned: RestorePlan, requested: Collection[TableName], progress: Progress
 ) -> Iterator[list[TableAtTarget]]:
     """Provides the selected tables at a planned target for the duration of the block. Raises RewindError."""
-    with rebuilt_state(planned, requested, progress) as (image, tables, state, gaps):
+    scan = scan_to_target(source := planned.source)
+    with rebuilt_from_scan(source, scan, select_tables(scan, requested), progress, None) as tables:
+        yield tables
+
+
+@contextmanager
+def rebuilt_from_scan(
+    source: RestoreSource, scan: TargetScan, tables: Sequence[Table], progress: Progress, temp_dir: Path | None
+) -> Iterator[list[TableAtTarget]]:
+    catalog, verdicts = scan.state.catalog, judge_tables(source, scan, tables)
+    with rebuilt_subset(source, TableSubset(scan, tables), progress, temp_dir) as (image, rebuilt):
         yield [
             TableAtTarget(
-                table.name,
-                table.table.uuid,
-                parse_info(encode_table_info(state.catalog, table), table.name),
-                table.rows,
-                RebuiltRows(image, table.table.table_id),
-                next((gap for gap in gaps if gap["table"] == str(table.name)), None),
+                one.name,
+                one.table.uuid,
+                parse_info(encode_table_info(catalog, one), one.name),
+                one.rows,
+                RebuiltRows(image, one.table.table_id),
+                verdicts.get(one.table.table_id),
+                PLACEMENTS.get(catalog, str(one.table.table_id)),
             )
-            for table in tables
+            for one in rebuilt
         ]

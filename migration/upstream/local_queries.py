@@ -21,6 +21,9 @@ RETHINKDB_SYSTEM_TABLES: Final = frozenset(
     }
 )  # fmt: skip
 
+# These belong to the forwarded tables and users, so that a dump gets neither a view nor passwords of the replica.
+_FORWARDED_TABLES: Final = RETHINKDB_SYSTEM_TABLES | {"views", "user_credentials"}
+
 _SYSTEM: Final = f'"{SYSTEM_DB}"'.encode()
 _AT: Final = b'"at"'
 
@@ -43,7 +46,7 @@ class LocalQueryFilter:
             return True
         names = (system_table_name(term, options[0] if options else {}) for term in iter_terms(root))
         return any(
-            name and name not in RETHINKDB_SYSTEM_TABLES and name[0] != "_" and self._has_table(name) for name in names
+            name and name not in _FORWARDED_TABLES and name[0] != "_" and self._has_table(name) for name in names
         )
 
 

@@ -34,6 +34,8 @@ CLUSTER_LOCAL_COLLECTIONS: Final = (
     "copy_states",
     "ownership",
     "copy_comparisons",
+    "copy_gaps",
+    "copy_placements",
     "alerts",
     BARRIER_COLLECTION,
 )

@@ -47,6 +47,10 @@ class IssueRegistry:
     def definition(self) -> SystemTable:
         return SystemTable("current_issues", self._rows, is_listed=True)
 
+    def own_definition(self) -> SystemTable:
+        """The same rows under a name that a proxy does not forward."""
+        return SystemTable("rewinddb_issues", self._rows)
+
     def _rows(self, env: Env, identifier_format: str) -> Iterator[Row]:
         for issue in self.current(env.data.catalog, identifier_format):
             row: IssueRow = {

@@ -94,6 +94,7 @@ def add_monitoring(
     system.add(shapes.definition(), processes_table(system, processes, rpc.call))
     system.add(connections_table(system, connections, wall_seconds, monotonic_seconds))
     system.add(jobs.definition(), issues.definition(), stats.definition(), logs_table(system, recent_log, rpc.call))
+    system.add(issues.own_definition())
     return jobs
 
 

@@ -41,13 +41,14 @@ from rewinddb.backup.recovery.reading.target_scan import (
 )
 from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, ChunksTaken, send_chunks
 from rewinddb.backup.recovery.restore.entry_staging import EntryStaging, StagedTable
-from rewinddb.backup.recovery.restore.gap_report import format_gap, format_gaps, resolve_target_time
+from rewinddb.backup.recovery.restore.gap_report import format_gap, judge_tables
 from rewinddb.backup.recovery.restore.rebuild import check_rows
 from rewinddb.backup.recovery.restore.row_chunks import table_chunks
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.log import TransformedLog
 from rewinddb.backup.vaults.format.manifest import BaseState
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint
+from rewinddb.backup.vaults.planning.proved_states import Verdict
 from rewinddb.backup.vaults.planning.recovery_target import MAX_TIME_MS, LogWalk, parse_recovery_target, resolve_stop
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport, ReplicationGap, extend_gaps
 from rewinddb.model.catalog import Table
@@ -69,6 +70,7 @@ class TablesFound(Event, tag="tables", frozen=True, kw_only=True):
     lines: list[str]
     tables: list[PastTable]
     warnings: list[str] = []
+    unproved: dict[int, Verdict] | UnsetType = UNSET
 
 
 class RowsCounted(Event, tag="counted", frozen=True):
@@ -116,6 +118,7 @@ class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="rea
 
     Attributes:
         names: "db" and "db.table" names; empty for everything.
+        skipped: tables among them whose rows are not needed.
         image, history: see `plan_from_vault`.
         keys: return these documents of a single table instead.
         scratch: the directory for the chunk files; None to send no rows.
@@ -125,6 +128,7 @@ class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="rea
 
     to: str
     names: list[str] = []
+    skipped: list[str] = []
     image: str | None = None
     history: str | None = None
     keys: list[Any] | None = None
@@ -145,10 +149,19 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
             raise NotFoundAtTarget("There were no tables at the recovery target.")
         state = scan.state
         definitions = [PastTable.of(state.catalog, table) for table in tables]
-        warnings = [*planned.notes, *planned.damage_warnings()]
-        pipe.send(TablesFound(plan=planned.as_plain(), lines=planned.describe(), tables=definitions, warnings=warnings))
-        names = {table.table_id: str(table.name) for table in definitions}
-        gaps = format_gaps(state.replication_gaps, names, resolve_target_time(source, state))
+        tables = [table for table in tables if str(scan.table_name(table)) not in request.skipped]
+        verdicts = judge_tables(source, scan, tables)
+        notices = [notice for verdict in verdicts.values() for notice in verdict.notices()]
+        pipe.send(
+            TablesFound(
+                plan=planned.as_plain(),
+                lines=planned.describe(),
+                tables=definitions,
+                warnings=[*planned.notes, *planned.damage_warnings(), *notices],
+                unproved={key: verdict for key, verdict in verdicts.items() if verdict.gap} or UNSET,
+            )
+        )
+        gaps = sorted((one.gap for one in verdicts.values() if one.gap is not None), key=lambda gap: gap["table"])
         documents = (
             []
             if request.keys is None
@@ -163,7 +176,7 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
         staging = EntryStaging(source)
         total, chunks = table_chunks(source, scan, tables, request.scratch / "rebuilt", pipe.step, staging.changed)
         if request.is_dry_run:
-            counts = dict.fromkeys(names, 0)
+            counts = {table.table_id: 0 for table in tables}
             for chunk in chunks:
                 counts[chunk.table_id] += chunk.rows
                 pipe.send(Heartbeat())

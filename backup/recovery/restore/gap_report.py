@@ -6,15 +6,24 @@ The log after the target is read too, because a dead connection or a server's do
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import closing
 from typing import Final
 
 from rewinddb.backup.recovery.reading.sources import RestoreSource
+from rewinddb.backup.recovery.reading.target_scan import TargetScan
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult
 from rewinddb.backup.vaults.format.log import Log
+from rewinddb.backup.vaults.planning.proved_states import ReachedTarget, Verdict, judge_target
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk
-from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES, GapReport, ReplicationGap, ReplicationGaps
+from rewinddb.backup.vaults.planning.replication_gaps import (
+    COPY_STATES,
+    LOOKAHEAD_MS,
+    GapReport,
+    ReplicationGap,
+    ReplicationGaps,
+)
+from rewinddb.model.catalog import Table
 from rewinddb.model.effect import decode_stored
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_time
@@ -22,7 +31,6 @@ from rewinddb.model.table_definition import GapPeriod
 
 log = logging.getLogger("rewinddb.backup")
 
-LOOKAHEAD_MS: Final = 60_000  # an outage is recorded within this time of the next entry
 _STATES_KEY: Final = COPY_STATES.encode()
 
 
@@ -47,6 +55,14 @@ def resolve_target_time(source: RestoreSource, reached: LogWalk) -> int:
     """Completes the gaps of a reached target from the later log, and returns the target's time."""
     scan_ahead_for_gaps(reached.replication_gaps, source.log, reached.log_index, reached.time_ms)
     return reached.time_ms if source.plan.until_ms is None else source.plan.until_ms
+
+
+def judge_tables(source: RestoreSource, scan: TargetScan, tables: Iterable[Table]) -> dict[int, Verdict]:
+    """Returns the verdicts on the replicas among these tables, at the target that a scan has reached."""
+    state, until_ms = scan.state, source.plan.until_ms
+    time_ms = state.time_ms if until_ms is None else until_ms
+    target = ReachedTarget(state.catalog, state.log_index, time_ms, until_ms is not None, scan.last_written)
+    return judge_target(target, source.log, {table.table_id: str(scan.table_name(table)) for table in tables})
 
 
 def gaps_at_restore(rebuilt: RebuildResult, source: RestoreSource) -> list[GapReport]:

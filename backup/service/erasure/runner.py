@@ -75,6 +75,8 @@ class ErasureRunner:
             raise RewindError(KEYS_LOST, "Run it again.")
         backups, row = self._backups, job.row
         job.row = replace(row, phase="finding the tables")
+        if backups.replicated is not None:
+            await backups.replicated.catch_up(job, row.table)
         past = await job.wait_for(self._eraser.read_tables())
         unread = [one.message for one in past.unread]
         self._others = {}
@@ -87,6 +89,8 @@ class ErasureRunner:
         if row.purge:
             self._check_purge([*unread, *await self._wait_for_room(job, covered)])
         if row.dry_run:
+            if backups.replicated is not None:
+                await backups.replicated.delete_rows(job, dict.fromkeys(covered, ()))
             return replace(job.row, phase=None, warnings=[*job.row.warnings, *unread])
         job.row = replace(job.row, phase="waiting for restores and undos")
         async with self._eraser.holding(backups.restore_queue, backups.undo_queue, check=job.check_cancelled):
@@ -94,6 +98,7 @@ class ErasureRunner:
             if row.purge:
                 self._check_purge([])
             job.check_cancelled()
+            await self._delete_at_source(job, past, keys)
             query = WritingQuery(row.requested_by, row.requested_from, f"erase {_subject(row)}")
             log_index = await self._eraser.commit(past, partial(self._plan, row, keys, named), query, job)
         job.row = replace(job.row, log_index=log_index, phase="checking vaults and members")
@@ -102,9 +107,32 @@ class ErasureRunner:
             if row.purge:
                 await self._purge(job, log_index)
         except RewindError:
-            job.row = replace(job.row, remains=list(self._remains()))
+            job.row = replace(job.row, remains=[*self._remains(), *self._remains_at_source(covered)])
             raise
         return replace(job.row, phase=None)
+
+    async def _delete_at_source(self, job: Job[ErasureJob], past: PastTables, keys: Sequence[bytes]) -> None:
+        """Replicas are read-only, so their rows must be gone before the entry that erases their past."""
+        replicated, proxied, data = self._backups.replicated, self._proxied(), self._server.replica
+        if replicated is None or not proxied:
+            return
+        rows: dict[int, list[bytes]] = {}
+        for planned in self._plan(job.row, keys, (), TableGraph(past.records(data.catalog), data.catalog)):
+            for table_id, key in planned.rows:
+                if table_id in proxied:
+                    rows.setdefault(table_id, []).append(key)
+        job.row = replace(job.row, phase="deleting the rows in the cluster")
+        await replicated.delete_rows(job, rows)
+        if await self._server.fibers.run_task(lambda: any(any(self._current_rows([one], rows[one])) for one in rows)):
+            raise RewindError("The rows were deleted, but an application wrote them again. Their past was not erased.")
+
+    def _proxied(self) -> dict[int, str]:
+        return {} if self._backups.replicated is None else self._backups.replicated.proxied_tables()
+
+    def _remains_at_source(self, covered: Collection[int]) -> list[Remainder]:
+        urls = {url for table_id, url in self._proxied().items() if table_id in covered}
+        what, until = "its data files, which are not covered", "it overwrites them"
+        return [Remainder(where=f"cluster {url}", what=what, until=until) for url in urls]
 
     # -- planning
 
@@ -155,7 +183,7 @@ class ErasureRunner:
         graph = TableGraph(past.records(data.catalog), data.catalog)
         planned = self._cover(row, keys, graph)
         covered = {table_id for coverage in planned for table_id in coverage.covered}
-        for reason in filter(None, map(data.read_only.reasons.get, covered)):
+        for reason in filter(None, map(data.read_only.reasons.get, covered - self._proxied().keys())):
             raise RewindError(reason)
         searched = covered.union(*(coverage.spared for coverage in planned))
         if new := searched - counted.table_ids:
@@ -180,7 +208,7 @@ class ErasureRunner:
                 *(f"Versions may be missing from the counts. {error}" for error in counted.errors if not past.unread),
                 *remains.warnings_of_other_clusters(chain(*self._others.values())),
             ],
-            remains=others + deleted if row.purge else list(self._remains()),
+            remains=[*(others + deleted if row.purge else self._remains()), *self._remains_at_source(covered)],
             lost_since=self._oldest_time(None if window is None else window.since_ms) if row.purge else None,
         )
         return covered, set(findings.spared())

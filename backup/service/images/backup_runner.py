@@ -9,7 +9,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from typing import Final
+
+from msgspec import UNSET
 
 from rewinddb.backup.service.archiver import REFUSED, Archiver
 from rewinddb.backup.service.context import BackupContext
@@ -22,6 +25,7 @@ from rewinddb.backup.service.images.image_servers import (
 )
 from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S, ServerData, image_outcome
 from rewinddb.backup.service.images.messages import ImageDestination, ImageOutcome, ImageSpec
+from rewinddb.backup.service.replicated_source import Proofs, ReplicatedSource
 from rewinddb.backup.vault_requests import ConfirmImage
 from rewinddb.backup.vaults.archiving.writers import ServerJob
 from rewinddb.backup.vaults.format.access import VaultRef
@@ -46,6 +50,7 @@ class BackupRunner:
     """Runs backup jobs. Until `set_servers` is called, all backups are taken locally."""
 
     def __init__(self, context: BackupContext, source: ServerData, archiver: Archiver) -> None:
+        self.replicated: ReplicatedSource | None = None
         self._context = context
         self._source = source
         self._statuses = archiver.statuses
@@ -59,12 +64,15 @@ class BackupRunner:
     async def back_up(self, job: Job[BackupJob]) -> BackupJob:
         """Takes a base backup at the same log index into each of the job's vaults."""
         await self._wait_for_lease(self._vaults(job.row))
+        selection = [*job.row.databases, *job.row.tables]
+        proofs = Proofs() if self.replicated is None else await self.replicated.prove(job, selection)
+        job.row = replace(job.row, incomplete=proofs.incomplete or UNSET)
         vaults = self._vaults(job.row)
         skipped: list[str] = []
         for server in await self._servers(vaults):
             job.row = replace(job.row, server=server.name, rows=0, bytes=0, percent=0, log_index=None)
             try:
-                return await self._capture(job, server, vaults, skipped)
+                return await self._capture(job, server, vaults, skipped, proofs)
             except ImageServerLost as error:
                 skipped.append(f"not taken by {server.name}: {error}")
                 log.warning("backup %s was %s", job.row.name, skipped[-1])
@@ -168,18 +176,23 @@ class BackupRunner:
         return [*others, LocalImageServer(self._own_name(), self._context, self._source)]
 
     async def _capture(
-        self, job: Job[BackupJob], server: ImageServer, vaults: Sequence[VaultDocument], warnings: Sequence[str]
+        self,
+        job: Job[BackupJob],
+        server: ImageServer,
+        vaults: Sequence[VaultDocument],
+        warnings: Sequence[str],
+        proofs: Proofs,
     ) -> BackupJob:
-        spec = self._spec(job.row, vaults, is_local=isinstance(server, LocalImageServer))
-        expected_rows = len(vaults) * self._count_rows(spec.selection)
+        expected_rows = len(vaults) * self._count_rows([*job.row.databases, *job.row.tables])
 
         def progress(total_rows: int, rows: int, size: int) -> None:
             job.progress(100 * total_rows / expected_rows if expected_rows else 0, rows, size)
 
         job.on_cancel = server.cancel
         try:
-            job.check_cancelled()
-            log_index = await server.prepare(spec)
+            async with nullcontext() if self.replicated is None else self.replicated.backing_up(proofs.table_ids):
+                job.check_cancelled()
+                log_index = await server.prepare(self._spec(job.row, vaults, isinstance(server, LocalImageServer)))
             # Use the leader's clock, which stamped the entries, so that the backup is not older than any of them.
             time_ms = self._context.documents.now_ms()
             job.row = replace(job.row, log_index=log_index)
@@ -212,7 +225,7 @@ class BackupRunner:
     def _record_outcomes(
         self, job: Job[BackupJob], image: str, outcomes: list[tuple[VaultDocument, ImageOutcome]], warnings: list[str]
     ) -> BackupJob:
-        """Returns the final document. Raises RewindError if a required vault failed, or all did."""
+        """Returns the final row. Raises RewindError if a required vault failed, all did, or a table is incomplete."""
         complete = [(vault, outcome) for vault, outcome in outcomes if not outcome.error]
         failed = [(vault, f"in vault {vault.name}: {outcome.error}") for vault, outcome in outcomes if outcome.error]
         images = [_stored_image(vault, image, outcome) for vault, outcome in complete]
@@ -223,6 +236,9 @@ class BackupRunner:
         errors = [error for vault, error in failed if vault.required]
         if errors or not complete:
             raise RewindError(job.row.describe_failure("; ".join(errors or [error for _, error in failed])))
+        if job.row.incomplete:
+            reasons = Proofs(incomplete=job.row.incomplete).describe_incomplete()
+            raise RewindError(job.row.describe_failure(f"The backup may lack writes of replicated tables. {reasons}"))
         totals = complete[-1][1]
         warnings += [error for _, error in failed]
         return replace(job.row, rows=totals.rows, bytes=totals.bytes, warnings=warnings, tables_done=totals.tables)

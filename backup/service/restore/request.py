@@ -67,7 +67,8 @@ class RestoreJob(JobDocument, frozen=True, kw_only=True, rename={"renames": "as"
         keys: restore only these documents of a single table.
         moment: the time of the last entry at the target.
         plan, lines: the restore plan as JSON and, for a dry run, as text.
-        effects: the outcome of a dry run.
+        into: the URL of the proxied cluster, if tables are restored there.
+        effects: the outcome of a dry run, or what is written to that cluster.
         opened: see `grants.exposure_warnings`.
         not_there: the `keys` that had no document at the target.
     """
@@ -97,6 +98,16 @@ class RestoreJob(JobDocument, frozen=True, kw_only=True, rename={"renames": "as"
     effects: list[TablePreview] | UnsetType = UNSET
     opened: list[str] | UnsetType = UNSET
     not_there: list[Any] | UnsetType = UNSET
+    into: str | UnsetType = UNSET
+
+    @property
+    def remote_tables(self) -> list[str]:
+        """The names at the target of the tables that go `into` the cluster, until the others are restored too."""
+        return [effect.source for effect in self.effects or ()] if self.into else []
+
+    def describe_failure(self, reason: str) -> str:
+        note = f" What was written to {self.into} stays. To complete it, repeat the restore with `replace`."
+        return reason.removesuffix(note) + note if self.into and not self.dry_run else reason
 
     @property
     def affixes(self) -> Affixes:
@@ -265,7 +276,8 @@ def validate_tables(job: RestoreJob, tables: Sequence[PastTable], catalog: Catal
     """Validates the definitions, renames the tables, and rejects overwrites that were not requested."""
     check_definitions(tables)
     names = rename_tables([table.name for table in tables], job.renames, job.affixes)
-    targets = list(map(TableToRestore, tables, names))
+    remote = set(job.remote_tables)
+    targets = [target for target in map(TableToRestore, tables, names) if str(target.source.name) not in remote]
     if job.keys is None and not job.replace:
         check_names_free(catalog, targets)
     return targets
@@ -273,7 +285,10 @@ def validate_tables(job: RestoreJob, tables: Sequence[PastTable], catalog: Catal
 
 def check_names_free(catalog: Catalog, targets: Sequence[TableToRestore]) -> None:
     """Raises BadSetting if a name is taken."""
-    taken = [target.name for target in targets if find_table(catalog, target.name)]
+    refuse_taken_names([target.name for target in targets if find_table(catalog, target.name)])
+
+
+def refuse_taken_names(taken: Sequence[TableName]) -> None:
     if taken:
         more = f", and {len(taken) - 1} more" if len(taken) > 1 else ""
         raise BadSetting(

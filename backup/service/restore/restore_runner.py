@@ -32,6 +32,7 @@ from rewinddb.backup.recovery.queries.restore_jobs import (
 from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.recovery.restore.entry_staging import StagedTable
 from rewinddb.backup.service.restore import index_builds
+from rewinddb.backup.service.restore.history_reader import HistoryReader, NamedSource
 from rewinddb.backup.service.restore.request import (
     RestoreJob,
     TablePreview,
@@ -50,6 +51,7 @@ from rewinddb.backup.service.restore.writing import (
 )
 from rewinddb.backup.vaults.format.access import parse_access
 from rewinddb.backup.vaults.format.plan import LATEST
+from rewinddb.backup.vaults.planning.proved_states import require_proved
 from rewinddb.model.catalog import Catalog, Database
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
@@ -120,7 +122,7 @@ class RestoreRunner:
 
     async def _restore(self, job: Job[RestoreJob], scratch: Path) -> RestoreJob:
         """Tries each source in turn until one succeeds."""
-        history, vault = self._ports.history, job.row.vault
+        history = self._ports.history
         warnings: list[str] = []
 
         async def from_source(name: str, source: HistorySource) -> _Attempt:
@@ -131,14 +133,14 @@ class RestoreRunner:
         def warn(name: str, error: WorkerFailed) -> None:
             warnings.append(f"{name} could not be used: {error.message}")
 
-        sources = await history.sources([job.row.to], parse_access(vault) if isinstance(vault, dict) else vault)
-        if job.row.image is not None or job.row.history is not None:
-            sources = [named for named in sources if named.source.vault is not None]
+        sources = await restore_sources(history, job.row)
         try:
             row, found, read, targets = await history.try_sources(sources, from_source, warn)
         except WorkerFailed as error:
             raise RewindError(job.cancelled or str(error)) from error
         if row.keys is not None:
+            if preview_documents(self._data, targets[0], read.documents).changed:
+                _require_proved(found, targets)
             row = await self._restore_documents(job, row, targets[0], read.documents)
         if not row.dry_run:
             return row
@@ -146,17 +148,19 @@ class RestoreRunner:
             row = await self._preview_tables(job, row, targets, read)
         else:
             row = replace(row, effects=[preview_documents(self._data, targets[0], read.documents)])
-        return replace(row, phase="planned", rows=0, bytes=0, lines=found.lines)
+        return replace(row, phase="planned", rows=0, bytes=0, lines=row.lines or found.lines)
 
     async def _from_source(
         self, job: Job[RestoreJob], scratch: Path, source: HistorySource, warnings: Sequence[str]
     ) -> _Attempt:
         """One attempt. Tables are written as they are read; single documents and dry runs are handled afterwards."""
         row, ports = job.row, self._ports
+        remote = row if row.into else row.without_progress()  # the part that the proxied cluster has received
         writes_tables = not row.dry_run and row.keys is None
         request = ReadTables(
             source=source,
-            to=row.to,
+            to=f"index:{row.log_index}" if row.into and not row.to.startswith("image:") else row.to,
+            skipped=row.remote_tables,
             names=[*row.databases, *row.tables],
             image=row.image,
             history=row.history,
@@ -180,6 +184,8 @@ class RestoreRunner:
             found = await receiver.start(request, TablesFound, is_watched=row.keys is None)
             targets = validate_tables(row, found.tables, ports.data.catalog)
             tables = None
+            if row.keys is None:
+                _require_proved(found, [one for one in targets if find_table(ports.data.catalog, one.name)])
             if writes_tables:
                 ports.compactions.pause()
                 if any(target.source.definition.indexes for target in targets):
@@ -194,21 +200,22 @@ class RestoreRunner:
                     query=restore_origin(row, targets),
                 )
                 rows, size = await receiver.write(tables.write)
-                row = replace(row, rows=rows, bytes=size)
+                row = replace(row, rows=rows + remote.rows, bytes=size + remote.bytes)
             read = await receiver.result()
             row = replace(
                 row,
                 log_index=read.log_index,
                 moment=format_time(read.time_ms) if read.time_ms else None,
                 plan=found.plan,
-                restored=[str(target.name) for target in targets],
+                restored=[*remote.restored, *(str(target.name) for target in targets)],
                 warnings=[
+                    *(remote.warnings or ()),
                     *warnings,
                     *found.warnings,
                     *self._staged.warnings,
                     *constraint_warnings(self._data.catalog, targets, row.keys is not None),
                 ],
-                not_in_step=read.not_in_step or UNSET,
+                not_in_step=[*(remote.not_in_step or ()), *read.not_in_step] or UNSET,
                 phase=None,
             )
             if tables is not None:
@@ -231,7 +238,9 @@ class RestoreRunner:
             request = DiffTargets(first=first, second=LATEST, names=names, page=DiffPage(limit=0))
             diff = await job.wait_for(self._ports.history.run(request, first, LATEST))
             effects = [preview_table(self._data, target, diff.tables) for target in targets]
-        return replace(row, effects=effects, opened=place_tables(self._data.catalog, targets).opened)
+        return replace(
+            row, effects=[*(row.effects or ()), *effects], opened=place_tables(self._data.catalog, targets).opened
+        )
 
     async def _restore_documents(
         self, job: Job[RestoreJob], row: RestoreJob, target: TableToRestore, documents: Sequence[PastDocument]
@@ -264,6 +273,17 @@ class RestoreRunner:
     def _on_cleanup_failed(self, failure: Failure) -> None:
         self._has_cleaned_up = False
         log.warning("cleanup of an unfinished restore failed: %s", failure.value)
+
+
+async def restore_sources(history: HistoryReader, row: RestoreJob) -> list[NamedSource]:
+    """Returns the sources to try for a job, best first."""
+    sources = await history.sources([row.to], parse_access(row.vault) if isinstance(row.vault, dict) else row.vault)
+    needs_vault = row.image is not None or row.history is not None
+    return [named for named in sources if named.source.vault is not None or not needs_vault]
+
+
+def _require_proved(found: TablesFound, overwriting: Sequence[TableToRestore]) -> None:
+    require_proved((found.unproved or {}).get(target.source.table_id) for target in overwriting)
 
 
 class _Attempt(NamedTuple):

@@ -82,6 +82,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
         counters: field -> rows in which later writes returned a number to its old value, so that it is not reverted.
         opened: see `restore.grants.exposure_warnings`.
         done: (table ID, key in hex) of the last row processed.
+        source: the URL of the proxied cluster, once an undo `is_of_period` has been accepted for it.
         reverted: see `encode_reverted`. Only the log needs it.
     """
 
@@ -124,6 +125,12 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     warnings: list[str] = []
     done: tuple[int, str] | None = None
     reverted: str | UnsetType = UNSET
+    source: str | UnsetType = UNSET
+
+    @property
+    def is_of_period(self) -> bool:
+        """Whether it selects all writes to a table in a period, as only a proxied cluster's table allows."""
+        return not (self.queries or self.user or self.address)
 
     @property
     def field_selection(self) -> FieldSelection:
@@ -133,7 +140,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     def has_gated_selection(self) -> bool:
         """Whether a member without UNDO_SELECTIONS would revert other writes if it resumed the job."""
         has_shape = any(QueryId.parse(name).has_all_addresses for name in self.queries)
-        return bool(self.only_fields or self.ignore_fields or has_shape or self.narrows_queries)
+        return bool(self.only_fields or self.ignore_fields or has_shape or self.narrows_queries or self.is_of_period)
 
     @property
     def narrows_queries(self) -> bool:
@@ -141,6 +148,9 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
 
     def describe_failure(self, reason: str) -> str:
         done = self.changed + self.inserted + self.deleted
+        if self.source and self.taken_back and not self.dry_run:
+            period = f"--since {self.taken_back[0].time} --until {self.taken_back[0].until}"
+            return f"{reason} At least {done} rows were already reverted. The same undo with {period} reverts the rest."
         if self.undo is None or self.into is not None or not done:
             return reason
         return f"{reason} Rows that were already reverted: {done}. The same undo reverts the rest."
@@ -193,11 +203,12 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
     queries = [str(QueryId.parse(name)) for name in _queries(fields)]
     user, address = fields.text("user"), fields.text("address")
     since, until = (_time(fields.any(name), name, now_ms) for name in ("since", "until"))
+    tables = [str(parse_name(name)) for name in fields.names("tables", "table")]
     if queries:
         if user:
             raise refuse("`queries` cannot be combined with a user, because an ID already determines that.")
         address = address or None
-    elif not user and not address:
+    elif not user and not address and (since is None or not tables):
         raise refuse("An undo requires `queries`, a `user` or an `address`.")
     elif since is None:
         raise refuse("An undo by `user` or `address` requires `since`.")
@@ -222,7 +233,7 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
         delta=_field_names(fields.any("delta"), "delta"),
         only_fields=_selected_fields(fields, "only_fields"),
         ignore_fields=_selected_fields(fields, "ignore_fields"),
-        tables=[str(parse_name(name)) for name in fields.names("tables", "table")],
+        tables=tables,
         keys=parse_keys(fields, MAX_KEYS) or [],
         keep_conflicts=fields.flag("keep_conflicts", False),
         atomic=None if row.get("atomic") is None else is_atomic,
@@ -231,6 +242,8 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
     fields.end()
     for row_key in job.keys:
         primary_key_bytes(row_key)
+    if job.is_of_period and (len(tables) > 1 or "." not in tables[0] or job.into or job.atomic):
+        raise refuse("Without `queries`, a `user` or an `address`, an undo takes one table, and no `into` or `atomic`.")
     if EVERYTHING in job.delta:
         raise refuse("`delta` takes the names of counters; '*' is not one.")
     if row.get("only_fields") == []:
@@ -251,7 +264,7 @@ def restrict_to_user(job: UndoJob, undos: Iterable[UndoJob]) -> UndoJob:
         raise refuse(f"{MAX_PENDING} undos of user `{user}` are not finished; wait for them.")
     if job.queries:
         return job
-    if job.user not in (None, user):
+    if job.user not in (None, user) or job.is_of_period:
         raise refuse(f"Only `{ADMIN}` may undo queries of others.")
     return replace(job, user=user)
 
@@ -311,6 +324,8 @@ def undo_name(job: UndoJob) -> str:
         more = f" and {len(queries) - SHOWN_QUERIES} more" if len(queries) > SHOWN_QUERIES else ""
         shown = (name if len(name) <= MAX_SHOWN_ID else f"{name[:MAX_SHOWN_ID]}..." for name in queries[:SHOWN_QUERIES])
         return f"undo {', '.join(shown)}{more}"
+    if job.is_of_period:
+        return f"undo a period of {job.tables[0][: 3 * MAX_SHOWN_ID]}"
     return f"undo all of {'@'.join(filter(None, (job.user, job.address)))}"
 
 

@@ -20,6 +20,7 @@ from msgspec import UNSET
 from rewinddb.backup.recovery.queries.row_histories import ReadRowHistories
 from rewinddb.backup.recovery.queries.undo_targets import TargetsFound, UndoFilter, WrittenTable
 from rewinddb.backup.recovery.reading.history_source import HistorySource
+from rewinddb.backup.service.replicated_source import ReplicatedSource
 from rewinddb.backup.service.restore.history_reader import POLL_S, NamedSource
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
 from rewinddb.backup.service.restore.writing import PipelinedData
@@ -50,6 +51,10 @@ PHASES: Final = {"log": ("finding the queries", 0), "rows": ("reading the rows",
 
 MAX_READS: Final = 3  # attempts without progress while the log is released faster than it is read
 SMALL_UNDO_ROWS: Final = 1000  # up to this size, an undo is atomic if it has to observe unique indexes
+PROXIED_WARNING: Final = (
+    "Writes to the proxied cluster have no user or address, and are left alone. To undo those, give only a table and "
+    "a period."
+)
 WIDENED_WARNING: Final = "An ID selects only a part of an atomic query. The undo covers all rows of that query."
 
 
@@ -57,6 +62,7 @@ class UndoRunner:
     """Runs the undos of one server."""
 
     def __init__(self, ports: RestorePorts) -> None:
+        self.replicated: ReplicatedSource | None = None
         self._ports = ports
         self._history = ports.history
         self.conflicts = ConflictFiles(ports.history.scratch_dir, ports.launcher.call_later)
@@ -68,7 +74,13 @@ class UndoRunner:
         is_exported = job.row.keep_conflicts and job.row.done is None
         conflicts = self.conflicts.create(job.row.requested_by) if is_exported else None
         try:
-            await self._run(job, conflicts)
+            if job.row.is_of_period:
+                assert self.replicated is not None
+                await self.replicated.undo(job, conflicts)
+            else:
+                await self._run(job, conflicts)
+                if not job.row.queries and self.replicated is not None and self.replicated.proxied_tables():
+                    job.row = replace(job.row, warnings=[*job.row.warnings, PROXIED_WARNING])
         except BaseException:
             if conflicts is not None:
                 self.conflicts.discard(conflicts)

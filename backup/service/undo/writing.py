@@ -29,7 +29,7 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import Overloaded, RewindError
-from rewinddb.model.field_selection import ALL_FIELDS
+from rewinddb.model.field_selection import ALL_FIELDS, FieldSelection
 from rewinddb.model.lineage import Source
 from rewinddb.model.origin import QueryId, WritingQuery
 from rewinddb.model.table_definition import pause_effects
@@ -129,7 +129,7 @@ class UndoBatch:
             self.add_conflict(table, conflict_sample(table.name, key, conflict))
         if self._job.dry_run and row != now:
             self.totals.record_preview(table.name, key, now, row)
-        self.totals.counts[_change_kind(now, row)] += 1
+        self.totals.counts[change_kind(now, row)] += 1
 
     def add_conflict(self, table: UndoneTable, sample: FieldSample) -> None:
         self.conflicts.setdefault(table.live.uuid, []).append(sample)
@@ -187,8 +187,7 @@ class RowUndo:
             name = QueryId.parse(row.undo)
             self._query.began(name.entry, name.position)
         self._undo_all()
-        warnings = list(map(_unmatched_warning, sorted(self._unmatched_fields | self._unmatched_selection.only)))
-        warnings += map(_unmatched_ignore_warning, sorted(self._unmatched_selection.ignore))
+        warnings = unmatched_warnings(self._unmatched_fields, self._unmatched_selection)
         self._job.row = replace(self._job.row, warnings=[*self._job.row.warnings, *warnings])
 
     def _undo_all(self) -> None:
@@ -341,6 +340,12 @@ class RowUndo:
         return get_into_table(self._data.catalog, row.into, past_table.primary_key, row.requested_by)
 
 
+def unmatched_warnings(fields: set[str], selection: FieldSelection) -> list[str]:
+    """Describes the field names of a request that matched nothing."""
+    named, ignored = sorted(fields | selection.only), sorted(selection.ignore)
+    return [*map(_unmatched_warning, named), *map(_unmatched_ignore_warning, ignored)]
+
+
 def _unmatched_warning(field: str) -> str:
     return f"The queries changed no field `{field}` in an existing row, so naming it has no effect. Check the name."
 
@@ -349,7 +354,7 @@ def _unmatched_ignore_warning(field: str) -> str:
     return f"The rows have no field `{field}`, so ignoring it has no effect. Check the name."
 
 
-def _change_kind(now: bytes | None, new_row: bytes | None) -> str:
+def change_kind(now: bytes | None, new_row: bytes | None) -> str:
     if new_row == now:
         return "unchanged"
     return "inserted" if now is None else "deleted" if new_row is None else "changed"

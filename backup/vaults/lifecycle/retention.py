@@ -14,6 +14,7 @@ from rewinddb.backup.vaults.format.chains import dependants
 from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
 from rewinddb.backup.vaults.format.plan import IdleMark
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
+from rewinddb.backup.vaults.planning.proved_states import unproved_tables
 from rewinddb.model.errors import BadSetting, RewindError
 
 DAY_MS: Final = 86_400_000
@@ -198,7 +199,23 @@ def _covered_by_policy(images: Sequence[ImageManifest], policy: RetentionPolicy,
                 reasons[image.image] = reason
         if policy.window_days is not None and newest_first[0].is_whole_server:
             reasons |= _window(newest_first, now_ms - int(policy.window_days * DAY_MS), reasons)
+        reasons = dict(_last_proved(newest_first, reasons)) | reasons
     return reasons
+
+
+def _last_proved(newest_first: Sequence[ImageManifest], kept: Collection[str]) -> Iterator[tuple[str, str]]:
+    """Yields the newest proved backup of each replica that a kept one has only in an unproved state."""
+    lacking: set[int] = set()
+    found: set[int] = set()
+    for image in newest_first:
+        unproved = unproved_tables(image)
+        for table in image.tables:
+            if table.table_id not in unproved and table.table_id not in found:
+                found.add(table.table_id)
+                if table.table_id in lacking:
+                    yield image.image, f"it is the last in which {table.database}.{table.name} is proved complete"
+        if image.image in kept:
+            lacking |= unproved
 
 
 def _retention_reason(image: ImageManifest, rank: int, newer_full: int, policy: RetentionPolicy, now_ms: int) -> str:

@@ -5,8 +5,11 @@ late and a server reports its downtime only after it restarts.
 
     {"in_step": true, "since_ms", "lost_ms"}   in sync since `since_ms`; possibly out of sync from `lost_ms` until then
     {"in_step": false, "since_ms"}             not known to be in sync since then; 0 if it never was
+    "proved_ms", "proved_index"                the time and entry of its newest proof; without it, none is required
+    "in_backup": true                          this state is proved for a base backup, even within a gap
+    "dropped": true                            what began at `since_ms` was the table's drop, and no gap
 
-Restores, diffs and version listings report the gaps that affect them.
+Restores, diffs and version listings report the gaps that affect them. `proved_states` decides what a state may do.
 """
 
 from __future__ import annotations
@@ -22,7 +25,8 @@ from rewinddb.model.table_definition import GapPeriod
 
 MAX_LISTED_GAPS: Final = 3  # maximum gaps listed per table; more are summarized
 COPY_STATES: Final = "copy_states"  # collection of system documents, keyed by table ID
-HEARTBEAT_KEY: Final = "seen"  # key of {"seen_ms"}, the last time that the replicating server was known to be up
+HEARTBEAT_KEY: Final = "seen"  # key of {"seen_ms", "proved_ms"}: the server was up, and all tables in sync were proved
+LOOKAHEAD_MS: Final = 60_000  # an outage is recorded within this time of the next entry
 
 
 class GapReport(GapPeriod):
@@ -38,12 +42,22 @@ class ReplicationGap:
     since_ms: int
     until_ms: int | None = None
 
+    def contains(self, time_ms: int) -> bool:
+        return self.since_ms <= time_ms and (self.until_ms is None or time_ms < self.until_ms)
+
 
 class ReplicationGaps:
-    """Collects each table's gaps in order while the log is read, starting from `catalog`."""
+    """Collects each table's gaps in order while the log is read, starting from `catalog`.
+
+    Attributes:
+        last_proofs: the time of the last proof of each table that was in sync until it was dropped.
+    """
 
     def __init__(self, catalog: Catalog) -> None:
         self._gaps: dict[int, list[ReplicationGap]] = {}
+        self.last_proofs: dict[int, int] = {}
+        self._proved_ms: dict[int, int] = {}
+        self._all_proved_ms = 0
         for key, document in catalog.documents(COPY_STATES).items():
             self._record(key, document)
 
@@ -69,12 +83,34 @@ class ReplicationGaps:
             if gap.since_ms <= last_ms and (gap.until_ms is None or gap.until_ms > first_ms)
         ]
 
+    def around(self, table_id: int, time_ms: int) -> ReplicationGap | None:
+        """Returns the gap at a time, joined with those that adjoin it."""
+        joined: ReplicationGap | None = None
+        for gap in self._gaps.get(table_id, ()):
+            if joined is not None and gap.since_ms == joined.until_ms:
+                joined.until_ms = gap.until_ms
+            elif joined is None or not joined.contains(time_ms):
+                joined = ReplicationGap(gap.since_ms, gap.until_ms)
+        return joined if joined is not None and joined.contains(time_ms) else None
+
+    def proved_until(self, table_id: int) -> int | None:
+        """Returns the time of a table's newest proof, if what follows still depends on another."""
+        return max(self._proved_ms[table_id], self._all_proved_ms) if table_id in self._proved_ms else None
+
     def _record(self, key: str, document: dict[str, Any]) -> None:
         if key == HEARTBEAT_KEY:
+            self._all_proved_ms = document.get("proved_ms", 0)
             return
+        self._proved_ms.pop(int(key), None)
+        if document["in_step"] and document.get("proved_ms", -1) >= document["since_ms"]:  # not of an earlier period
+            self._proved_ms[int(key)] = document["proved_ms"]
         gaps = self._gaps.setdefault(int(key), [])
         is_open = bool(gaps) and gaps[-1].until_ms is None
-        if not document["in_step"]:
+        if document.get("dropped"):
+            self.last_proofs[int(key)] = document["since_ms"] - 1
+            if is_open and gaps[-1].since_ms == document["since_ms"]:
+                gaps.pop()
+        elif not document["in_step"]:
             if not is_open:
                 gaps.append(ReplicationGap(document["since_ms"]))
         elif is_open:
@@ -84,7 +120,10 @@ class ReplicationGaps:
 
     def _close(self, key: str, time_ms: int) -> None:
         """Ends the open gap of a table whose replication has stopped."""
-        gaps = self._gaps.get(int(key)) if key != HEARTBEAT_KEY else None
+        if key == HEARTBEAT_KEY:
+            return
+        self._proved_ms.pop(int(key), None)
+        gaps = self._gaps.get(int(key))
         if gaps and gaps[-1].until_ms is None:
             gaps[-1].until_ms = time_ms
 

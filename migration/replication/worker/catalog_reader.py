@@ -1,7 +1,8 @@
 """Reads the source's catalog: databases, tables, indexes, write hooks and users.
 
 A RethinkDB server that has just started, or is cut off from its peers, lists only what it knows so far. An unlisted
-object therefore counts as dropped only after a grace period, and a table that cannot be described counts as unchanged.
+object therefore counts as dropped only after a grace period, unless `drops` knows better. A table that cannot be
+described counts as unchanged.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from rethinkdb.errors import ReqlError, ReqlPermissionError
 
 from rewinddb.dump.driver_client import RAW_FORMATS, r
 from rewinddb.migration.cutover.worker.fence import hook_of, is_fenced
+from rewinddb.migration.replication.worker.drops import DropDetector
 from rewinddb.migration.replication.worker.messages import Grant, ReadSource, SourceCatalog, TableRef, TableSchema
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.documents import Row
@@ -61,12 +63,14 @@ class CatalogReader:
         self._absent_databases = AbsenceTracker(request.databases, request.delays.absence_s, seconds)
         self._absent_users = AbsenceTracker(request.users, request.delays.absence_s, seconds)
         self._last_refs = {key: TableRef(key, *name.split(".", 1)) for key, name in request.tables.items() if name}
+        self._drops = DropDetector(request.servers, seconds)
         self._may_be_replica = True
         self._indexes: dict[str, tuple[Row, float, dict[str, str]]] = {}  # by table: its config, the time, the result
 
-    def read(self) -> SourceCatalog:
-        """Raises the driver's errors, or ToolFailed."""
+    def read(self, delivering: Collection[str] = (), is_urgent: bool = False) -> SourceCatalog:
+        """For the arguments, see `DropDetector.dropped`. Raises the driver's errors, or ToolFailed."""
         self._reject_replica()
+        users, users_error = self._read_users()  # first, so that a table that is still listed has all its grants
         system = r.db(SYSTEM_DATABASE)
         databases = dict(sorted((row["id"], row["name"]) for row in self._list(system.table("db_config"))))
         configs = {row["id"]: row for row in self._list(system.table("table_config"))}
@@ -84,10 +88,13 @@ class CatalogReader:
         names = {ref.full_name for ref in listed.values()}
         superseded = {key for key, ref in self._last_refs.items() if ref.full_name in names} - listed.keys()
         unlisted = self._absent_tables.update(listed, dropped=superseded)
+        self._drops.update(self._read_servers(), {key: config.get("shards") for key, config in configs.items()})
+        if dropped := self._drops.dropped(unlisted, delivering, is_urgent):
+            unlisted = self._absent_tables.update(listed, dropped)
+        self._drops.keep_only({*listed, *unlisted})
         self._last_refs |= listed
         unavailable += filter(self._is_selected, (self._last_refs.get(key, TableRef(key, "", "")) for key in unlisted))
         present, used = [*databases.values(), *sorted(names)], {schema.db for schema in tables}
-        users, users_error = self._read_users()
         return SourceCatalog(
             databases={key: name for key, name in databases.items() if name in used or self._selection.holds(name, "")},
             tables=tables,
@@ -100,6 +107,9 @@ class CatalogReader:
             all_databases=list(databases),
             unlisted_databases=self._absent_databases.update(databases),
             all_tables=sorted([*listed, *unlisted]),
+            unlisted_tables=unlisted,
+            layouts={one.id: configs[one.id].get("shards", []) for one in tables},
+            servers={one.id: self._drops.servers.get(one.id, []) for one in tables},
         )
 
     def forget_indexes(self) -> None:
@@ -141,6 +151,13 @@ class CatalogReader:
             return
         if urls:
             raise ToolFailed(f"The source is itself a replica of {urls[0]}.", "Replicate that server instead.")
+
+    def _read_servers(self) -> dict[str, str]:
+        """Returns the IDs of the connected servers by name; none without permission, so that drops wait."""
+        try:
+            return {row["name"]: row["id"] for row in self._list(r.db(SYSTEM_DATABASE).table("server_config"))}
+        except ReqlPermissionError:
+            return {}
 
     def _read_users(self) -> tuple[dict[str, list[Grant] | None] | None, str | None]:
         system = r.db(SYSTEM_DATABASE)

@@ -13,9 +13,16 @@ from typing import Any, Final
 
 from rethinkdb.errors import ReqlError, ReqlPermissionError
 
-from rewinddb.dump.driver_client import ConnectionParams, abort_connection, enable_keepalive, r, read_rows
-from rewinddb.migration.replication.worker.feed_barrier import BarrierRounds, FeedBarrier
-from rewinddb.migration.replication.worker.messages import BarrierPassed, Delays, FeedClosed, FeedOpened, TableSchema
+from rewinddb.dump.driver_client import ConnectionParams, abort_connection, enable_keepalive, r
+from rewinddb.migration.replication.worker.feed_channel import FeedChannel, FeedWaker
+from rewinddb.migration.replication.worker.messages import (
+    BarrierPassed,
+    Delays,
+    FeedClosed,
+    FeedOpened,
+    Receiving,
+    TableSchema,
+)
 from rewinddb.migration.replication.worker.outbox import (
     DocumentTooLarge,
     EventOutbox,
@@ -57,16 +64,17 @@ class SourceFeed:
     Attributes:
         table: Replaced when the table is renamed.
         number: Identifies the open feed; 0 if none is open.
+        barrier: The newest barrier that was requested. Wake the feeds after setting it.
     """
 
     def __init__(
-        self, target: ConnectionParams, table: TableSchema, outbox: EventOutbox, rounds: BarrierRounds, delays: Delays
+        self, target: ConnectionParams, table: TableSchema, outbox: EventOutbox, waker: FeedWaker, delays: Delays
     ) -> None:
         self.table = table
-        self.number = 0
+        self.number = self.barrier = 0
         self._target = target
         self._outbox = outbox
-        self._rounds = rounds
+        self._waker = waker
         self._delays = delays
         self._connection: Any = None
         self._is_error_persistent = False
@@ -87,6 +95,12 @@ class SourceFeed:
     def query(self) -> Any:
         return r.db(self.table.db).table(self.table.name)
 
+    def on_barrier_passed(self, number: int) -> None:
+        self._outbox.send(BarrierPassed(self.table.id, self.number, number))
+
+    def on_receiving(self) -> None:
+        self._outbox.send(Receiving(self.table.id, self.number, is_scan=False))
+
     def _run(self) -> None:
         while not self._stopped.is_set():
             number, reason = next(_feed_numbers), "The source ended the feed."
@@ -96,15 +110,12 @@ class SourceFeed:
                 self._is_error_persistent |= isinstance(error, DocumentTooLarge | ReqlPermissionError)
                 is_ended = isinstance(error, ReqlError) and not isinstance(error, ReqlPermissionError)
                 reason = "The source ended the feed: " * is_ended + describe_error(error)
-            self.number = 0
+            self.number = self.barrier = 0
             self._outbox.send(FeedClosed(self.table.id, number, reason))
             is_persistent, self._is_error_persistent = self._is_error_persistent, False
             self._stopped.wait(self._delays.persistent_error_s if is_persistent else REOPEN_DELAY_S)
 
     def _read_feed(self, number: int) -> None:
-        def on_passed(barrier_number: int) -> None:
-            self._outbox.send(BarrierPassed(self.table.id, number, barrier_number))
-
         slot = _OpenSlot()
         try:
             self._connection = connection = self._target.connect()
@@ -112,8 +123,7 @@ class SourceFeed:
                 enable_keepalive(connection)
                 if self._stopped.is_set():  # while it waited for the slot or the connection
                     return
-                barrier = FeedBarrier(self._rounds, self._query_shards, on_passed)
-                for batch in read_rows(connection, self.query().changes(include_states=True), {}, barrier.wait):
+                for batch in FeedChannel(connection, self, self._waker).batches():
                     changes = [change for text in batch if (change := self._decode(text, number)) is not None]
                     if self.number == number:
                         slot.release()
@@ -123,12 +133,6 @@ class SourceFeed:
                 connection.close(noreply_wait=False)
         finally:
             slot.release()
-
-    def _query_shards(self, connection: Any) -> None:
-        """Opening a feed involves every shard of the table."""
-        other = self.query().changes(include_states=True).run(connection)
-        other.next()
-        other.close()
 
     def _decode(self, text: bytes, number: int) -> RowChange | None:
         event = decode_event(text)

@@ -22,7 +22,7 @@ from rewinddb.migration.cutover.worker.request_handler import SourceRequestHandl
 from rewinddb.migration.replication.worker import messages
 from rewinddb.migration.replication.worker.catalog_reader import PERMISSION_HINT, CatalogReader
 from rewinddb.migration.replication.worker.connect import find_reachable_server
-from rewinddb.migration.replication.worker.feed_barrier import BarrierRounds
+from rewinddb.migration.replication.worker.feed_channel import FeedWaker
 from rewinddb.migration.replication.worker.feeds import SourceFeed
 from rewinddb.migration.replication.worker.foreign_load import CountingTarget
 from rewinddb.migration.replication.worker.messages import ReadSource, ReplicationCommand, ReplicationEvent
@@ -58,7 +58,7 @@ class _ReplicationWorker:
         self._target = target
         self._delays = request.delays
         self._outbox = EventOutbox(pipe.send)
-        self._rounds = BarrierRounds()
+        self._waker = FeedWaker()
         self._feeds: dict[str, SourceFeed] = {}
         self._reader = RangeReader(
             target,
@@ -101,8 +101,10 @@ class _ReplicationWorker:
                     self._reader.submit(command)
                 case messages.SetTables(tables, unavailable):
                     self._set_tables(tables, unavailable)
-                case messages.RequestBarrier(number):
-                    self._rounds.request(number)
+                case messages.RequestBarrier(number, keys):
+                    for key in self._feeds.keys() & keys:
+                        self._feeds[key].barrier = number
+                    self._waker.wake()
                 case messages.RefreshCatalog(number):
                     self._refreshes.put(number)
                 case RunRequest():
@@ -116,14 +118,17 @@ class _ReplicationWorker:
             if key in self._feeds:
                 self._feeds[key].table = table
             else:
-                self._feeds[key] = SourceFeed(self._target, table, self._outbox, self._rounds, self._delays)
+                self._feeds[key] = SourceFeed(self._target, table, self._outbox, self._waker, self._delays)
 
     def _poll_catalog(self) -> None:
         """Sends the catalog when it has changed, and a heartbeat otherwise. Each poll also proves the source alive."""
-        sent, refresh = None, 0
+        sent: messages.SourceCatalog | None = None
+        refresh = 0
         try:
             while True:
-                catalog = replace(self._catalog.read(), refresh=refresh)
+                delivering = {key for key, feed in self._feeds.copy().items() if feed.number}
+                is_urgent = sent is not None and sent.refresh != refresh
+                catalog = replace(self._catalog.read(delivering, is_urgent), refresh=refresh)
                 self._polled_s = time.monotonic()
                 self._pipe.send(messages.Heartbeat() if catalog == sent else catalog)
                 sent = catalog

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import ClassVar, Final
 
 from msgspec import Struct, field
 
+from rewinddb.migration.cutover.worker.layouts import Layout
 from rewinddb.migration.cutover.worker.messages import RequestResult, RunRequest
 from rewinddb.migration.replication.worker.merge import ReadRequest
 from rewinddb.model.table_definition import DEFAULT_SETTINGS
 from rewinddb.server.jobs.messages import Command, Event, WorkerRequest
+
+RECEIVING_INTERVAL_S: Final = 1.0
 
 # -- the source's catalog
 
@@ -50,6 +53,8 @@ class SourceCatalog(Event, tag="catalog", frozen=True, kw_only=True):
         all_databases: The IDs of all listed databases.
         unlisted_databases: The IDs of databases that are unlisted but may still exist.
         all_tables: The IDs of all tables that exist or may still exist.
+        unlisted_tables: Those of them that are not listed.
+        layouts, servers: The shards of `tables`, and the IDs of their servers, by table ID.
         refresh: The number of the last `RefreshCatalog` that it reflects.
     """
 
@@ -62,6 +67,9 @@ class SourceCatalog(Event, tag="catalog", frozen=True, kw_only=True):
     all_databases: list[str] = []
     unlisted_databases: list[str] = []
     all_tables: list[str] = []
+    unlisted_tables: list[str] = []
+    layouts: dict[str, Layout] = {}
+    servers: dict[str, list[str]] = {}
     refresh: int = 0
 
 
@@ -93,6 +101,12 @@ class FeedClosed(FeedEvent, tag="closed", frozen=True):
 
 class BarrierPassed(FeedEvent, tag="barrier", frozen=True):
     number: int
+
+
+class Receiving(FeedEvent, tag="receiving", frozen=True):
+    """Data for the feed or the scan is arriving, but has not added up to an event for RECEIVING_INTERVAL_S."""
+
+    is_scan: bool
 
 
 class Changes(FeedEvent, tag="changes", frozen=True):
@@ -161,6 +175,7 @@ class Acknowledge(Command, tag="acknowledge", frozen=True):
 
 class RequestBarrier(Command, tag="barrier", frozen=True):
     number: int
+    tables: list[str]
 
 
 class RefreshCatalog(Command, tag="refresh", frozen=True):
@@ -170,22 +185,24 @@ class RefreshCatalog(Command, tag="refresh", frozen=True):
 
 
 ReplicationEvent = (
-    SourceCatalog | Heartbeat | ThrottleChanged | RequestResult
+    SourceCatalog | Heartbeat | ThrottleChanged | RequestResult | Receiving
     | FeedOpened | FeedClosed | BarrierPassed | Changes | ReadFailed | RangeEnd | ReadItems | RowBlock | ReadComplete
 )  # fmt: skip
 ReplicationCommand = SetTables | Read | Acknowledge | RequestBarrier | RefreshCatalog | RunRequest
 
 
 class Delays(Struct, frozen=True, kw_only=True):
-    """The worker's long delays, which tests shorten.
+    """Replication's long delays, which tests shorten.
 
     Attributes:
         absence_s: How long an object must be unlisted to count as dropped.
         persistent_error_s: The delay before a table is retried that may not be read or has an oversized document.
+        proof_s: How long a job waits for a proof while nothing arrives.
     """
 
     absence_s: float = 60.0
     persistent_error_s: float = 30.0
+    proof_s: float = 30.0
 
 
 class ReadSource(WorkerRequest[None, ReplicationEvent, ReplicationCommand], tag="follow", frozen=True, kw_only=True):
@@ -194,6 +211,7 @@ class ReadSource(WorkerRequest[None, ReplicationEvent, ReplicationCommand], tag=
     Attributes:
         local_servers: The IDs of this cluster's servers, none of which may be the source.
         tables: The names by which tables were selected earlier, by ID; None if unknown.
+        servers: The IDs of the servers that stored them.
         databases: The IDs of the databases that the source had earlier.
         users: The users that were replicated earlier.
     """
@@ -207,6 +225,7 @@ class ReadSource(WorkerRequest[None, ReplicationEvent, ReplicationCommand], tag=
     full_speed: bool = False
     local_servers: list[str] = []
     tables: dict[str, str | None] = {}
+    servers: dict[str, list[str]] = {}
     databases: list[str] = []
     users: list[str] = []
     delays: Delays = Delays()

@@ -20,7 +20,15 @@ from rewinddb.migration.digest_queries import digest_query, rows_between, rows_w
 from rewinddb.migration.replication.worker.feeds import SourceFeed, describe_error
 from rewinddb.migration.replication.worker.foreign_load import CountingTarget, ForeignLoad, total_queries
 from rewinddb.migration.replication.worker.merge import FetchRows, FindRangeEnd, ReadItem, ReadRange
-from rewinddb.migration.replication.worker.messages import RangeEnd, Read, ReadComplete, ReadFailed, ThrottleChanged
+from rewinddb.migration.replication.worker.messages import (
+    RECEIVING_INTERVAL_S,
+    RangeEnd,
+    Read,
+    ReadComplete,
+    ReadFailed,
+    Receiving,
+    ThrottleChanged,
+)
 from rewinddb.migration.replication.worker.outbox import (
     BLOCK_BYTES,
     CHUNK_ROWS,
@@ -163,6 +171,7 @@ class RangeReader:
         if (max_bytes := self._pacer.max_batch_bytes) is not None:
             options["max_batch_bytes"] = max_bytes
         rows = largest = 0
+        reported_s = monotonic_seconds()
         response = ReadResponse(self._outbox, read, primary_key)
         initial_values = query.changes(include_initial=True, include_states=True)
         with closing(read_rows(self._connection, initial_values, options)) as batches:
@@ -171,6 +180,9 @@ class RangeReader:
                 largest = max(largest, len(batch))
                 if response.add(batch):
                     break
+                if not read.is_comparison and monotonic_seconds() - reported_s >= RECEIVING_INTERVAL_S:
+                    reported_s = monotonic_seconds()
+                    self._outbox.send(Receiving(read.table, read.feed, is_scan=True))
                 self._pacer.after_batch(sum(map(len, batch)))
                 if self._pacer.is_throttled != self._is_throttled:
                     self._is_throttled = self._pacer.is_throttled

@@ -7,7 +7,7 @@ import pytest
 from twisted.internet.defer import Deferred, succeed
 
 from rewinddb.migration.replication.documents import SOURCES, SourceDocument
-from rewinddb.migration.replication.replicator import LAGGING, MAX_LAG_MS, Replicator
+from rewinddb.migration.replication.replicator import LAGGING, Replicator
 from rewinddb.migration.replication.worker import messages
 from rewinddb.migration.replication.worker.merge import FetchRows, FindRangeEnd
 from rewinddb.model import datum as d
@@ -37,7 +37,7 @@ class Copy:
         self.catalog = Catalog()
         self.read_only = WriteRestrictions()
         self.rows = {}
-        self.entries = 0
+        self.entries = self.applied_index = 0
         self.writing = gate_before(self).writing
 
     def change_catalog(self, change, query):
@@ -92,6 +92,7 @@ class Source:
         self.rows = rows
         self.now_s = 0.0
         self.reads = []
+        self.barrier = 0
         self.read_count = self.acknowledged = 0
         self.now_ms = 1000
         self.deliver = None
@@ -99,6 +100,8 @@ class Source:
     def send(self, command):
         if isinstance(command, messages.Acknowledge):
             self.acknowledged += command.size
+        elif isinstance(command, messages.RequestBarrier):
+            self.barrier = command.number
         elif isinstance(command, messages.Read):
             self.reads.append(command)
             self.read_count += 1
@@ -111,7 +114,7 @@ class Source:
         self.deliver(messages.Changes(TABLE.id, 1, received_s, 10, msgspec.msgpack.encode([(key, old, new)])))
 
     def answer(self, limit=100):
-        """Serves the pending reads in order."""
+        """Serves the pending reads in order, and then the barrier."""
         while self.reads and limit:
             limit -= 1
             read = self.reads.pop(0)
@@ -128,6 +131,12 @@ class Source:
                 items = [(key, row_digest(row)) for key, row in self.rows.items()]
                 self.deliver(messages.ReadItems(*header, 0, msgspec.msgpack.encode(items)))
             self.deliver(messages.ReadComplete(*header))
+        self.deliver(messages.BarrierPassed(TABLE.id, 1, self.barrier))
+
+    def pass_seconds(self, seconds, replicator):
+        for _ in range(seconds):
+            self.now_s, self.now_ms = self.now_s + 1, self.now_ms + 1000
+            replicator.tick()
 
 
 @pytest.fixture
@@ -158,6 +167,7 @@ def replicator(copy, source, fibers):
         supervisor=source,
         seconds=lambda: source.now_s,
         now_ms=lambda: source.now_ms,
+        record_proofs=lambda: None,
     )
     source.deliver = replicator.on_event
     source.deliver(
@@ -185,7 +195,7 @@ def test_comparison_finds_and_repairs_differences(copy, source, replicator):
     assert table.compared.is_whole
     assert replicator.failure is None
     assert copy.rows == source.rows
-    assert (table.last_in_sync_ms, table.since_ms) == (1000, source.now_ms)
+    assert (table.proofs.gap_starts, table.since_ms) == ({1000: 1000}, source.now_ms)
 
 
 @pytest.mark.parametrize("answers", [0, 1])
@@ -229,24 +239,44 @@ def test_queued_changes_are_batched(copy, source, replicator, fibers):
     assert source.acknowledged == 60
 
 
-def test_lagging_table_is_out_of_sync(source, replicator):
+def test_backlog_at_the_source_opens_gap_at_last_timely_proof(source, replicator):
     [table] = replicator.tables.values()
-    source.now_ms = 100_000
-    source.change(1, "on time", 99_000)
-    assert table.since_ms == 1000
-    source.change(1, "late", 80_000)
-    assert (table.since_ms, table.last_in_sync_ms, table.feed_error) == (None, 80_000, LAGGING)
-    source.deliver(messages.Heartbeat())
-    assert table.since_ms is None
-    source.now_ms += MAX_LAG_MS
-    source.deliver(messages.Heartbeat())
+    source.pass_seconds(2, replicator)
+    source.answer()
+    source.change(1, "the first of many", source.now_ms)
+    source.pass_seconds(5, replicator)
+    assert (table.proofs.gap_starts, table.since_ms) == ({1000: 3001}, 1000)
+    source.pass_seconds(8, replicator)
+    assert (table.since_ms, table.feed_error) == (None, LAGGING)
+    requested = source.barrier
+    source.answer()
+    assert (table.proofs.number, table.since_ms) == (requested, None), "a late proof serves only a backup"
+    source.answer()
     assert (table.since_ms, table.feed_error) == (source.now_ms, "")
 
-    source.change(1, "late", 80_000)
-    source.change(1, "less late", source.now_ms - MAX_LAG_MS + 1)
-    assert table.since_ms is None
-    source.change(1, "on time", source.now_ms)
-    assert table.since_ms == source.now_ms
+
+@pytest.mark.parametrize(("seconds", "gaps"), [(8, {}), (13, {1000: 1001})])
+def test_late_proof_of_silent_table_is_no_gap_until_overdue(source, replicator, seconds, gaps):
+    source.pass_seconds(seconds, replicator)
+    source.answer()
+    assert replicator.tables[TABLE.id].proofs.gap_starts == gaps
+
+
+def test_stall_of_this_server_is_a_gap(source, replicator):
+    source.now_s += 6
+    source.change(1, "written during the stall", source.now_ms)
+    replicator.tick()
+    source.answer()
+    assert replicator.tables[TABLE.id].proofs.gap_starts == {1000: 1001}
+
+
+def test_earlier_barrier_does_not_answer_later_request(source, replicator):
+    earlier = replicator.request_proofs([TABLE.id])
+    is_passed = replicator.request_barrier()
+    source.deliver(messages.BarrierPassed(TABLE.id, 1, earlier))
+    assert not is_passed()
+    source.answer()
+    assert is_passed()
 
 
 def test_table_does_not_become_in_sync_after_stop(copy, source, replicator):

@@ -3,7 +3,7 @@
 from rewinddb.backup.service.documents import SCHEDULES, VAULTS
 from rewinddb.backup.service.erasure.member import PURGES
 from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES
-from rewinddb.migration.replication.documents import COMPARISONS, REPLICATED_TABLES, REPLICATED_USERS, SOURCES
+from rewinddb.migration.replication.documents import PER_TABLE, REPLICATED_TABLES, REPLICATED_USERS, SOURCES
 from rewinddb.migration.replication.ownership import OWNERSHIP
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, delete_effect, put_effect
@@ -17,7 +17,7 @@ from rewinddb.server.system_tables.server_info import SERVERS
 
 def test_collection_names_match_their_owners():
     backup = (VAULTS, PURGES)
-    replication = (SOURCES, REPLICATED_TABLES, REPLICATED_USERS, COMPARISONS, OWNERSHIP)
+    replication = (SOURCES, REPLICATED_TABLES, REPLICATED_USERS, *PER_TABLE, OWNERSHIP)
     assert set(DROPPED_COLLECTIONS) ^ {comparison.COMPARISONS.name} == {
         SERVERS.name,
         COPY_STATES,

@@ -20,6 +20,7 @@ class Source:
         self.tables = {"a": ("shop", "orders"), "b": ("shop", "people")}
         self.users = ["admin", "app"]
         self.permissions = []
+        self.servers = {"one": "s1", "two": "s2"}
         self.changes = {}  # overrides for rows of `table_config`
         self.followed = None  # rows of `sources`; None for RethinkDB, which has no such table
         self.now_s = 0.0
@@ -31,6 +32,7 @@ class Source:
         answers = {
             "db_config": lambda: [{"id": key, "name": name} for key, name in self.databases.items()],
             "table_config": lambda: [self._config(key, *scope) for key, scope in self.tables.items()],
+            "server_config": lambda: [{"id": key, "name": name} for name, key in self.servers.items()],
             "users": lambda: [{"id": name} for name in self.users],
             "permissions": lambda: self.permissions,
         }
@@ -283,3 +285,29 @@ def test_catalog_of_running_server(server):
     assert listing.users["ann"] == [((), {"read": True}), ((database, table), {"write": True})]
     assert names(restricted) == ["orders"]
     assert restricted.users is None and "`grant`" in restricted.users_error
+
+
+def reader_after_vanishing(source):
+    source.changes["a"] = {"shards": [{"replicas": ["one"]}, {"replicas": ["two"]}]}
+    reader = make_reader(source)
+    assert reader.read().servers["a"] == ["s1", "s2"]
+    del source.tables["a"]
+    source.now_s += 1
+    return reader
+
+
+def test_table_whose_servers_are_connected_is_dropped_once_its_feed_has_ended(source):
+    reader = reader_after_vanishing(source)
+    assert reader.read().unlisted_tables == ["a"]
+    assert reader.read(delivering={"a"}, is_urgent=True).unlisted_tables == ["a"]
+    assert reader.read(is_urgent=True).all_tables == ["b"]
+
+
+@pytest.mark.parametrize(("returned", "dropped_s"), [({}, 60), ({"two": "emptied"}, 60), ({"two": "s2"}, 12)])
+def test_table_is_not_dropped_while_one_of_its_servers_may_still_announce_it(source, returned, dropped_s):
+    reader = reader_after_vanishing(source)
+    del source.servers["two"]
+    while "a" in reader.read(is_urgent=True).all_tables:
+        source.servers |= returned
+        source.now_s += 1
+    assert source.now_s == dropped_s

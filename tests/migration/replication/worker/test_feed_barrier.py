@@ -1,110 +1,100 @@
-"""A feed passes a barrier only when no change is in flight."""
+"""A barrier passes only after all earlier writes, against a model of RethinkDB's queues."""
 
-import select
-import socket
 from collections import deque
-from threading import Thread
-from types import SimpleNamespace
+from functools import partial
+from random import Random
 
 import pytest
 
-from rewinddb.migration.replication.worker.feed_barrier import ROUND_TRIPS, BarrierRounds, FeedBarrier
+from rewinddb.migration.replication.worker.feed_barrier import (
+    BATCH_BYTES,
+    MARKER_RETRY_S,
+    MARKER_TIMEOUT_S,
+    QUEUE_CHANGES,
+    FeedBarrier,
+)
+from rewinddb.model.errors import RewindError
+
+BATCH_ROWS = 8
+MARKER = "marker"
 
 
-class Cursor:
-    """A feed's cursor. `to_come` has the change that arrives during each round trip, if any."""
+class Source:
+    """Changes and markers pass through `ordering` into `queue`. Requests and responses take time, but keep order."""
 
-    def __init__(self, *to_come):
-        self.items = deque()
-        self.error = None
-        self.to_come = deque(to_come)
-        self.fetched = 0
-        self.conn = SimpleNamespace(_cursor_cache={1: self})
+    def __init__(self):
+        self.barrier = FeedBarrier(self)
+        self.ordering, self.requests, self.responses = deque(), deque(), deque()
+        self.written = self.queue = self.delivered = self.pings = 0
+        self.is_batch_requested = True
+        self.passed = {}
 
-    def _maybe_fetch_batch(self):
-        self.fetched += 1
+    def start_marker(self):
+        self.requests.append(partial(self.ordering.append, MARKER))
 
+    def ping(self):
+        self.pings = number = self.pings + 1
+        self.requests.append(partial(self.responses.append, lambda: number == self.pings and self.barrier.on_pong()))
 
-@pytest.fixture
-def wires():
-    ours, theirs = socket.socketpair()
-    with ours, theirs:
-        yield ours, theirs
+    def report_passed(self, number):
+        self.passed[number] = self.delivered
 
+    def write(self, rows):
+        self.written += rows
+        self.ordering += ["change"] * rows
 
-@pytest.fixture
-def connection(wires, monkeypatch):
-    monkeypatch.setattr("rewinddb.migration.replication.worker.feed_barrier.get_socket", lambda connection: wires[0])
-    return object()
+    def step(self, rng):
+        chosen = rng.choice([self.ordering] * 20 + [self.requests, self.responses, None])
+        item = chosen.popleft() if chosen else None
+        if chosen is None:
+            self.barrier.on_waited(0.004)
+        elif callable(item):
+            item()
+        elif item is not None:
+            self.queue += item != MARKER
+            self.responses += [self.barrier.on_marker_ready] * (item == MARKER)
+        if self.is_batch_requested and (rows := min(self.queue, BATCH_ROWS)):
+            self.queue, self.is_batch_requested = self.queue - rows, False
+            self.responses.append(partial(self.receive, rows))
 
-
-def make_barrier(rounds, cursor):
-    queried, passed = [], []
-
-    def query_shards(connection):
-        queried.append(connection)
-        if cursor.to_come and (change := cursor.to_come.popleft()):
-            cursor.items.append(change)
-
-    return FeedBarrier(rounds, query_shards, passed.append), queried, passed
-
-
-def test_barrier_is_not_passed_while_changes_arrive(wires, connection):
-    rounds, cursor = BarrierRounds(), Cursor(None, "late", None, "later")
-    barrier, queried, passed = make_barrier(rounds, cursor)
-    rounds.request(7)
-    for change in ("late", "later"):
-        barrier.wait(connection, cursor)
-        assert list(cursor.items) == [change]
-        assert passed == []
-        cursor.items.clear()
-    wires[1].send(b"more")
-    barrier.wait(connection, cursor)
-    assert passed == [7]
-    assert len(queried) == 3 * ROUND_TRIPS
-    barrier.wait(connection, cursor)
-    assert passed == [7]  # once per round
+    def receive(self, rows):
+        self.requests.append(partial(setattr, self, "is_batch_requested", True))
+        self.delivered += rows
+        self.barrier.on_batch(rows, int(rows * BATCH_BYTES / BATCH_ROWS / 3.25))
 
 
-def test_blocked_feed_wakes_for_barrier(wires, connection):
-    rounds, cursor = BarrierRounds(), Cursor()
-    barrier, _, passed = make_barrier(rounds, cursor)
-    waiting = Thread(target=barrier.wait, args=(connection, cursor))
-    waiting.start()
-    for number in (1, 2):
-        rounds.request(number)
-        while number not in passed:
-            waiting.join(0.001)
-    wires[1].send(b"more")
-    waiting.join()
-    assert passed == [1, 2]
+@pytest.mark.parametrize("seed", range(10))
+def test_barrier_passes_after_earlier_writes_although_more_follow(seed):
+    rng, source = Random(seed), Source()
+    for number in range(1, 30):
+        source.write(rng.choice([0, 1, BATCH_ROWS, 50]))
+        acknowledged = source.written
+        source.barrier.request(number)
+        for _ in range(20_000):
+            source.write(seed % 2 and rng.random() < 0.05)
+            source.step(rng)
+            if number in source.passed:
+                break
+        assert source.passed[number] >= acknowledged
 
 
-def test_ended_feed_does_not_block(connection):
-    cursor = Cursor()
-    cursor.error = EOFError()
-    barrier, queried, passed = make_barrier(BarrierRounds(), cursor)
-    barrier.wait(connection, cursor)
-    assert queried == passed == []
+def test_feed_that_never_empties_passes_after_a_full_queue():
+    source = Source()
+    source.barrier.request(1)
+    source.barrier.on_marker_ready()
+    for _ in range(12):
+        assert not source.passed
+        source.barrier.on_batch(QUEUE_CHANGES // 10, BATCH_BYTES)
+    assert list(source.passed) == [1]
 
 
-def test_buffered_tls_data_does_not_block(monkeypatch):
-    wire, cursor = SimpleNamespace(pending=lambda: 5), Cursor()
-    monkeypatch.setattr("rewinddb.migration.replication.worker.feed_barrier.get_socket", lambda connection: wire)
-    barrier, queried, _ = make_barrier(BarrierRounds(), cursor)
-    barrier.wait(object(), cursor)
-    assert (cursor.fetched, queried) == (1, [])
-
-
-def is_readable(file):
-    poll = select.poll()
-    poll.register(file, select.POLLIN)
-    return bool(poll.poll(0))
-
-
-def test_new_round_supersedes_all_earlier_ones():
-    rounds, queried = BarrierRounds(), []
-    for number in (1, 2, 3):
-        queried.append(rounds.current.superseded_fd)
-        rounds.request(number)
-        assert [is_readable(file) for file in (*queried, rounds.current.superseded_fd)] == [True] * number + [False]
+def test_failing_marker_is_retried_and_then_ends_the_feed():
+    source = Source()
+    source.barrier.request(1)
+    for _ in range(round(MARKER_TIMEOUT_S / MARKER_RETRY_S) - 1):
+        source.barrier.on_marker_failed("no such table")
+        source.barrier.on_waited(MARKER_RETRY_S)
+    source.barrier.on_marker_failed("no such table")
+    with pytest.raises(RewindError, match="no such table"):
+        source.barrier.on_waited(MARKER_RETRY_S)
+    assert (len(source.requests), source.passed) == (MARKER_TIMEOUT_S / MARKER_RETRY_S, {})

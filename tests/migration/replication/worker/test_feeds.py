@@ -1,10 +1,12 @@
 """The life cycle of a source feed: opening, events, retry delays and cleanup."""
 
+import os
 import queue
 import socket
 import threading
 from dataclasses import dataclass, field
 from itertools import count
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -12,7 +14,7 @@ from rethinkdb import r
 
 from rewinddb.dump.driver_client import ConnectionParams, ServerUnreachable, get_socket
 from rewinddb.migration.replication.worker import feeds, outbox
-from rewinddb.migration.replication.worker.feed_barrier import BarrierRounds
+from rewinddb.migration.replication.worker.feed_channel import FeedWaker
 from rewinddb.migration.replication.worker.feeds import (
     MAX_CONCURRENT_OPENS,
     REOPEN_DELAY_S,
@@ -64,7 +66,7 @@ class FakeWorker:
     """Runs feeds and collects their events. A retry delay is an event too, and lasts until `resume`."""
 
     def __init__(self, monkeypatch):
-        self.rounds, self.feeds, self.threads, self.pauses = BarrierRounds(), [], [], []
+        self.waker, self.feeds, self.threads, self.pauses = FeedWaker(), [], [], []
         self.events = events = queue.SimpleQueue()
         pauses = self.pauses
 
@@ -92,7 +94,7 @@ class FakeWorker:
         monkeypatch.setattr(feeds, "OPEN_SLOT_TIMEOUT_S", 10 * WAIT_S)
 
     def follow(self, target, table):
-        self.feeds.append(SourceFeed(target, table, EventOutbox(self.events.put), self.rounds, DELAYS))
+        self.feeds.append(SourceFeed(target, table, EventOutbox(self.events.put), self.waker, DELAYS))
         return self.feeds[-1]
 
     def expect(self, kind):
@@ -151,13 +153,37 @@ def test_idle_table_passes_repeated_barriers(source, worker):
     table, target = new_table(source), Watched("127.0.0.1", source.port)
     feed = worker.follow(target, table)
     number = worker.expect(FeedOpened).feed
-    cursors = target.still_open[0]._instance._cursor_cache
+    open_feeds = SYSTEM.table("jobs").filter({"info": {"client_port": target.still_open[0].client_port()}}).count()
     for barrier in (1, 2):
-        worker.rounds.request(barrier)
+        feed.barrier = barrier
+        worker.waker.wake()
         assert worker.expect(BarrierPassed) == BarrierPassed(table.id, number, barrier)
-        assert any(len(cursors) == 1 or source.ask(r.expr(False)) for _ in range(1000)), "only the feed stays open"
+        assert any(source.ask(open_feeds) == 1 for _ in range(1000)), "only the feed stays open"
     source.ask(feed.query().insert({"key": 1}))
     worker.expect(Changes)
+
+
+def test_barriers_leak_no_descriptor():
+    waker = FeedWaker()
+    awaited, before = waker.signal, len(list(Path("/dev/fd").iterdir()))
+    for _ in range(10_000):
+        waker.wake()
+    assert os.read(awaited.fd, 1) == b"", "a feed that still waits on an old signal is woken"
+    assert len(list(Path("/dev/fd").iterdir())) < before + 10
+
+
+@in_thread
+def test_feed_survives_barrier_under_former_name(source, worker):
+    table = new_table(source)
+    feed = worker.follow(ConnectionParams("127.0.0.1", source.port), table)
+    number = worker.expect(FeedOpened).feed
+    source.ask(feed.query().config().update({"name": "renamed"}))
+    feed.barrier = 1
+    worker.waker.wake()
+    source.ask(r.table("renamed").insert({"key": 1}))
+    worker.expect(Changes)
+    feed.table = schema_of(source.ask(r.table("renamed").config()))
+    assert worker.expect(BarrierPassed) == BarrierPassed(table.id, number, 1)
 
 
 @in_thread

@@ -126,7 +126,7 @@ def test_commands_control_feeds_and_reads(source):
         feed = pipe.until(messages.FeedOpened).feed
         yield messages.Read(schema.id, feed, False, key_range())
         yield messages.Acknowledge(pipe.until(messages.RowBlock).size)
-        yield messages.RequestBarrier(3)
+        yield messages.RequestBarrier(3, [schema.id])
         assert pipe.until(messages.BarrierPassed).number == 3
         yield messages.RefreshCatalog(4)
         assert pipe.until(messages.SourceCatalog).refresh == 4

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from rethinkdb import r
 
 from rewinddb.migration.replication.worker import feeds, outbox, range_reader
-from rewinddb.migration.replication.worker.feed_barrier import BarrierRounds
+from rewinddb.migration.replication.worker.feed_channel import FeedWaker
 from rewinddb.migration.replication.worker.foreign_load import CountingTarget
 from rewinddb.migration.replication.worker.merge import FetchRows
 from rewinddb.migration.replication.worker.messages import (
@@ -50,10 +50,10 @@ class Harness(Events):
     def __init__(self, source, rows=ROWS, max_bytes_per_s=0, full_speed=True, **overrides):
         super().__init__()
         config = source.ask(r.table_create(f"t{next(NUMBERS)}")["config_changes"][0]["new_val"])
-        self.table, self.rounds = r.table(config["name"]), BarrierRounds()
+        self.table, self.waker = r.table(config["name"]), FeedWaker()
         source.ask(self.table.insert(r.range(rows).map(lambda at: {"id": at, "n": at})))
         target, schema = CountingTarget("127.0.0.1", source.port), replace(schema_of(config), **overrides)
-        self.feed = feeds.SourceFeed(target, schema, self.outbox, self.rounds, Delays())
+        self.feed = feeds.SourceFeed(target, schema, self.outbox, self.waker, Delays())
         self.reader = RangeReader(
             target, {schema.id: self.feed}, self.outbox, max_bytes_per_s=max_bytes_per_s, full_speed=full_speed
         )
@@ -80,7 +80,8 @@ def test_barrier_follows_earlier_changes(source):
         assert harness.opened.estimated_rows == ROWS + 8, "RethinkDB's estimate has one more for each hash shard"
         source.ask(harness.table.get(3).update({"n": 0}))
 
-        harness.rounds.request(7)
+        harness.feed.barrier = 7
+        harness.waker.wake()
 
         assert harness.until(BarrierPassed) == BarrierPassed(harness.opened.table, harness.feed.number, 7)
         assert Changes in harness.skipped

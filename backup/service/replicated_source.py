@@ -1,0 +1,57 @@
+"""What the jobs of this package need to know and do about a cluster that this server replicates.
+
+`migration.source_jobs` implements it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
+from typing import Any, NamedTuple, Protocol
+
+from rewinddb.backup.service.restore.request import RestoreJob
+from rewinddb.backup.service.undo.conflict_files import ConflictFile
+from rewinddb.backup.service.undo.request import UndoJob
+from rewinddb.backup.vaults.planning.replication_gaps import GapReport
+from rewinddb.server.jobs.queue import Job, Work
+
+
+class Proofs(NamedTuple):
+    """The IDs of the replicas that have every write acknowledged before a request, and why the others do not."""
+
+    table_ids: Collection[int] = ()
+    incomplete: dict[str, str] = {}
+
+    def describe_incomplete(self) -> str:
+        by_reason: dict[str, list[str]] = {}
+        for name, reason in sorted(self.incomplete.items()):
+            by_reason.setdefault(reason, []).append(name)
+        return " ".join(f"{', '.join(names)}: {reason.rstrip('.')}." for reason, names in by_reason.items())
+
+
+class ReplicatedSource(Protocol):
+    """Its methods raise RewindError."""
+
+    async def prove(self, job: Job[Any], names: Sequence[str]) -> Proofs:
+        """Waits for a proof of the source's tables among these databases and tables, or of all."""
+
+    def backing_up(self, table_ids: Collection[int]) -> AbstractAsyncContextManager[None]:
+        """Marks the states within the block as proved for these tables."""
+
+    def gaps(self, since_ms: int) -> list[GapReport]:
+        """Returns the gaps of the present replicas that reach beyond a time."""
+
+    async def restore(self, job: Job[RestoreJob], locally: Work[RestoreJob]) -> RestoreJob:
+        """Restores each table where applications read it."""
+
+    async def undo(self, job: Job[UndoJob], conflicts: ConflictFile | None) -> None:
+        """Reverts a period of one table at the source, and leaves the outcome in the job's row."""
+
+    def proxied_tables(self) -> dict[int, str]:
+        """Returns the source's URL by the ID of each replica, if applications read the source through this server."""
+
+    async def catch_up(self, job: Job[Any], table: str) -> None:
+        """Waits before an erasure until a proxied table has all acknowledged writes."""
+
+    async def delete_rows(self, job: Job[Any], keys: Mapping[int, Sequence[bytes]]) -> None:
+        """Deletes rows of the proxied tables among these at the source, and waits until that has replicated back."""

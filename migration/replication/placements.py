@@ -1,0 +1,42 @@
+"""Records what the source's tables have but their replicas do not: shards, and the source's own grants."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from rewinddb.migration.replication.documents import PLACEMENTS, Placement, UserPermissions, replicas
+from rewinddb.migration.replication.worker.messages import SourceCatalog
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace
+from rewinddb.model.effect import Effect
+
+
+def placement_effects(catalog: Catalog, source: SourceCatalog) -> Iterator[Effect]:
+    """A table or a user that the source does not describe now keeps what was recorded."""
+    local, database_ids = replicas(catalog), {name: key for key, name in source.databases.items()}
+    by_scope: dict[tuple[str, ...], UserPermissions] = {}
+    for user, grants in (source.users or {}).items():
+        for scope, permissions in grants or ():
+            by_scope.setdefault(scope, {})[user] = permissions
+    unlisted = {user for user, grants in (source.users or {}).items() if grants is None}
+
+    def grants_on(recorded: UserPermissions | None, *scope: str) -> UserPermissions | None:
+        if source.users is None:
+            return recorded
+        return {user: one for user, one in (recorded or {}).items() if user in unlisted} | by_scope.get(scope, {})
+
+    for schema in source.tables:
+        if schema.id not in local:
+            continue
+        key, database_id = str(local[schema.id].table_id), database_ids[schema.db]
+        stored = PLACEMENTS.get(catalog, key)
+        old = stored or Placement(id=schema.id)
+        placement = replace(
+            old,
+            shards=source.layouts.get(schema.id, []),
+            servers=source.servers.get(schema.id, []),
+            grants=grants_on(old.grants, database_id, schema.id),
+            database_grants=grants_on(old.database_grants, database_id),
+        )
+        if placement != stored:
+            yield PLACEMENTS.put(catalog, key, placement)

@@ -1,0 +1,47 @@
+"""Reads the permissions on another server, to name a missing one before anything is written there."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from rewinddb.dump.driver_client import DriverSession, PermissionDenied, r
+from rewinddb.model.errors import ToolFailed
+from rewinddb.model.selection import SYSTEM_DATABASE, TableName
+from rewinddb.reql.context.permissions import ADMIN
+
+Need = tuple[str, ...]
+"""A permission, followed by the name of a database and that of a table unless its scope is wider."""
+
+
+def row_needs(name: TableName, has_hook: bool) -> list[Need]:
+    """Those for repairing rows, which bypasses a write hook."""
+    return [(permission, name.database, str(name.table)) for permission in ("read", "write", *["config"] * has_hook)]
+
+
+def missing_permissions(session: DriverSession, needs: Iterable[Need]) -> list[Need]:
+    """Returns those that the session's user lacks."""
+    user = session.target.user
+    if user == ADMIN:
+        return []
+    try:
+        rows = session.run("list permissions", r.db(SYSTEM_DATABASE).table("permissions").filter({"user": user}))
+    except PermissionDenied:
+        return [("read", SYSTEM_DATABASE, "permissions")]
+    by_scope = {tuple(row[part] for part in ("database", "table") if part in row): row["permissions"] for row in rows}
+
+    def is_granted(permission: str, *scope: str) -> bool:
+        widest = 1 if scope[:1] == (SYSTEM_DATABASE,) else 0  # global permissions do not cover system tables
+        grants = (by_scope.get(scope[:length], {}) for length in range(len(scope), widest - 1, -1))
+        return next((bool(grant[permission]) for grant in grants if permission in grant), False)
+
+    return [need for need in dict.fromkeys(needs) if not is_granted(*need)]
+
+
+def require_permissions(session: DriverSession, needs: Iterable[Need]) -> None:
+    """Raises ToolFailed."""
+    if missing := missing_permissions(session, needs):
+        listed = ", ".join(f"`{permission}` on {'.'.join(scope) or 'all databases'}" for permission, *scope in missing)
+        raise ToolFailed(
+            f"Nothing was written: the source's user `{session.target.user}` lacks {listed}.",
+            "Grant that in the cluster, or replicate as another user.",
+        )

@@ -1,0 +1,96 @@
+"""What the jobs that write to the source share."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from twisted.internet.defer import Deferred, ensureDeferred
+
+from rewinddb.backup.recovery.reading.history_source import HistoryRequest
+from rewinddb.backup.service.service import BackupService
+from rewinddb.backup.vaults.planning.recovery_target import table_name
+from rewinddb.conf.settings import Settings
+from rewinddb.migration.replication.documents import current_source, replicas
+from rewinddb.migration.replication.ownership import is_held
+from rewinddb.migration.replication.service import ReplicationService
+from rewinddb.migration.source_jobs.proving import Prover
+from rewinddb.migration.source_jobs.worker.messages import Proceed, SourceAccess, SourceTable
+from rewinddb.migration.upstream.servers import parse_servers
+from rewinddb.model.errors import RewindError
+from rewinddb.server.jobs.messages import EventT, Progress
+from rewinddb.server.jobs.queue import Job
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SourceContext:
+    settings: Settings
+    backups: BackupService
+    replication: ReplicationService
+    prover: Prover
+    applied_index: Callable[[], int]
+
+    def access(self) -> SourceAccess | None:
+        """Returns None unless this server is a proxy, and the cluster that it replicates owns the data."""
+        source, upstream = current_source(self.backups.documents.catalog()), self.settings.driver.upstream
+        if source is None or not (servers := parse_servers(upstream.servers)):
+            return None
+        return SourceAccess(
+            url=source.url,
+            password_file=source.password_file,
+            tls_ca_file=source.tls_ca_file,
+            databases=source.databases,
+            upstream=servers,
+            upstream_ca_file=upstream.ca_file,
+        )
+
+    def source_tables(self) -> list[SourceTable]:
+        catalog = self.backups.documents.catalog()
+        return [
+            SourceTable(id=key, table_id=one.table_id, name=table_name(catalog, one), primary_key=one.primary_key)
+            for key, one in replicas(catalog).items()
+        ]
+
+    def check_writable(self) -> None:
+        """Raises RewindError unless the source still owns the data."""
+        if self.access() is None or is_held(self.backups.documents.catalog()):
+            raise RewindError("A cutover has begun, or replication was stopped.", "Run the command again afterwards.")
+
+    async def run_worker(
+        self,
+        job: Job[Any],
+        request: HistoryRequest[T, EventT, Proceed],
+        approve: Callable[[EventT], Awaitable[None]],
+        on_progress: Callable[[Progress], None],
+    ) -> T:
+        """Runs a worker that waits after each event until `approve` has returned. An error of that ends it."""
+        approval: Deferred[None] | None = None
+        refusals: list[Exception] = []
+
+        async def answer(event: EventT) -> None:
+            try:
+                await approve(event)
+            except Exception as error:
+                refusals.append(error)
+                worker.kill("It may not continue.")
+            else:
+                worker.send(Proceed())
+
+        def on_event(event: EventT) -> None:
+            nonlocal approval
+            approval = ensureDeferred(answer(event))
+
+        job.check_cancelled()
+        worker = self.backups.history.start(request, on_event, on_progress)
+        job.on_cancel = worker.kill
+        try:
+            return await worker.done
+        finally:
+            job.on_cancel = None
+            if approval is not None:
+                await approval
+            if refusals:
+                raise refusals[0]

@@ -1,0 +1,165 @@
+"""Runs a job of the table `undos` that reverts a period of one of the source's tables.
+
+Changefeeds name neither query nor user, so the period is all that can be selected. The job's row has its progress after
+each batch, from which an interrupted job resumes.
+"""
+
+from __future__ import annotations
+
+import secrets
+import shutil
+from functools import partial
+from typing import Final
+
+from rewinddb.backup.recovery.reading.history_source import HistorySource
+from rewinddb.backup.service.undo.conflict_files import ConflictFile
+from rewinddb.backup.service.undo.request import UNDOS, UndoJob
+from rewinddb.migration.replication.replicated_table import ReplicatedTable
+from rewinddb.migration.replication.table_proofs import TIMELY_S
+from rewinddb.migration.source_jobs.context import SourceContext
+from rewinddb.migration.source_jobs.undo_journal import JournalEntry, journal_effects
+from rewinddb.migration.source_jobs.worker.messages import SourceAccess, SourceTable, UndoAtSource, UndoStep, period_ms
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace
+from rewinddb.model.effect import Effect
+from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.formatting import format_time
+from rewinddb.server.jobs.documents import Timestamp
+from rewinddb.server.jobs.launcher import WorkerFailed
+from rewinddb.server.jobs.messages import Progress
+from rewinddb.server.jobs.queue import FAILED, Job
+
+MAX_FAILURES: Final = 3  # in a row, without progress
+INCOMPLETE: Final = "The undo needs every change of the table, but the replica is incomplete."
+NOT_BACK: Final = "All rows were reverted, but they have not replicated back."
+
+
+class SourceUndo:
+    """One job. `conflicts` receives all its conflicts. Raises BadSetting unless applications read the source."""
+
+    def __init__(self, context: SourceContext, job: Job[UndoJob], conflicts: ConflictFile | None) -> None:
+        access, [name] = context.access(), job.row.tables
+        table = next((one for one in context.source_tables() if str(one.name) == name), None)
+        if access is None or table is None:
+            raise BadSetting(
+                "An undo requires `queries`, a `user` or an `address`.",
+                f"A period alone would do only if this server replicated {name} from the cluster that it proxies.",
+            )
+        if job.row.done is not None and job.row.done[0] != table.table_id:
+            raise RewindError(f"Table {name} was replaced while the undo ran.")
+        self._access: SourceAccess = access
+        self._table: SourceTable = table
+        self._context = context
+        self._documents = context.backups.documents
+        self._job = job
+        self._conflicts = conflicts
+        self._has_written = job.row.done is not None
+
+    async def run(self) -> None:
+        job, history, failures = self._job, self._context.backups.history, 0
+        if job.row.source:
+            await self._prove(INCOMPLETE)
+        else:
+            await self._begin()
+        while True:
+            done = job.row.done
+            try:
+                sources = await history.sources([format_time(period_ms(job.row)[0] - 1)])
+                job.row = await history.try_sources(sources, self._from_source)
+                break
+            except (WorkerFailed, _Interrupted):
+                job.check_cancelled()
+                failures = failures + 1 if job.row.done == done else 1
+                if failures == MAX_FAILURES or not self._has_written:
+                    raise
+            await self._prove(INCOMPLETE)
+        if not job.row.dry_run:
+            await self._prove(NOT_BACK)
+            self._context.check_writable()
+
+    async def _begin(self) -> None:
+        """Checks the period. Once that is in the log, an interruption of the feed no longer stops the job."""
+        job = self._job
+        if not any(map(self._is_continued, self._documents.all(UNDOS).values())):
+            self._check_unbroken()
+        (_, until_ms), requested_ms = period_ms(job.row), round(job.row.requested.epoch_time * 1000)
+        job.row = replace(job.row, source=self._access.url, until=Timestamp.at(min(until_ms, requested_ms)))
+        await self._documents.change(partial(job.record, job.row))
+        await self._prove(INCOMPLETE)
+        proved_ms = self._replica().proofs.proved_ms
+        if until_ms >= requested_ms and 0 < proved_ms - requested_ms <= TIMELY_S * 1000:
+            job.row = replace(job.row, until=Timestamp.at(proved_ms))  # "now" includes the writes that were in flight
+
+    def _is_continued(self, earlier: UndoJob) -> bool:
+        row = self._job.row
+        is_same = (earlier.tables, period_ms(earlier)) == (row.tables, period_ms(row))
+        return is_same and earlier.state == FAILED and bool(earlier.source) and not earlier.dry_run
+
+    def _check_unbroken(self) -> None:
+        table = self._replica()
+        unbroken_ms, proofs = table.unbroken_ms, table.proofs
+        if unbroken_ms is not None and unbroken_ms <= period_ms(self._job.row)[0]:
+            return
+        starts = [one for one in (*proofs.gap_starts, proofs.since_ms or 0) if unbroken_ms and one >= unbroken_ms]
+        earliest = f"The nearest proved time for `since` is {format_time(starts[0])}. " if starts else ""
+        raise RewindError(
+            f"Nothing was written. The changefeed of {self._table.name} was interrupted after the start of the period, "
+            "so the log does not have each change.",
+            f"{earliest}`rewinddb restore` can return the table or single rows to an earlier proved time.",
+        )
+
+    def _replica(self) -> ReplicatedTable:
+        replicator = self._context.replication.replicator
+        return ({} if replicator is None else replicator.tables).get(self._table.id) or ReplicatedTable("")
+
+    async def _prove(self, failure: str) -> None:
+        context, job = self._context, self._job
+        job.row = replace(job.row, phase="waiting for replication")
+        await context.prover.require(job.row.tables, job.check_cancelled, failure)
+        await context.backups.history.wait_until_readable(context.applied_index())
+
+    async def _from_source(self, name: str, source: HistorySource) -> UndoJob:
+        job, backups = self._job, self._context.backups
+        assert source.log is not None
+        scratch = backups.history.scratch_dir / f"undo-{secrets.token_hex(6)}"
+        job.row = replace(job.row, phase="reading the rows")
+        request = UndoAtSource(
+            source=replace(source, scratch=scratch),
+            row=job.row,
+            access=self._access,
+            table=self._table,
+            last_index=source.log.last_index,
+            unbroken_ms=self._replica().unbroken_ms or self._documents.now_ms(),
+        )
+        try:
+            return await self._context.run_worker(job, request, self._log_step, self._on_progress)
+        except WorkerFailed as error:
+            if job.row.phase == request.row.phase:
+                raise
+            raise _Interrupted(error.message, error.hint) from error
+        finally:
+            await backups.context.in_thread(shutil.rmtree, scratch, True)
+
+    async def _log_step(self, step: UndoStep) -> None:
+        job = self._job
+        job.row = replace(job.row, phase="undoing")
+        row = replace(step.row, phase=job.row.phase, percent=job.row.percent)
+
+        def effects(catalog: Catalog) -> list[Effect]:
+            entry = JournalEntry(undo=job.id, rows=step.journal)
+            return [*job.record(row, catalog), *journal_effects(catalog, self._table.table_id, entry)]
+
+        if step.journal:
+            self._context.check_writable()
+            self._has_written = True
+            await self._documents.change(effects)
+        job.row = row
+        if self._conflicts is not None:
+            self._conflicts.append(self._table.id, step.conflicts)
+
+    def _on_progress(self, progress: Progress) -> None:
+        self._job.progress(progress.percent or 0, self._job.row.rows, 0)
+
+
+class _Interrupted(RewindError):
+    """A worker failed after it had begun to write. No other may start before a new proof, or it would miss writes."""

@@ -1,0 +1,1 @@
+"""The parts of these jobs that run in worker processes, with the blocking driver."""

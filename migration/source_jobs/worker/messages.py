@@ -1,0 +1,127 @@
+"""The protocols between the server and the workers that read the replica's history and write to the source."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from msgspec import Struct
+
+from rewinddb.backup.recovery.reading.history_source import HistoryRequest, SimpleHistoryRequest
+from rewinddb.backup.recovery.reading.target_scan import PastTable
+from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore
+from rewinddb.backup.service.undo.request import FieldSample, UndoJob
+from rewinddb.backup.vaults.planning.proved_states import Verdict
+from rewinddb.migration.replication.documents import Placement
+from rewinddb.migration.source_jobs.undo_journal import JournalRow
+from rewinddb.model.selection import TableName
+from rewinddb.server.jobs.messages import Command, Event, SimpleRequest
+from rewinddb.server.jobs.pipe import WorkerPipe
+
+REPLICA_STATES: Final = "replica_states"  # a system table
+
+
+class SourceAccess(Struct, frozen=True, kw_only=True):
+    """How to log in to the source, the IDs of its databases, and the servers to which the proxy forwards."""
+
+    url: str
+    password_file: str
+    tls_ca_file: str
+    databases: list[str]
+    upstream: tuple[tuple[str, int], ...]
+    upstream_ca_file: str
+
+
+class SourceTable(Struct, frozen=True, kw_only=True):
+    """A replicated table: its `id` at the source, and the `table_id` of its replica."""
+
+    id: str
+    table_id: int
+    name: TableName
+    primary_key: str
+
+
+class Proceed(Command, tag="proceed", frozen=True):
+    """The server has checked and logged the worker's last event."""
+
+
+def send_for_approval(pipe: WorkerPipe[Any, Proceed], event: Event) -> None:
+    """Returns once the server agrees. Otherwise it ends this process."""
+    pipe.send(event)
+    while pipe.next_command(60) is None:
+        pass
+
+
+class ReplicaState(Struct, frozen=True, kw_only=True):
+    id: str
+    database_id: str
+    verdict: Verdict
+    placement: Placement | None
+
+
+class ReplicaStates(Struct, frozen=True):
+    """A row of REPLICA_STATES."""
+
+    tables: list[ReplicaState]
+
+
+class JudgeReplicas(SimpleHistoryRequest[ReplicaStates], tag="judge_replicas", frozen=True, kw_only=True):
+    """Describes the replicas among the databases and tables in `names`, or all, at the recovery target `to`."""
+
+    to: str
+    names: list[str]
+
+
+class RestorePlanned(Event, tag="planned", frozen=True, kw_only=True):
+    """Nothing has been written yet. `row` has the preview, and `local` the tables that this server keeps itself."""
+
+    row: RestoreJob
+    remote: list[TableToRestore]
+    local: list[PastTable]
+
+
+class RestoreToSource(
+    HistoryRequest[RestoreJob | None, RestorePlanned, Proceed], tag="restore_to_source", frozen=True, kw_only=True
+):
+    """Restores the source's tables among those of a job, and returns its row, or None if there are none.
+
+    `replicas` has the names and UUIDs of the present replicas.
+    """
+
+    row: RestoreJob
+    access: SourceAccess
+    replicas: frozenset[str]
+
+
+def period_ms(job: UndoJob) -> tuple[int, int]:
+    since_ms, until_ms = (0 if time is None else round(time.epoch_time * 1000) for time in (job.since, job.until))
+    return since_ms, until_ms
+
+
+class UndoStep(Event, tag="undo_step", frozen=True, kw_only=True):
+    """Rows for the journal. At the end of a batch, also the job's new totals and the batch's conflicts."""
+
+    journal: list[JournalRow]
+    row: UndoJob
+    conflicts: list[FieldSample] = []
+
+
+class UndoAtSource(HistoryRequest[UndoJob, UndoStep, Proceed], tag="undo_at_source", frozen=True, kw_only=True):
+    """Reverts a period of one table.
+
+    Attributes:
+        last_index: The log is read up to this entry, which follows a proof.
+        unbroken_ms: See `ReplicatedTable`.
+    """
+
+    row: UndoJob
+    access: SourceAccess
+    table: SourceTable
+    last_index: int
+    unbroken_ms: int
+
+
+class DeleteAtSource(SimpleRequest[None], tag="delete_at_source", frozen=True, kw_only=True):
+    """Deletes rows by their keys. Without keys, it only checks that it could."""
+
+    access: SourceAccess
+    rows: list[tuple[SourceTable, list[bytes]]]

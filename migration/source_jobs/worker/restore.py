@@ -1,0 +1,141 @@
+"""Worker jobs that judge a recovery target, and that restore it into the source."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import ExitStack, closing
+
+from msgspec import UNSET
+
+from rewinddb.backup.recovery.reading.restore_plan import suggesting_workarounds
+from rewinddb.backup.recovery.reading.target_scan import PastTable, scan_to_target, select_tables
+from rewinddb.backup.recovery.restore.gap_report import judge_tables
+from rewinddb.backup.service.restore.request import (
+    RestoreJob,
+    TablePreview,
+    TableToRestore,
+    refuse_taken_names,
+    rename_tables,
+)
+from rewinddb.dump.driver_client import DriverSession, r
+from rewinddb.dump.progress import ProgressBar
+from rewinddb.migration.replication.documents import PLACEMENTS
+from rewinddb.migration.restore_into.restore import RemoteRestore, TablePlan
+from rewinddb.migration.restore_into.vault_tables import rebuilt_from_scan
+from rewinddb.migration.source_jobs.worker.access import open_source
+from rewinddb.migration.source_jobs.worker.messages import (
+    JudgeReplicas,
+    Proceed,
+    ReplicaState,
+    ReplicaStates,
+    RestorePlanned,
+    RestoreToSource,
+    send_for_approval,
+)
+from rewinddb.model.documents import replace
+from rewinddb.model.formatting import format_time
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.selection import SYSTEM_DATABASE, Selection, TableName, parse_name
+from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
+
+Pipe = WorkerPipe[RestorePlanned, Proceed]
+
+
+def judge_replicas(request: JudgeReplicas, pipe: SimplePipe) -> ReplicaStates:
+    planned, selection = request.source.plan(request.to), Selection.parse(request.names)
+    with suggesting_workarounds(planned):
+        scan = scan_to_target(source := planned.source)
+        tables = [one for one in select_tables(scan, ()) if selection.holds(scan.table_name(one).database, one.name)]
+        verdicts, catalog = judge_tables(source, scan, tables), scan.state.catalog
+    return ReplicaStates(
+        [
+            ReplicaState(
+                id=catalog.tables[key].uuid,
+                database_id=catalog.tables[key].database,
+                verdict=verdict,
+                placement=PLACEMENTS.get(catalog, str(key)),
+            )
+            for key, verdict in verdicts.items()
+        ]
+    )
+
+
+def restore_to_source(request: RestoreToSource, pipe: Pipe) -> RestoreJob | None:
+    row, names = request.row, [*request.row.databases, *request.row.tables]
+    planned = request.source.plan(row.to, names, row.image, row.history)
+    with ExitStack() as stack:
+        with suggesting_workarounds(planned):
+            scan = scan_to_target(source := planned.source)
+            state = scan.state
+            tables = [PastTable.of(state.catalog, one) for one in select_tables(scan, list(map(parse_name, names)))]
+            remote = [
+                TableToRestore(one, name)
+                for one, name in zip(
+                    tables, rename_tables([one.name for one in tables], row.renames, row.affixes), strict=True
+                )
+                if one.table_id in state.replication_gaps.tables
+                or not request.replicas.isdisjoint((one.uuid, str(one.name), str(name)))
+            ]
+            if not remote:
+                return None
+            target = open_source(request.access)
+            if row.keys is None and not row.replace:
+                _check_names_free(stack.enter_context(closing(DriverSession(target))), remote)
+            chosen = {one.source.table_id: state.catalog.tables[one.source.table_id] for one in remote}
+            past = stack.enter_context(
+                rebuilt_from_scan(source, scan, list(chosen.values()), pipe.step, request.source.make_scratch())
+            )
+        keys = None if row.keys is None else list(map(primary_key_bytes, row.keys))
+        pairs = [(table, one.name) for table, one in zip(past, remote, strict=True)]
+        writer = stack.enter_context(closing(RemoteRestore(target, pairs, keys)))
+        writer.check_permissions()
+        plans = writer.survey(_PipeProgress(pipe, "comparing", sum(table.rows for table in past)))
+        if row.keys is None and not row.replace:  # an application may have created one meanwhile
+            refuse_taken_names([plan.name for plan in plans if not plan.is_new])
+        warnings = [*planned.notes, *planned.damage_warnings(), *(one for plan in plans for one in plan.notices)]
+        row = replace(
+            row,
+            into=request.access.url,
+            log_index=state.log_index,
+            moment=format_time(state.time_ms) if state.time_ms else None,
+            plan=planned.as_plain(),
+            restored=[str(plan.name) for plan in plans],
+            effects=list(map(_preview, plans)),
+            warnings=warnings,
+            not_in_step=[table.gap for table in past if table.gap is not None] or UNSET,
+            not_there=UNSET if keys is None else plans[0].not_there,
+        )
+        local = [one for one in tables if one.table_id not in chosen]
+        send_for_approval(pipe, RestorePlanned(row=row, remote=remote, local=local))
+        if row.dry_run:
+            return replace(row, lines=[*planned.describe(), f"into the cluster {row.into}"])
+        written = _PipeProgress(pipe, "writing", sum(plan.inserted + plan.changed for plan in plans))
+        writer.write(plans, written, warnings.append)
+        return replace(row, rows=written.rows, bytes=writer.written_bytes, warnings=warnings)
+
+
+def _check_names_free(session: DriverSession, targets: Sequence[TableToRestore]) -> None:
+    listed = session.run("list tables", r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name"))
+    taken = {TableName(one["db"], one["name"]) for one in listed}
+    refuse_taken_names([target.name for target in targets if target.name in taken])
+
+
+def _preview(plan: TablePlan) -> TablePreview:
+    return TablePreview(
+        table=str(plan.name),
+        source=str(plan.past.name),
+        rows=plan.past.rows,
+        inserted=plan.inserted,
+        changed=plan.changed,
+        deleted=plan.deleted,
+    )
+
+
+class _PipeProgress(ProgressBar):
+    def __init__(self, pipe: Pipe, phase: str, total: int) -> None:
+        super().__init__(phase, total, show=False)
+        self._pipe, self._phase, self._total = pipe, phase, total
+
+    def add(self, rows: int = 0, parts: int = 0) -> None:
+        super().add(rows, parts)
+        self._pipe.step(self._phase, self.rows, self._total)
