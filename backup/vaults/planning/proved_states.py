@@ -24,6 +24,7 @@ from rewinddb.backup.vaults.planning.replication_gaps import (
     ReplicationGaps,
 )
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import decode_stored
 from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.errors import RewindError, ToolFailed
@@ -111,7 +112,8 @@ def judge_target(target: ReachedTarget, later: Log, names: Mapping[int, str]) ->
         if not target.is_time and state.get("in_backup"):
             return Verdict(table=name)
         if (gap := gaps.around(table_id, time_ms)) is not None:
-            return _unproved(name, gap, is_pending=False)
+            verdict = _unproved(name, gap, is_pending=False)
+            return replace(verdict, after=None) if gap.until_ms == gaps.ended_ms.get(table_id) else verdict
         proved_ms = gaps.proved_until(table_id)
         is_as_proved = not target.is_time and target.last_written.get(table_id, 0) <= state.get("proved_index", -1)
         if proved_ms is not None and proved_ms < time_ms and not is_as_proved:
@@ -121,7 +123,7 @@ def judge_target(target: ReachedTarget, later: Log, names: Mapping[int, str]) ->
 
     replicated = [table_id for table_id in names if table_id in gaps.tables]
     for _ in _read_ahead(gaps, later, target) if replicated else ():
-        if all(verdict.gap is None or verdict.after for verdict in map(judge, replicated)):
+        if all(verdict.gap is None or verdict.gap["until"] for verdict in map(judge, replicated)):
             break
     return {table_id: judge(table_id) for table_id in replicated}
 

@@ -51,11 +51,13 @@ class ReplicationGaps:
 
     Attributes:
         last_proofs: the time of the last proof of each table that was in sync until it was dropped.
+        ended_ms: when a gap was closed by the end of a table's replication, and not by a proof.
     """
 
     def __init__(self, catalog: Catalog) -> None:
         self._gaps: dict[int, list[ReplicationGap]] = {}
         self.last_proofs: dict[int, int] = {}
+        self.ended_ms: dict[int, int] = {}
         self._proved_ms: dict[int, int] = {}
         self._all_proved_ms = 0
         for key, document in catalog.documents(COPY_STATES).items():
@@ -125,7 +127,7 @@ class ReplicationGaps:
         self._proved_ms.pop(int(key), None)
         gaps = self._gaps.get(int(key))
         if gaps and gaps[-1].until_ms is None:
-            gaps[-1].until_ms = time_ms
+            gaps[-1].until_ms = self.ended_ms[int(key)] = time_ms
 
 
 def extend_gaps(known: list[ReplicationGap], later: Sequence[ReplicationGap]) -> None:
