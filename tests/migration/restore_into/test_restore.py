@@ -216,7 +216,7 @@ def then():
 @pytest.fixture
 def past(then, monkeypatch):
     monkeypatch.setattr(restore, "diff_ranges", partial(diff_ranges, rows=2))
-    monkeypatch.setattr(target_tables, "DriverSession", lambda server, options: DriverSession(server))
+    monkeypatch.setattr(target_tables, "DriverSession", lambda server, options=None: DriverSession(server))
     [table] = tables_at(then, "then", Selection.parse([]))
     return table
 
@@ -276,7 +276,7 @@ def test_key_restore_writes_only_those_rows(past):
 
 def test_read_failure_raises_and_stops_writers(past, then):
     now, threads, tries = now_with([]), set(threading.enumerate()), []
-    then.should_disconnect = lambda query: query.statement == "get_all" and not tries.append(query)
+    then.should_disconnect = lambda query: query.statement == "limit" and not tries.append(query)
     with pytest.raises(ToolFailed, match=r"test\.t.*Connection is closed"):
         apply_plan(past, now)
     assert len(tries) == MAX_ATTEMPTS
@@ -292,11 +292,24 @@ def test_read_is_retried_after_lost_connection(past, then):
 
 def test_past_table_has_row_count_and_sync_gap(past, then):
     assert (past.name, past.primary_key, past.rows, past.gap) == (TableName("test", "t"), "key", len(THEN), None)
-    then.rewrite_result = lambda query, value: (
-        {**value, "not_in_step": {"since": 5}} if query.statement == "info" else value
-    )
+    gap = {"since": "2026-03-01T12:00:00.001Z", "until": None}
+    then.rewrite_result = lambda query, value: {**value, "not_in_step": gap} if query.statement == "info" else value
     [behind] = tables_at(then, "then", Selection.parse([]))
-    assert behind.gap == {"table": "test.t", "since": 5}
+    assert behind.gap == {"table": "test.t", **gap}
+    assert apply_plan(behind, now_with(THEN[1:])).inserted == 1
+    with pytest.raises(ToolFailed, match=r"nearest proved time is 2026-03-01T12:00:00\.000Z"):
+        apply_plan(behind, now := now_with([{"key": 20}]))
+    assert now.run(T) == [{"key": 20}]
+
+
+@pytest.mark.parametrize("present", [[], THEN[:1]])
+def test_plan_that_only_inserts_keeps_what_is_written_meanwhile(past, present):
+    now, bar, later = now_with(present), ProgressBar("write", 0, False), [{"key": 3, "n": None}, {"key": 3.5}]
+    writer = RemoteRestore(now, [(past, past.name)], None)
+    plans = writer.survey(bar)
+    now.run(T.insert(later))
+    writer.write(plans, bar, pytest.fail)
+    assert now.run(T.order_by("key")) == [*THEN[:3], *later, *THEN[4:]]
 
 
 def test_refused_insert_raises(past):

@@ -153,7 +153,7 @@ def test_commands_control_feeds_and_reads(source):
 @pytest.mark.parametrize("kind", [ToolFailed, ReqlDriverError, ReqlOpFailedError, ValueError])
 @in_thread
 def test_failed_catalog_poll_ends_the_worker(source, monkeypatch, kind):
-    def fail(reader):
+    def fail(reader, *arguments):
         raise kind("the cause")
 
     monkeypatch.setattr(main.CatalogReader, "read", fail)

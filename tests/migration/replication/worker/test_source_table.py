@@ -185,13 +185,13 @@ def test_feed_errors_are_reported(source, monkeypatch):
 )
 @in_thread
 def test_feed_with_dropped_changes_is_reopened(source, monkeypatch, received, reason):
-    read, replacements = feeds.read_rows, [received]
+    read, replacements = feeds.FeedChannel.batches, [received]
 
     def replace_one(*arguments):
         for batch in read(*arguments):
             yield [replacements.pop()] if replacements and b"new_val" in batch[0] else batch
 
-    monkeypatch.setattr(feeds, "read_rows", replace_one)
+    monkeypatch.setattr(feeds.FeedChannel, "batches", replace_one)
     monkeypatch.setattr(feeds, "REOPEN_DELAY_S", 0.0)
     with Harness(source) as harness:
         source.ask(harness.table.get(3).update({"n": 0}))
