@@ -69,6 +69,7 @@ PARTS: Final = {
     "mixed_load": Part(QUERIES, "mixed_load --rows 50000 --seconds 3", "--rows 2000 --seconds 0.5"),
     "memory": Part(QUERIES, "start_and_memory --rows 300000 --cache-mb 256", "--rows 10000"),
     "initial_copy": Part(QUERIES, "initial_copy --rows 30000", "--rows 5000"),
+    "scale_out": Part(QUERIES, "scale_out", "--tables 3 --seconds 1 --rows 2000 --sizes 1,2 --rounds 1"),
     "conversion": Part(QUERIES, "conversion", "--megabytes 10"),
     "recovery": Part(
         BACKUPS,

@@ -58,6 +58,7 @@ class Client:
     def __init__(self, node, seed):
         self.events, self.sent, self.balances, self.unknown = {}, set(), Counter(), Counter()
         self.lock, self.increments = threading.Lock(), True
+        self._node = node
         self._conn, self._rng, self._is_over = node.connect(), Random(seed), threading.Event()
         self._thread = threading.Thread(target=self._run)
         self._thread.start()
@@ -69,7 +70,8 @@ class Client:
 
     def write(self, query):
         with suppress(ReqlAvailabilityError, ReqlDriverError):
-            return not query.run(self._conn if self._conn.is_open() else self._conn.reconnect(False))["errors"]
+            self._conn = self._conn if self._conn.is_open() else self._node.connect()
+            return not query.run(self._conn)["errors"]
         return False
 
     def insert(self, count, size=0):
@@ -112,12 +114,12 @@ class History:
 
         return wait_until(attempt, pause_s=0.2)[0]
 
-    def during(self, fault, table, request):
+    def during(self, fault, table, request, starts=("before", "in", "in", "after")):
         """Runs a job that starts before, in or after a fault. `request` is called then. Returns its last row."""
-        when = self.rng.choice(["before", "in", "in", "after"])
+        when = self.rng.choice(starts)
         if when == "before":
             finished = self.proxy.start_job(table, **request())
-            time.sleep(self.rng.uniform(0, 0.6))
+            time.sleep(self.rng.uniform(0, 0.4))
         with fault():
             if when == "in":
                 finished = self.proxy.start_job(table, **request())
@@ -155,7 +157,8 @@ class History:
         else:
             self.nodes[0].kill()
             self.nodes[0].start()
-            wait_until(lambda: self.proxy.conn.reconnect(False))
+            self.proxy.conn.close(noreply_wait=False)
+            self.proxy.conn = wait_until(self.proxy.server.connect)
         yield
 
     # -- commands
@@ -212,7 +215,7 @@ class History:
         assert self.query(ACCOUNTS.update({"balance": MISTAKE + r.row["balance"] % MISTAKE}))["errors"] == 0
         request = {"tables": [NAMES[1]], "since": since, "until": self.proxy.proved_time(NAMES[1]), "delta": "balance"}
         client.increments = True
-        row = self.during(fault, "undos", lambda: request)
+        row = self.during(fault, "undos", lambda: request, ["before"] * 4 + ["in", "after"])
         left = KEYS if row["state"] != "successful" else [conflict["key"] for conflict in row["conflicts"]]
 
         def is_right(key, balance):

@@ -60,6 +60,11 @@ export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; o
             notify(`${plural(received.restored.length, 'table')} restored.`);
           }}
         />
+        {done?.warnings?.map(warning => (
+          <p key={warning} class="note">
+            {warning}
+          </p>
+        ))}
         {done && (
           <p>
             {done.restored.map(full => (
@@ -139,6 +144,11 @@ export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; o
                 Count again
               </button>
             </span>
+          </p>
+        )}
+        {plan?.into !== undefined && (
+          <p>
+            Writes to the cluster <strong>{plan.into}</strong>, row by row.
           </p>
         )}
         <Gaps gaps={plan?.not_in_step} />

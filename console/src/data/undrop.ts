@@ -2,7 +2,7 @@
 import { day } from '../format';
 import { notify } from '../components/controls';
 import { startJob, waitForJob } from '../components/jobs';
-import type { DropRow } from '../reql/rows';
+import type { DropRow, RestoreJob } from '../reql/rows';
 import type { DatabaseName } from '../state/catalog';
 import { span } from '../state/activity';
 import { serverStatus } from '../state/server';
@@ -12,8 +12,9 @@ export async function undrop(what: string, reload: () => void, logIndex?: number
   try {
     notify(`Restoring ${what} …`);
     const request = logIndex === undefined ? { undrop: what } : { to: `before-drop:${what}@${logIndex}`, table: what };
-    await waitForJob('restores', await startJob('restores', request));
-    notify(`${what} was restored.`);
+    const job = await waitForJob<RestoreJob>('restores', await startJob('restores', request));
+    const where = job.into === undefined ? '.' : [` in ${job.into}.`, ...(job.warnings ?? [])].join(' ');
+    notify(`${what} was restored${where}`);
     reload();
   } catch (error) {
     notify(`${what} could not be restored: ${(error as Error).message}`);
