@@ -1,6 +1,6 @@
 """Replication from another server in the console, and warnings about its gaps."""
 
-from integration.kit.console import now
+from integration.kit.console import address, now
 from integration.kit.replication import SHOP, follow, in_sync, status
 from integration.kit.vaults import SYSTEM
 from integration.kit.waiting import wait_until
@@ -64,3 +64,23 @@ def test_replicated_user_has_the_password_of_the_source(source, there, conn, pag
     SYSTEM.table("users").get("app").update({"password": "ours"}).run(conn)
     browser = page("users")
     browser.until("[aria-label=app]", "has a password")
+
+
+def test_restore_on_a_proxy_names_and_writes_the_cluster(source, there, browser, start, tmp_path):
+    orders = SHOP.table("orders")
+    SHOP.table_create("orders").run(there)
+    orders.insert([{"id": n} for n in range(50)]).run(there)
+    (tmp_path / "proxy.yaml").write_text(f"driver: {{upstream: {{servers: '127.0.0.1:{source.port}'}}}}")
+    proxy = start("--config", str(tmp_path / "proxy.yaml"), "--http-port", "0", data_dir=tmp_path / "proxy")
+    with proxy.connect() as conn:
+        follow(conn, source)
+        in_sync(conn, "shop.orders")
+        timestamp = now()
+        orders.between(0, 10).delete().run(conn)
+    browser.open(f"{address(proxy)}/#/time?at={timestamp}")
+    browser.click("#main a.main + button")
+    browser.click("text=In place")
+    browser.until(".dialog [aria-live]", f"(?s)to insert: 10,.*cluster rethinkdb://127.0.0.1:{source.port}")
+    browser.click("text=Replace")
+    browser.until(".dialog a", "shop.orders")
+    assert orders.count().run(there) == 50

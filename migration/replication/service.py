@@ -154,7 +154,7 @@ class ReplicationService:
                 self._start(source)
 
     def log_proofs(self) -> None:
-        """Call before a shutdown, so that its gap starts now and not at the last heartbeat."""
+        """Call before a planned stop, so that its gap starts now and not at the last heartbeat."""
         if self._documents.is_leader() and (table_ids := {one.table_id for one in self._tables() if one.table_id}):
             self.states.flush(table_ids).addErrback(ignore_logged_failure)
 
@@ -176,6 +176,7 @@ class ReplicationService:
         """Returns the source to replicate, after stopping the replication of any other."""
         source = current_source(self._data.catalog)
         if not self._is_active(source):
+            self.log_proofs()
             self.stop("The source was changed.")
             self._supervisor.reset("The source was changed.")
             self._active = source

@@ -98,7 +98,7 @@ class RemoteRestore:
 
     def survey(self, bar: ProgressBar) -> list[TablePlan]:
         """Plans the changes. Raises ToolFailed, as for another primary key or an unproved state."""
-        listed = r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", "primary_key", EXPIRY)
+        listed = r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", "primary_key", "indexes", EXPIRY)
         configs = {TableName(one["db"], one["name"]): one for one in self._session.run("list tables", listed)}
         bar.measure_by_rows(sum(past.rows for past, _ in self._tables))
         plans = []
@@ -113,6 +113,9 @@ class RemoteRestore:
             plans.append(plan := self._plan(past, name, key is None, bar))
             plan.notices += [] if past.verdict is None else past.verdict.notices()
             is_empty = plan.inserted == past.rows and not plan.deleted and self._keys is None
+            lacking = [f"`{one.name}`" for one in past.info.indexes if one.name not in config.get("indexes", ())]
+            if lacking and past.verdict is not None and not is_empty and self._keys is None:
+                plan.notices.append(f"{name} has rows, so it does not get its former indexes {', '.join(lacking)}.")
             if is_empty and EXPIRY not in config and past.info.settings.get(EXPIRY):
                 plan.notices.append(paused_notice(str(name)))
             elif EXPIRY in config and not config[EXPIRY]["paused"]:

@@ -115,7 +115,7 @@ class Prover:
             wait.waiting, arrivals = {}, []
             for key in keys:
                 table = replicator.tables.get(key)
-                if table is None or table.ended_by_drop or key in wait.proved:
+                if table is None or key in wait.proved:
                     continue
                 if table.table_id is not None and table.proofs.number >= number:
                     wait.proved[key] = table.table_id
@@ -125,7 +125,8 @@ class Prover:
                 if len(feeds) <= MAX_FEEDS:
                     is_scanning = table.merge is not None and not table.is_copied
                     arrivals.append(replicator.scan_arrivals if is_scanning else table.arrivals)
-            if progress not in (None, arrivals):
+            is_dropping = any(table.ended_by_drop for table in wait.waiting.values())  # settled within a minute
+            if is_dropping or progress not in (None, arrivals):
                 wait.until_s = self._seconds() + self._replication.delays.proof_s
             if not wait.waiting or self._seconds() >= wait.until_s:
                 return
