@@ -6,11 +6,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, r
+from rewinddb.migration.digest_queries import rows_with_keys
 from rewinddb.model import datum as d
-from rewinddb.model.keys import key_from_bytes, primary_key_bytes
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.row_digests import row_digest
 from rewinddb.model.selection import TableName
 
 BATCH_BYTES: Final = 4 << 20
+GROUP_BYTES: Final = 128 << 10  # RethinkDB sends all new rows of a write to each shard that it involves
 
 
 class Replacement(NamedTuple):
@@ -19,10 +22,6 @@ class Replacement(NamedTuple):
     key: bytes
     old: bytes | None
     new: bytes | None
-
-    @property
-    def size(self) -> int:
-        return len(self.old or b"") + len(self.new or b"")
 
 
 class ConditionalWriter:
@@ -39,30 +38,29 @@ class ConditionalWriter:
     def replace(self, replacements: Iterable[Replacement]) -> set[bytes]:
         """Returns the keys of the rows that were replaced. A query is repeated if its connection is lost."""
         written: set[bytes] = set()
-        for batch in _batches(replacements):
+        for batch in _batches(replacements, BATCH_BYTES):
             written |= written_keys(self._session.run(f"write to {self._name}", self.query(batch), **RAW_FORMATS))
         return written
 
     def query(self, batch: Sequence[Replacement]) -> Any:
-        """Returns a query for `written_keys`. It has two writes, so that a disk is not synced for every row."""
-        primary_key, existing = self._primary_key, [one for one in batch if one.old is not None]
-        keys = r.expr([key_from_bytes(one.key) for one in existing])
-        texts = r.expr([[(one.old or b"").decode(), (one.new or b"null").decode()] for one in existing])
-        by_key = texts.map(lambda two: [r.json(two[0])[primary_key].to_json_string(), two]).coerce_to("object")
-
-        def replaced(pairs: Any, row: Any) -> Any:
-            two = pairs[row[primary_key].to_json_string()].default(["false"])
-            return r.branch(row.eq(r.json(two[0])), r.json(two[1]), row)
-
-        rows, writes = self.table.get_all(r.args(keys)), []
-        if existing:
-            writes.append(by_key.do(lambda pairs: rows.replace(lambda row: replaced(pairs, row), **self.options)))
+        """Returns a query for `written_keys`. Rows share writes, so that a disk is not synced for each."""
+        existing = (one for one in batch if one.old is not None)
+        writes = list(map(self._replace_group, _batches(existing, GROUP_BYTES)))
         if new := [one.new.decode() for one in batch if one.old is None and one.new is not None]:
             parsed = r.expr(new).map(lambda text: r.json(text))
             writes.append(self.table.insert(parsed, conflict=lambda key, old, new: old, **self.options))
-        return r.expr(writes).map(lambda result: self.summary(result))
+        return r.expr(writes).map(lambda result: self._summary(result))
 
-    def summary(self, result: Any) -> Any:
+    def _replace_group(self, group: Sequence[Replacement]) -> Any:
+        by_digest = {row_digest(one.old or b"").decode(): (one.new or b"null").decode() for one in group}
+
+        def replaced(texts: Any, row: Any) -> Any:
+            return r.uuid(row.to_json_string()).do(lambda old: r.branch(texts.has_fields(old), r.json(texts[old]), row))
+
+        rows = rows_with_keys(self.table, (one.key for one in group))
+        return r.expr(by_digest).do(lambda texts: rows.replace(lambda row: replaced(texts, row), **self.options))
+
+    def _summary(self, result: Any) -> Any:
         """Reduces the result of a write to the changed `keys`, and its `first_error` or null."""
         changes = result["changes"].default([])
         keys = changes.map(lambda change: change["new_val"].default(change["old_val"])[self._primary_key])
@@ -73,11 +71,11 @@ def written_keys(summaries: Iterable[Any]) -> set[bytes]:
     return {primary_key_bytes(d.canonical(key)) for summary in summaries for key in summary["keys"]}
 
 
-def _batches(replacements: Iterable[Replacement]) -> Iterator[list[Replacement]]:
+def _batches(replacements: Iterable[Replacement], max_bytes: int) -> Iterator[list[Replacement]]:
     batch, size = [], 0
     for one in replacements:
         batch.append(one)
-        if (size := size + one.size) >= BATCH_BYTES:
+        if (size := size + len(one.new or b"")) >= max_bytes:
             yield batch
             batch, size = [], 0
     if batch:
