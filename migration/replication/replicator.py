@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -71,6 +71,7 @@ class Replicator:
         tables: By ID at the source.
         failure: Why it has ended.
         users_error: Why users are not replicated.
+        loading: See `set_loading`.
         scan_arrivals: Grows while the scan of any table proceeds.
     """
 
@@ -93,6 +94,8 @@ class Replicator:
         self.failure: str | None = None
         self.users_error: str | None = None
         self.scan_arrivals = 0
+        self.loading: Collection[str] = ()
+        self._loaded: Collection[str] = ()
         self._record_proofs = record_proofs
         self._ticked_s = seconds()
         self._data = data
@@ -141,6 +144,14 @@ class Replicator:
         """Applies the source's catalog again if a table could not be created, as after a name conflict."""
         if is_forced or any(table.table_id is None and table.exists_at_source for table in self.tables.values()):
             self._enqueue(self._reapply_catalog)
+
+    def set_loading(self, names: Collection[str]) -> None:
+        """Postpones the copy of new tables while a restore fills them, since a scan costs far less than their feeds.
+
+        The restore then waits for the copy, which is therefore not throttled.
+        """
+        self._loaded, self.loading = self.loading, names
+        self._enqueue(self._reapply_catalog)
 
     def compare(self, keys: Sequence[str]) -> None:
         """Starts or continues comparing these tables, and stops comparing all others. Call it once per second."""
@@ -312,7 +323,7 @@ class Replicator:
     ) -> None:
         if isinstance(event, messages.RangeEnd):
             for request in merge.on_range_end(event.rows, event.last):
-                self._send(messages.Read(event.table, table.feed, False, request))
+                self._send(messages.Read(event.table, table.feed, False, request, table.name in self._loaded))
         elif isinstance(event, messages.ReadItems):
             self._writer.write(table_id, merge.on_rows(unpack_read_items(event.data)))
         elif isinstance(event, messages.RowBlock):
@@ -332,7 +343,7 @@ class Replicator:
             table.since_ms = None
             proofs.open_gap()
         elif table.unbroken_ms is None:
-            table.unbroken_ms = self._now_ms()
+            table.unbroken_ms, self._loaded = self._now_ms(), set(self._loaded) - {table.name}
             self.request_proofs([key])
         elif table.barrier > proofs.number and proofs.is_pending:
             self._writer.drain()  # if replication ends meanwhile, no request is left to answer
@@ -449,7 +460,7 @@ class Replicator:
             problem = f"The source has no database or table of this name. {hint}".rstrip()
             tables[name] = ReplicatedTable(name, problem=problem, exists_at_source=False)
         self.tables, self.users_error = tables, source.users_error
-        replicated = [schema for schema in source.tables if schema.id in local]
+        replicated = [schema for schema in source.tables if schema.id in local and schema.full_name not in self.loading]
         self._send(messages.SetTables(replicated, [ref.id for ref in source.unavailable]))
         self._change_catalog(
             lambda catalog, next_id: [

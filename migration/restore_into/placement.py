@@ -77,7 +77,7 @@ class TableCreator:
     def _first_name(self, name: str, grants: UserPermissions | None, config: str) -> str:
         if not grants or missing_permissions(self._session, _granting(config)):
             return name
-        return f"restoring_{hashlib.sha256(name.encode()).hexdigest()[:16]}"
+        return temporary_name(name)
 
     def _create_table(self, name: TableName, first: str, primary_key: str, layout: Layout) -> None:
         """Uses the same servers if it can, and otherwise the same numbers of shards and replicas."""
@@ -124,6 +124,10 @@ class TableCreator:
     def _write(self, action: str, query: Any) -> None:
         if (result := self._session.run(action, query)).get("errors"):
             raise ToolFailed(f"{action}: {result['first_error']}")
+
+
+def temporary_name(name: str) -> str:
+    return f"restoring_{hashlib.sha256(name.encode()).hexdigest()[:16]}"
 
 
 def _granting(config: str) -> list[Need]:

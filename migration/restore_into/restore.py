@@ -31,7 +31,7 @@ from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
 from rewinddb.model.table_definition import EXPIRY, expiring_notice, paused_notice
 
-CLIENTS: Final = 4
+CLIENTS: Final = 8
 
 
 @dataclass(slots=True)

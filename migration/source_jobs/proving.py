@@ -125,8 +125,8 @@ class Prover:
                 if len(feeds) <= MAX_FEEDS:
                     is_scanning = table.merge is not None and not table.is_copied
                     arrivals.append(replicator.scan_arrivals if is_scanning else table.arrivals)
-            is_dropping = any(table.ended_by_drop for table in wait.waiting.values())  # settled within a minute
-            if is_dropping or progress not in (None, arrivals):
+            is_changing = any(one.ended_by_drop or one.name in replicator.loading for one in wait.waiting.values())
+            if is_changing or progress not in (None, arrivals):
                 wait.until_s = self._seconds() + self._replication.delays.proof_s
             if not wait.waiting or self._seconds() >= wait.until_s:
                 return

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import secrets
 import shutil
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from functools import partial
 from typing import Final
 
@@ -80,6 +80,7 @@ class SourceRestore:
                 raise
             raise RewindError(error.message, error.hint) from error  # no other source is tried after a write
         finally:
+            self._set_loading(())
             await backups.context.in_thread(shutil.rmtree, scratch, True)
 
     async def _approve(self, planned: RestorePlanned) -> None:
@@ -89,6 +90,11 @@ class SourceRestore:
         self._job.row = planned.row
         await self._documents.change(partial(self._job.record, planned.row))
         self._planned = planned
+        self._set_loading(() if planned.row.dry_run else planned.created)
+
+    def _set_loading(self, names: Collection[str]) -> None:
+        if (replicator := self._context.replication.replicator) is not None and (names or replicator.loading):
+            replicator.set_loading(names)
 
     def _on_progress(self, progress: Progress) -> None:
         (begin, end), row = PHASES.get(progress.what, (0, PHASES["comparing"][0])), self._job.row

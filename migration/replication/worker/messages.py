@@ -165,6 +165,7 @@ class Read(Command, tag="read", frozen=True):
     feed: int
     is_comparison: bool
     request: ReadRequest
+    full_speed: bool = False
 
 
 class Acknowledge(Command, tag="acknowledge", frozen=True):

@@ -57,6 +57,7 @@ class ReadPacer:
         self._is_shared: bool | None = None  # None until the first load check
         self._checked_s = self._probed_s = self._worked_since_s = seconds()
         self._baseline_probes_due = 0.0
+        self._is_full_speed = False
         self._next_check_s = self._checked_s + LOAD_CHECK_INTERVAL_S
 
     @property
@@ -74,9 +75,12 @@ class ReadPacer:
         """The size limit of a batch, or None for the source's default."""
         return max(self._max_bytes_per_s // RATE_LIMITED_BATCHES_PER_S, 1) if self._max_bytes_per_s else None
 
-    def begin(self) -> None:
-        """Call before each read, while the scan puts no load on the source."""
-        if self._is_shared is None and self._has_foreign_load is not None:
+    def begin(self, full_speed: bool = False) -> None:
+        """Call before each read, while the scan puts no load on the source. `full_speed` leaves only the rate limit."""
+        self._is_full_speed = full_speed
+        if full_speed:
+            self._is_shared = None
+        elif self._is_shared is None and self._has_foreign_load is not None:
             self._sleep(max(self._checked_s + FIRST_LOAD_CHECK_S - self._seconds(), 0.0))
             self._check_load()
         if self._is_shared:
@@ -88,7 +92,7 @@ class ReadPacer:
         """Call after each batch of `size` bytes, while the source prepares the next one."""
         now_s = self._seconds()
         worked_s = now_s - self._worked_since_s
-        if now_s >= self._next_check_s:
+        if now_s >= self._next_check_s and not self._is_full_speed:
             self._check_load()
         sleep_s = size / self._max_bytes_per_s - worked_s if self._max_bytes_per_s else 0.0
         if self._is_shared:

@@ -164,7 +164,7 @@ class RangeReader:
             if not request.is_whole:
                 query = digest_query(query, primary_key)
         self._probe_query = table.get(r.expr(key_from_bytes(nearby_key) if nearby_key else 0))  # on the same server
-        self._pacer.begin()
+        self._pacer.begin(read.full_speed)
         options = {}
         if (max_rows := self._pacer.max_batch_rows) is not None:
             options["max_batch_rows"] = max(max_rows // self._cpu_shards, 1)

@@ -77,6 +77,7 @@ class RestorePlanned(Event, tag="planned", frozen=True, kw_only=True):
     row: RestoreJob
     remote: list[TableToRestore]
     local: list[PastTable]
+    created: list[str]  # the names of the new tables, including temporary ones
 
 
 class RestoreToSource(

@@ -20,6 +20,7 @@ from rewinddb.backup.service.restore.request import (
 from rewinddb.dump.driver_client import DriverSession, r
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.migration.replication.documents import PLACEMENTS
+from rewinddb.migration.restore_into.placement import temporary_name
 from rewinddb.migration.restore_into.restore import RemoteRestore, TablePlan
 from rewinddb.migration.restore_into.vault_tables import rebuilt_from_scan
 from rewinddb.migration.source_jobs.worker.access import open_source
@@ -106,7 +107,9 @@ def restore_to_source(request: RestoreToSource, pipe: Pipe) -> RestoreJob | None
             not_there=UNSET if keys is None else plans[0].not_there,
         )
         local = [one for one in tables if one.table_id not in chosen]
-        send_for_approval(pipe, RestorePlanned(row=row, remote=remote, local=local))
+        new = [plan.name for plan in plans if plan.is_new]
+        created = [*map(str, new), *(f"{name.database}.{temporary_name(str(name.table))}" for name in new)]
+        send_for_approval(pipe, RestorePlanned(row=row, remote=remote, local=local, created=created))
         if row.dry_run:
             return replace(row, lines=[*planned.describe(), f"into the cluster {row.into}"])
         written = _PipeProgress(pipe, "writing", sum(plan.inserted + plan.changed for plan in plans))
