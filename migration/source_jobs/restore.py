@@ -87,7 +87,7 @@ class SourceRestore:
         self._context.check_writable()
         tables = [*planned.local, *(one.source for one in planned.remote)]
         validate_tables(planned.row, tables, self._documents.catalog())
-        self._job.row = planned.row
+        self._job.row = replace(planned.row, phase="preparing the tables", percent=PHASES["writing"][0])
         await self._documents.change(partial(self._job.record, planned.row))
         self._planned = planned
         self._set_loading(() if planned.row.dry_run else planned.created)

@@ -28,9 +28,11 @@ system_tables:
   processes: "Each server's main process and [readers](readers.md). `resources` counts the feed subscriptions, snapshots and table reservations that their queries hold"
   query_stats: "[Statistics](query-statistics.md) for each shape of query. Users see their own"
   recovery_targets: "[Resolves a recovery target](time-travel-queries.md#pin-a-point-in-time) to a log index. Read with `get`"
-  restorable: "The [earliest restorable time](point-in-time-recovery.md#without-a-vault)"
+  replica_states: "[Whether replicas are proved complete](fields.md#replica_states) at a recovery target. Read with `get`"
+  restorable: "The [earliest restorable time](point-in-time-recovery.md#without-a-vault), and [replication gaps](live-replication.md#proofs-and-gaps)"
   restores: "[Restore jobs](point-in-time-recovery.md#from-a-driver)"
   storage_checks: "`get(\"now\")` [checks the storage of all members](storage-damage.md#check-the-storage), and returns the result. Only for `admin`"
+  rewinddb_issues: "RewindDB's `current_issues`, also [through a proxy](proxy-mode.md#queries-that-rewinddb-answers-itself)"
   role_changes: "[Demotions and promotions](standby.md#from-a-driver) of this cluster"
   schema_violations: "The [rows that do not match a schema](schemas.md#find-the-rows-that-do-not-match). Read with `get`"
   server_config: Server names and tags

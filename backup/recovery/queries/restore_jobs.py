@@ -169,14 +169,14 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
         )
         read = TablesRead(log_index=state.log_index, time_ms=state.time_ms, not_in_step=gaps, documents=documents)
         is_foreign = _is_foreign(request, planned.known)
-        local = request.source.log
-        must_count = is_foreign or (local is not None and planned.known.has_other_erasures(local.erasures, names))
+        local, table_ids = request.source.log, [table.table_id for table in tables]
+        must_count = is_foreign or (local is not None and planned.known.has_other_erasures(local.erasures, table_ids))
         if request.keys is not None or request.scratch is None or (request.is_dry_run and not must_count):
             return read
         staging = EntryStaging(source)
         total, chunks = table_chunks(source, scan, tables, request.scratch / "rebuilt", pipe.step, staging.changed)
         if request.is_dry_run:
-            counts = {table.table_id: 0 for table in tables}
+            counts = dict.fromkeys(table_ids, 0)
             for chunk in chunks:
                 counts[chunk.table_id] += chunk.rows
                 pipe.send(Heartbeat())

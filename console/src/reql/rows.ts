@@ -55,6 +55,7 @@ export interface BackupJob {
   images: StoredImage[];
   warnings?: string[];
   tables_done?: string[];
+  incomplete?: Record<string, string>;
 }
 
 export interface Bound {
@@ -636,6 +637,7 @@ export interface RestoreJob {
   effects?: TablePreview[];
   opened?: string[];
   not_there?: unknown[];
+  into?: string;
 }
 
 export interface ReverseStatus {
@@ -989,6 +991,7 @@ export interface UndoJob {
   warnings: string[];
   done: [number, string] | null;
   reverted?: string;
+  source?: string;
 }
 
 export interface UndoneQuery {

@@ -37,7 +37,7 @@ def check_table(session: DriverSession, table: SourceTable) -> bool:
     if (config.get("db"), config.get("name")) != name:
         raise ToolFailed(f"Nothing was written: the source has just dropped or renamed {name}.", "Try again.")
     has_hook = bool(config.get("write_hook"))
-    require_permissions(session, row_needs(name, has_hook))
+    require_permissions(session, row_needs(table.name, has_hook))
     return has_hook
 
 
