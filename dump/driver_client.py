@@ -288,27 +288,23 @@ def read_rows(
     connection: Any,
     query: Any,
     options: dict[str, Any],
-    rest: Callable[[Any, Any], None] | None = None,
     repair: Callable[[list[bytes]], list[bytes]] = _refuse_invalid_text,
 ) -> Generator[list[bytes], None, None]:
     """Yields the rows of a stream as JSON texts, in the server's batches. Raises the driver's errors.
 
-    `rest(connection, cursor)` is called before waiting for each batch. A batch that is not UTF-8 goes through `repair`,
-    which may raise InvalidText.
+    A batch that is not UTF-8 goes through `repair`, which may raise InvalidText.
     """
     with _passing_invalid_text(connection):
         cursor = query.run(connection, json_decoder=partial(_RawRowDecoder, repair), **RAW_FORMATS, **options)
-        yield from _batches(connection, cursor, rest)
+        yield from _batches(cursor)
 
 
-def _batches(connection: Any, cursor: Any, rest: Callable[[Any, Any], None] | None) -> Iterator[list[bytes]]:
+def _batches(cursor: Any) -> Iterator[list[bytes]]:
     if isinstance(cursor, list):
         yield [compact_copy(orjson.dumps(row)) for row in cursor]
         return
     try:
         while True:
-            if rest is not None:
-                rest(connection, cursor)
             try:
                 batch = [next(cursor), *cursor.items]
             except StopIteration:

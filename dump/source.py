@@ -281,7 +281,7 @@ def table_rows(session: DriverSession, source: DumpSource, table: SourceTable) -
             selection = base.between(key, r.maxval, left_bound="open")
         try:
             ordered = selection.order_by(index=table.primary_key)
-            for batch in read_rows(session.connection, ordered, session.options, None, repair):
+            for batch in read_rows(session.connection, ordered, session.options, repair):
                 last = batch[-1]
                 failures = 0
                 yield batch

@@ -257,6 +257,8 @@ class Replicator:
             self._apply_catalog(item)
         elif isinstance(item, messages.ThrottleChanged):
             self.is_throttled = item.is_throttled
+        elif isinstance(item, messages.Notice):
+            log.warning("replication: %s", item.text)
         elif callable(item):
             item()
 

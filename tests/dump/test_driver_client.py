@@ -283,15 +283,15 @@ def test_server_version(text, numbers):
 
 @in_thread
 def test_rows_are_read_raw_and_abandoned_cursor_is_closed(server):
-    cursors = []
     with server.connect() as connection:
         assert list(read_rows(connection, r.expr([{"a": 1}, 2]), {})) == [[b'{"a":1}', b"2"]]
         batches = list(read_rows(connection, r.range(7), {"max_batch_rows": 3}))
         assert [row for batch in batches for row in batch] == [b"%d" % at for at in range(7)] and len(batches) > 1
-        batches = read_rows(connection, r.range(), {"max_batch_rows": 3}, lambda _, cursor: cursors.append(cursor))
+        batches = read_rows(connection, r.range(), {"max_batch_rows": 3})
         assert next(batches)[0] == b"0"
+        (cursor,) = connection._instance._cursor_cache.values()
         batches.close()
-        assert len(list(islice(cursors[0], 100))) < 100
+        assert len(list(islice(cursor, 100))) < 100
 
 
 @in_thread

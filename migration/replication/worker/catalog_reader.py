@@ -7,7 +7,7 @@ described counts as unchanged.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Any, Final
 
 import msgspec
@@ -20,7 +20,7 @@ from rewinddb.migration.replication.worker.messages import Grant, ReadSource, So
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.documents import Row
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.selection import SYSTEM_DATABASE, Selection
+from rewinddb.model.selection import DELETED_DATABASE, SYSTEM_DATABASE, Selection
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.model.table_definition import SETTINGS
 from rewinddb.os_calls import monotonic_seconds
@@ -53,8 +53,16 @@ class AbsenceTracker:
 class CatalogReader:
     """Needs a connection of its own. A selected table stays selected when it is renamed."""
 
-    def __init__(self, connection: Any, request: ReadSource, seconds: MonotonicClock = monotonic_seconds) -> None:
+    def __init__(
+        self,
+        connection: Any,
+        request: ReadSource,
+        seconds: MonotonicClock = monotonic_seconds,
+        notify: Callable[[str], None] = lambda text: None,
+    ) -> None:
         self._connection = connection
+        self._notify = notify
+        self._orphans: set[str] = set()
         self._seconds = seconds
         self._selection = Selection.parse(request.only)
         self._selected_as = dict(request.tables)
@@ -80,6 +88,9 @@ class CatalogReader:
             if ref.db not in databases.values():  # its database was dropped, or is not listed yet
                 if ref.id in self._replicated:
                     unavailable.append(ref)
+                elif ref.db == DELETED_DATABASE and ref.id not in self._orphans:
+                    self._orphans.add(ref.id)
+                    self._notify(f"{ref.full_name} is left out until it is in a database: no query can read it.")
             elif (schema := self._describe(configs[ref.id])) is None:
                 unavailable.append(ref)
             else:

@@ -8,12 +8,15 @@ from __future__ import annotations
 
 import logging
 import threading
+from collections.abc import Iterator
 from itertools import count
 from typing import Any, Final
 
 from rethinkdb.errors import ReqlError, ReqlPermissionError
 
 from rewinddb.dump.driver_client import ConnectionParams, abort_connection, enable_keepalive, r
+from rewinddb.dump.invalid_text import InvalidText
+from rewinddb.migration.replication.worker.event_repair import EventRepair
 from rewinddb.migration.replication.worker.feed_channel import FeedChannel, FeedWaker
 from rewinddb.migration.replication.worker.messages import (
     BarrierPassed,
@@ -107,7 +110,7 @@ class SourceFeed:
             try:
                 self._read_feed(number)
             except Exception as error:  # if this thread died, the table would stay out of sync unnoticed
-                self._is_error_persistent |= isinstance(error, DocumentTooLarge | ReqlPermissionError)
+                self._is_error_persistent |= isinstance(error, DocumentTooLarge | InvalidText | ReqlPermissionError)
                 is_ended = isinstance(error, ReqlError) and not isinstance(error, ReqlPermissionError)
                 reason = "The source ended the feed: " * is_ended + describe_error(error)
             self.number = self.barrier = 0
@@ -123,8 +126,9 @@ class SourceFeed:
                 enable_keepalive(connection)
                 if self._stopped.is_set():  # while it waited for the slot or the connection
                     return
+                repair = EventRepair(self.table, self._outbox.send)
                 for batch in FeedChannel(connection, self, self._waker).batches():
-                    changes = [change for text in batch if (change := self._decode(text, number)) is not None]
+                    changes = list(filter(None, self._decode_batch(batch, number, repair)))
                     if self.number == number:
                         slot.release()
                     self._outbox.send_changes(self.table.id, number, changes)
@@ -133,6 +137,14 @@ class SourceFeed:
                 connection.close(noreply_wait=False)
         finally:
             slot.release()
+
+    def _decode_batch(self, batch: list[bytes], number: int, repair: EventRepair) -> Iterator[RowChange | None]:
+        for at, text in enumerate(batch):
+            try:
+                yield self._decode(text, number)
+            except ValueError:  # it is raised again unless lone surrogates were the cause
+                yield from (self._decode(repaired, number) for repaired in repair(batch[at:]))
+                return
 
     def _decode(self, text: bytes, number: int) -> RowChange | None:
         event = decode_event(text)
@@ -160,8 +172,10 @@ class SourceFeed:
 
 def describe_error(error: Exception) -> str:
     """Returns the message for the table's status, and logs unexpected errors."""
-    if isinstance(error, DocumentTooLarge):
+    if isinstance(error, DocumentTooLarge | InvalidText):
         return str(error)
+    if isinstance(error, UnicodeDecodeError):
+        return "A primary key has text that is not UTF-8. `rewinddb export` of the source's table names it."
     if isinstance(error, ReqlError | RewindError | LocalReqlError):
         return str(error.message)
     log.error("reading a table of the source failed", exc_info=error)

@@ -75,7 +75,7 @@ class _ReplicationWorker:
                 "The source is this server, or another member of its cluster.",
                 "If it is a proxy for a RethinkDB cluster, give the addresses of that cluster.",
             )
-        self._catalog = CatalogReader(connection, request)
+        self._catalog = CatalogReader(connection, request, notify=lambda text: pipe.send(messages.Notice(text)))
         self._polled_s = time.monotonic()
         self._failure = ""
         self._refreshes: SimpleQueue[int] = SimpleQueue()

@@ -84,6 +84,12 @@ class ThrottleChanged(Event, tag="throttle", frozen=True):
     is_throttled: bool
 
 
+class Notice(Event, tag="notice", frozen=True):
+    """A difference between the source and its replica, for the server log."""
+
+    text: str
+
+
 class FeedEvent(Event, frozen=True):
     """Base class of the events of one table. `feed` is the number of its feed, which changes when that is reopened."""
 
@@ -186,7 +192,7 @@ class RefreshCatalog(Command, tag="refresh", frozen=True):
 
 
 ReplicationEvent = (
-    SourceCatalog | Heartbeat | ThrottleChanged | RequestResult | Receiving
+    SourceCatalog | Heartbeat | ThrottleChanged | Notice | RequestResult | Receiving
     | FeedOpened | FeedClosed | BarrierPassed | Changes | ReadFailed | RangeEnd | ReadItems | RowBlock | ReadComplete
 )  # fmt: skip
 ReplicationCommand = SetTables | Read | Acknowledge | RequestBarrier | RefreshCatalog | RunRequest

@@ -11,12 +11,14 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import count
 from typing import Any, Final
 
 from rewinddb.dump.driver_client import RAW_FORMATS, enable_keepalive, r, read_rows
+from rewinddb.dump.invalid_text import InvalidText
 from rewinddb.migration.digest_queries import digest_query, rows_between, rows_with_keys
+from rewinddb.migration.replication.worker.event_repair import EventRepair
 from rewinddb.migration.replication.worker.feeds import SourceFeed, describe_error
 from rewinddb.migration.replication.worker.foreign_load import CountingTarget, ForeignLoad, total_queries
 from rewinddb.migration.replication.worker.merge import FetchRows, FindRangeEnd, ReadItem, ReadRange
@@ -153,7 +155,7 @@ class RangeReader:
                 if self._connection is not None:
                     self._connection.close(noreply_wait=False)
                 self._estimators[read.table].fail()
-                feed.restart(isinstance(error, DocumentTooLarge))
+                feed.restart(isinstance(error, DocumentTooLarge | InvalidText))
 
     def _read_rows(self, read: Read, request: ReadRange | FetchRows, feed: SourceFeed) -> None:
         table, primary_key = feed.query(), feed.table.primary_key
@@ -174,7 +176,8 @@ class RangeReader:
         reported_s = monotonic_seconds()
         response = ReadResponse(self._outbox, read, primary_key)
         initial_values = query.changes(include_initial=True, include_states=True)
-        with closing(read_rows(self._connection, initial_values, options)) as batches:
+        repair = EventRepair(feed.table, self._outbox.send)
+        with closing(read_rows(self._connection, initial_values, options, repair)) as batches:
             for batch in batches:
                 rows += len(batch)
                 largest = max(largest, len(batch))
@@ -208,12 +211,13 @@ class RangeReader:
         return request.rows, primary_key_bytes(d.canonical(last))
 
     def _probe(self) -> None:
-        self._probe_query.run(self._side())
+        with suppress(UnicodeDecodeError):  # only the time of the response matters
+            self._probe_query.run(self._side())
 
     def _side(self) -> Any:
         if self._side_connection is None or not self._side_connection.is_open():
             self._side_connection = self._connect()
-            self._probe_query.run(self._side_connection)  # the first response is slower than later ones
+            self._probe()  # the first response is slower than later ones
         return self._side_connection
 
     def _connect(self) -> Any:

@@ -52,7 +52,7 @@ class Harness(Events):
             self.peer, feeds, self.outbox, max_bytes_per_s=max_bytes_per_s, full_speed=not is_used
         )
 
-    def _initial_values(self, connection, feed, options):
+    def _initial_values(self, connection, feed, options, repair):
         if self.failure is not None:
             raise self.failure
         yield [b'{"new_val":{"key":%d}}' % row["key"] for row in feed._args[0].run(connection)]
@@ -185,7 +185,7 @@ def test_batch_limit_accounts_for_cpu_shards(monkeypatch, shards, batches, next_
     """The number of shards is inferred from the largest batch of a range that is long enough."""
     harness, limits = Harness(monkeypatch, is_used=[True]), []
 
-    def read_rows(connection, feed, options):
+    def read_rows(connection, feed, options, repair):
         limits.append(options["max_batch_rows"])
         if len(limits) == 1:
             batch = [b'{"state":"initializing"}'] * shards * limits[0]
