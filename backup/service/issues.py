@@ -177,7 +177,7 @@ class BackupIssues:
         for vault in vaults:
             if self._awaits_first_backup(vault):
                 text = (
-                    f"Vault {vault.name} holds no backup of the whole server, so a server cannot be restored from it. "
+                    f"Vault {vault.name} holds no backup of the whole server that this cluster has taken. "
                     f"Take one: `rewinddb backup --vault {vault.name}`."
                 )
                 yield Issue("backup_too_old", f"vault {vault.name}", False, text, {"age": None, "vault": vault.name})

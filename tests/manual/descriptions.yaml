@@ -58,7 +58,7 @@ issues:
   backup_log_grows: "The log [retained for a vault](vaults.md#when-a-vault-is-unavailable) has reached a quarter of its limit"
   backup_log_limit: The retained log exceeded its limit and was released. Take a backup
   backup_lost: A vault has lost its base backups, or part of the log after them
-  backup_too_old: The newest backup of the whole server is older than `backup.alarm_age_ms`. A warning while there is none yet
+  backup_too_old: The newest backup of the whole server is older than `backup.alarm_age_ms`. A warning while a vault has none yet
   backup_vault_broken: The archived log has a gap. Take a backup
   backup_vault_exposed: Other accounts can read a vault. The description has the command that fixes it
   backup_vault_not_shared: A member could not write to the vault if it became leader
