@@ -25,7 +25,8 @@ TESTS := tests -q -rfEs --cpu-report 20 -n $(CORES) --dist worksteal $(ARGS)
 # Integration tests need no reactor and mostly wait for servers, so they get more workers than there are cores.
 REAL := -q -rfEs -p no:twisted -o addopts=--import-mode=importlib -n $$((3 * $(CORES))) --maxprocesses 24 \
 	--dist loadfile --no-loadscope-reorder --durations 15 --cpu-report 200
-SHORT_RUNS = --rounds 6 --cluster-seconds 30 --seed $(SEED)
+REPETITIONS := --rounds 3 --cluster-seconds 20
+SHORT_RUNS = $(REPETITIONS) --seed $(SEED)
 CORE = $(REAL) -m "not extended and not release" $(SHORT_RUNS) $(RECOVERY) $(ARGS)
 ALONE := $(BIN)/pytest integration -q -p no:twisted -o addopts=--import-mode=importlib -m alone --seed $(SEED) $(RECOVERY)
 # Without cached bytecode, every process that a test starts would compile the source again.
@@ -74,7 +75,7 @@ test-all: $(VENV)/.tools $(VENV)/.extra-site $(VENV)/.compiled  ## every test th
 	rm -rf build/asserts
 	$(MAKE) SIDE_BY_SIDE=1 -j $(CORES) -Orecurse $(addprefix timed-,lint console-check site)
 	$(MAKE) $(addprefix timed-,test test-slow integration-core integration-extended upgrades dist) \
-		SEED=$(SEED) RECOVERY=--check-recovery
+		SEED=$(SEED) RECOVERY=--check-recovery REPETITIONS="--rounds 6 --cluster-seconds 30"
 	$(BIN)/python -m tests.assert_coverage build/asserts
 	$(MAKE) SIDE_BY_SIDE=1 -j 3 -Orecurse $(addprefix timed-,conformance conformance-readers sim) START=$(SEED) SEEDS=48
 

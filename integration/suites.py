@@ -40,6 +40,16 @@ EXTENDED = (
     "test_site.py*",
     "test_soak.py*",
     "test_user_limits.py*",
+    # Repetitions of a case that CI runs
+    "test_backup_stores.py::*from_the_environment",
+    "test_cutover_crashes.py::*-children]",
+    "test_cutover_crashes.py::*-source]",
+    "test_feed_order.py::*steps_down?soft]",
+    "test_histories.py::test_constraints_agree_with_model",
+    "test_histories.py::test_erasure_follows_rows*",
+    "test_index_reads.py::*4294967296]",
+    "test_replication_clocks.py::*-3600]",
+    "test_split_scans.py::*one_scan?3]",
 )
 """Slow tests of features that cannot lose or corrupt data, and repetitions of tests that CI runs.
 

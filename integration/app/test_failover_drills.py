@@ -12,8 +12,8 @@ SEEDS = range(*map(int, os.environ.get("FAILOVER_SEEDS", "1:2").split(":")))
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_one_cluster_stays_writable_and_restorable(tmp_path, seed):
-    with Drill(tmp_path, seed) as drill:
+def test_one_cluster_stays_writable_and_restorable(tmp_path, seed, pytestconfig):
+    with Drill(tmp_path, seed + (pytestconfig.getoption("--seed") or 1) - 1) as drill:
         drill.set_up(is_aged=seed % 25 == 1)
         drill.run(handovers=2 if seed % 5 == 1 else 1)
 

@@ -73,7 +73,7 @@ class FreshnessChecker:
             self._send_query(driver)
         killed_s = time.monotonic()
         until_s = killed_s + RUN_S
-        while self.reads < reads:
+        while self.reads < reads or (kill_every_s is not None and not self.lost):
             now_s = time.monotonic()
             assert now_s < until_s, f"only {self.reads} reads in time:\n{self.server.output}"
             if kill_every_s is not None and now_s - killed_s > kill_every_s:

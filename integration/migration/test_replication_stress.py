@@ -123,8 +123,7 @@ def overflow(source, copy):
             kill(reader, signal.SIGCONT)
 
 
-def test_replica_converges_with_versions_in_order(source, start, tmp_path):
-    rng = random.Random(7)  # thread timing is random too
+def test_replica_converges_with_versions_in_order(source, start, tmp_path, rng, rounds):
     with source.connect() as conn:
         r.db_create("shop").run(conn)
         for name in ("counted", "deleted"):
@@ -142,7 +141,7 @@ def test_replica_converges_with_versions_in_order(source, start, tmp_path):
         for writer in writers:
             writer.start()
         wait_until(lambda: sum(map(len, list(numbers.values()))) > KEYS)  # so that some rows have several versions
-        faults = ["cut", "kill", "cut", "overflow", "cut"]
+        faults = ["cut", "kill", "overflow", "cut", "cut"][: max(rounds, 3)]
         rng.shuffle(faults)
         for fault in faults:
             if fault == "overflow":
