@@ -12,6 +12,7 @@ import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any, Final, Protocol
 
 import orjson
@@ -171,6 +172,7 @@ class Clients:
         self._next_id = 0
         self._when_empty: defer.Deferred[None] | None = None
         self.scheduler = ConnectionScheduler(timers, fibers.seconds)
+        self.login_scheduler = ConnectionScheduler(timers, fibers.seconds)  # so that logins never wait for queries
 
     def set_server(self, server_id: str, server_name: str) -> None:
         """Sets the SERVER_INFO response. Call it again when the server is renamed."""
@@ -208,11 +210,16 @@ class Clients:
         """Evicts an unauthenticated connection if a connection limit has been reached.
 
         It picks the oldest from the address that has the most, so clients that log in promptly get in even while others
-        hold idle connections open.
+        hold idle connections open. While there is room, each has half of the handshake timeout: otherwise, thousands of
+        clients that reconnect at once would keep evicting each other.
         """
         is_full = self.connection_count >= self.limits.max_connections
         if self.pending_logins and (is_full or self.unauthenticated >= self.limits.max_unauthenticated):
-            addresses = Counter(connection.address[0] for connection in self.pending_logins.values())
+            waited_s = self.seconds() - next(iter(self.pending_logins.values())).since_s
+            if not is_full and waited_s < self.limits.handshake_timeout_s / 2:
+                return
+            candidates = islice(self.pending_logins.values(), self.limits.max_unauthenticated)
+            addresses = Counter(connection.address[0] for connection in candidates)
             [(busiest_host, count)] = addresses.most_common(1)
             oldest = next(other for other in self.pending_logins.values() if other.address[0] == busiest_host)
             log.info(

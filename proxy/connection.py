@@ -288,10 +288,19 @@ class Connection(SessionRunner, asyncio.Protocol):
             self.clients.logins.confirm(self._begin_handshake)
 
     def _begin_handshake(self, is_confirmed: bool) -> None:
-        self._is_catalog_confirmed = is_confirmed
+        """Only the first step of a handshake waits for its turn, which paces the later ones too."""
+        if self.clients.login_scheduler.is_busy:
+            self._pause(True)
+            self.clients.login_scheduler.enqueue(partial(self._take_first_step, is_confirmed))
+        else:
+            self._take_first_step(is_confirmed)
+
+    def _take_first_step(self, is_confirmed: bool) -> None:
+        self._is_catalog_confirmed, start_s = is_confirmed, self._pool.seconds()
         data, self._unread_handshake = self._unread_handshake, b""
         self._pause(False)
         self._receive_handshake(data)
+        self.clients.login_scheduler.charge(self._pool.seconds() - start_s)
 
     def _create_login(self, user: str) -> Login:
         return self.clients.logins.create(user, bool(self._is_catalog_confirmed))

@@ -46,6 +46,7 @@ T = TypeVar("T")
 
 SLICE_S: Final = 0.001  # doubling this delays a get beside a scan by 0.5 ms and does not speed up the scan
 OVERRUN_SLICES: Final = 10
+MAX_RETRIES_PER_S: Final = 2000  # of all fibers together
 _MAX_IDLE: Final = 64  # fibers kept for reuse
 _ERRORS_WITHOUT_EFFECT: Final = (NotLeader, Overloaded)
 
@@ -182,6 +183,7 @@ class FiberPool:
         self.current: Fiber | None = None
         self.slice_start_s = 0.0  # when the current fiber was last switched to
         self._timers = timers
+        self._retrying = 0
         self._slice_s = slice_s
         self._hub: Any = None  # the greenlet that switched to the current fiber
         self._result: Any = None  # of the fiber that has just ended
@@ -314,6 +316,16 @@ class FiberPool:
         self._hub.switch()
         if fiber.interruption is not None:
             self._raise_interruption(fiber)
+
+    def sleep_before_retry(self, seconds: float) -> float:
+        """Sleeps longer if many fibers retry, so that they leave time for an election. Returns how long it slept."""
+        self._retrying += 1
+        seconds = max(seconds, self._retrying / MAX_RETRIES_PER_S)
+        try:
+            self.sleep(seconds)
+        finally:
+            self._retrying -= 1
+        return seconds
 
     def sleep(self, seconds: float) -> None:
         """Sleeps while other fibers run."""

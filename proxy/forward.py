@@ -184,8 +184,7 @@ class Forwarder:
                     ) from None
             if waited_s >= LEADER_WAIT_S or not self.expects_leader():
                 raise ReqlOpFailedError(NO_LEADER, ())
-            self._pool.sleep(RETRY_INTERVAL_S)
-            waited_s += RETRY_INTERVAL_S
+            waited_s += self._pool.sleep_before_retry(RETRY_INTERVAL_S)
 
     def forward(self, leader: int, body: bytes, context: QueryContext) -> Response:
         """Runs a query on another server. Raises NotLeader (no effect), LinkLost or the query's ReqlError."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import math
 import resource
 import statistics
 import tempfile
@@ -22,7 +23,7 @@ import uvloop
 from rethinkdb import r
 
 from benchmarks import app_user
-from benchmarks.scale.chat_users import MESSAGES, PROFILES, TABLES, Chat, holds_within, repeat
+from benchmarks.scale.chat_users import MESSAGES, PROFILES, SUBSCRIBE_S, TABLES, Chat, holds_within, repeat
 from benchmarks.scale.cluster import TABLE, running_cluster
 from benchmarks.scale.serving import RETHINKDB, REWINDDB, Endpoint, products
 from benchmarks.tables import print_columns, print_row
@@ -91,9 +92,9 @@ async def _kill_follower(chat: Chat, follower: Endpoint, load: Load) -> float:
     psutil.Process(follower.pid).kill()
     chat.abandon(follower.port)
     writing = asyncio.create_task(repeat(chat.write, load.writes))
-    await chat.wait_until_subscribed(len(chat.users))
+    has_recovered = await holds_within(SUBSCRIBE_S, lambda: chat.subscribed == len(chat.users))
     writing.cancel()
-    return time.monotonic() - start_s
+    return time.monotonic() - start_s if has_recovered else math.inf
 
 
 async def _measure(product: str, members: Sequence[Endpoint], users: int, load: Load) -> dict[str, float]:
@@ -125,6 +126,7 @@ def chat(counts: Sequence[int], seconds: float, writes: float, reconnections: fl
     for users in counts:
         results = {}
         for name in names:
+            click.echo(f"Measuring {name} with {users:,} users.", err=True)
             with tempfile.TemporaryDirectory() as directory, running_cluster(name, Path(directory)) as members:
                 results[name] = uvloop.run(_measure(name, members, users, load))
             gc.collect()

@@ -28,6 +28,7 @@ FEEDS: Final = 3  # their tokens precede those of writes
 SUCCESS_ATOM, SUCCESS_PARTIAL = 1, 3
 TEXT: Final = "See you at the station at eight. " * 4
 RETRY_S: Final = 0.5  # at most, after a failed attempt to connect
+SUBSCRIBE_S: Final = 180
 JOINING_AT_ONCE: Final = 100
 
 
@@ -134,7 +135,7 @@ class Chat:
         await self.wait_until_subscribed(len(self.users))
 
     async def wait_until_subscribed(self, count: int) -> None:
-        if not await holds_within(300, lambda: self.subscribed >= count):
+        if not await holds_within(SUBSCRIBE_S, lambda: self.subscribed >= count):
             raise click.ClickException(f"Only {self.subscribed} of {count} users could subscribe.")
 
     def write(self) -> None:

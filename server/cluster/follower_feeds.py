@@ -31,6 +31,7 @@ from rewinddb.server.data.live.registry import Watched
 LINK_FEATURE: Final = "follower feeds"
 WATCH: Final = CONTROL_PREFIX + b"W"  # followed by (version, table IDs)
 WATCHED: Final = CONTROL_PREFIX + b"X"  # followed by that version
+MIN_ATTEMPTS: Final = 5  # to get a confirmation, however slowly a crowd of subscribers retries
 FORGET_AFTER_TICKS: Final = 10  # without a link to the member that has announced tables
 
 
@@ -87,16 +88,17 @@ class FollowerFeeds:
     def confirm(self) -> None:
         """Waits for a read confirmation. Retries, since a forwarded feed costs the leader as long as it lasts."""
         node, fibers = self._node, self._fibers
-        until_s = fibers.seconds() + self._timeout_s
+        until_s, attempts = fibers.seconds() + self._timeout_s, 0
         while not node.is_leader and not node.is_paused and not self._has_older_leader:
             with suppress(NotLeader):
                 fibers.wait_for(node.follower_reads.confirm)
                 fibers.yield_now()  # thousands of subscribers may share the confirmation
                 self._stale_ticks = 0
                 return
-            if fibers.seconds() >= until_s or node.silent_ms >= LEADERLESS_AFTER_MS:
+            attempts += 1
+            if (fibers.seconds() >= until_s and attempts >= MIN_ATTEMPTS) or node.silent_ms >= LEADERLESS_AFTER_MS:
                 break
-            fibers.sleep(RETRY_INTERVAL_S)
+            fibers.sleep_before_retry(RETRY_INTERVAL_S)
         raise NotLeader("this member cannot serve changefeeds at the moment")
 
     def wait_until_announced(self) -> None:

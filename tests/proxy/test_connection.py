@@ -2,6 +2,7 @@
 
 import json
 import struct
+from types import SimpleNamespace
 
 import pytest
 from twisted.internet import defer
@@ -353,12 +354,37 @@ def test_throttled_login_pauses_reading(world):
 def test_oldest_unauthenticated_connection_is_evicted(world):
     w = world(max_unauthenticated=3)
     wires = [w.connect(log_in=b"", client=client)[1] for client in ("10.0.0.8", "10.0.0.7", "10.0.0.7")]
+    w.connect()
+    assert not any(wire.is_aborted for wire in wires)
+    w.seconds += w.clients.limits.handshake_timeout_s / 2
     w.connect()  # a client that logs in promptly is admitted
     assert [wire.is_aborted for wire in wires] == [False, True, False]
     assert w.clients.unauthenticated == 2
     w.connect(log_in=b"")
     w.connect(log_in=b"")
     assert [wire.is_aborted for wire in wires] == [False, True, True]
+
+
+def test_logins_beyond_the_budget_wait_for_the_next_iteration(world):
+    w = world()
+    w.clients.login_scheduler.charge(1)
+    (waiting, _), (leaving, _) = w.connect(log_in=b""), w.connect(log_in=b"")
+    waiting.data_received(LOG_IN)
+    leaving.data_received(LOG_IN)
+    assert w.clients.unauthenticated == 2
+    leaving.connection_lost(None)
+    w.reactor.advance(0)
+    assert (waiting.user, leaving.session, w.clients.unauthenticated) == ("admin", None, 0)
+
+
+def test_many_fibers_retry_at_a_bounded_rate(world, monkeypatch):
+    monkeypatch.setattr("rewinddb.proxy.fibers.MAX_RETRIES_PER_S", 2)
+    w, slept = world(), []
+    for count in (4, 1):
+        for _ in range(count):
+            w.fibers.run(lambda _: slept.append(w.fibers.sleep_before_retry(1)), SimpleNamespace(), lambda *_: None)
+        w.reactor.advance(2)
+    assert slept == [1, 1, 1.5, 2, 1]
 
 
 def test_one_user_cannot_take_all_connections(world):
