@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
-from msgspec import UNSET
+from msgspec import UNSET, structs
 from twisted.python.failure import Failure
 
 from rewinddb.backup.recovery.queries.diff import DiffPage, TableReport
@@ -135,7 +135,7 @@ class RestoreRunner:
 
         sources = await restore_sources(history, job.row)
         try:
-            row, found, read, targets = await history.try_sources(sources, from_source, warn)
+            row, found, read, targets, source = await history.try_sources(sources, from_source, warn)
         except WorkerFailed as error:
             raise RewindError(job.cancelled or str(error)) from error
         if row.keys is not None:
@@ -145,7 +145,7 @@ class RestoreRunner:
         if not row.dry_run:
             return row
         if row.keys is None:
-            row = await self._preview_tables(job, row, targets, read)
+            row = await self._preview_tables(job, row, targets, read, source)
         else:
             row = replace(row, effects=[preview_documents(self._data, targets[0], read.documents)])
         return replace(row, phase="planned", rows=0, bytes=0, lines=row.lines or found.lines)
@@ -220,13 +220,18 @@ class RestoreRunner:
             )
             if tables is not None:
                 row = await receiver.write(partial(tables.publish, row))
-            return _Attempt(row, found, read, targets)
+            return _Attempt(row, found, read, targets, source)
         finally:
             self._tables = None
             await receiver.close()
 
     async def _preview_tables(
-        self, job: Job[RestoreJob], row: RestoreJob, targets: Sequence[TableToRestore], read: TablesRead
+        self,
+        job: Job[RestoreJob],
+        row: RestoreJob,
+        targets: Sequence[TableToRestore],
+        read: TablesRead,
+        source: HistorySource,
     ) -> RestoreJob:
         require_features(self._data, targets)
         for replaced in filter(None, [find_table(self._data.catalog, target.name) for target in targets]):
@@ -236,8 +241,12 @@ class RestoreRunner:
         else:
             names, first = [str(target.source.name) for target in targets], f"index:{read.log_index}"
             request = DiffTargets(first=first, second=LATEST, names=names, page=DiffPage(limit=0))
-            diff = await job.wait_for(self._ports.history.run(request, first, LATEST))
-            effects = [preview_table(self._data, target, diff.tables) for target in targets]
+            history, visible = self._ports.history, read.visible_rows
+            if visible:  # the diff must hide the same rows
+                diff = await job.wait_for(history.start(structs.replace(request, source=source)).done)
+            else:
+                diff = await job.wait_for(history.run(request, first, LATEST))
+            effects = [preview_table(self._data, one, diff.tables, visible.get(one.source.table_id)) for one in targets]
         return replace(
             row, effects=[*(row.effects or ()), *effects], opened=place_tables(self._data.catalog, targets).opened
         )
@@ -291,6 +300,7 @@ class _Attempt(NamedTuple):
     found: TablesFound
     read: TablesRead
     targets: Sequence[TableToRestore]
+    source: HistorySource
 
 
 class _RestoreProgress:
@@ -323,12 +333,19 @@ def _encoded(documents: Sequence[PastDocument]) -> list[tuple[bytes, bytes]]:
     return [(primary_key_bytes(one.key), one.row.encode()) for one in documents if one.row is not None]
 
 
-def preview_table(data: RowReader, target: TableToRestore, diff: Sequence[TableReport]) -> TablePreview:
-    """Counts what restoring a table would change. `diff` leads from the recovery target to the present."""
+def preview_table(
+    data: RowReader, target: TableToRestore, diff: Sequence[TableReport], visible: int | None = None
+) -> TablePreview:
+    """Counts what restoring a table would change. `diff` leads from the recovery target to the present.
+
+    `visible` is the number of restored rows, if erasures hide live ones. Those are deleted, but are not in `diff`.
+    """
     since = next((table for table in diff if table.before == str(target.source.name)), None)
     inserted, changed, deleted = (0, 0, 0) if since is None else (since.inserted, since.changed, since.deleted)
     current, replaced = data.catalog.tables_by_uuid.get(target.source.uuid), find_table(data.catalog, target.name)
     rows = deleted if current is None else data.count(current.table_id) - inserted + deleted
+    if visible is not None:
+        inserted, rows = inserted + rows - visible, visible
     if replaced is not None and replaced is current:
         return _preview(target, rows, deleted, changed, inserted)
     return preview_replacement(data, target, rows)
