@@ -83,6 +83,7 @@ PARTS: Final = {
     "undo": Part(BACKUPS, "undo --rows 200000", "--rows 10000"),
     "bad_deployment": Part(BACKUPS, "bad_deployment", "--rows 100 --writes 1000 --rounds 1"),
     "branches": Part(BACKUPS, "branches --rows 200000 --seconds 3", "--rows 10000 --changes 1000 --seconds 1"),
+    "switchover": Part(BACKUPS, "switchover --sizes 5", "--sizes 1 --switchovers 1 --idle-seconds 1"),
     "archiving": Part(BACKUPS, "archiving costs", "--scale 0.05"),
 }
 
