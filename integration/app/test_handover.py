@@ -101,6 +101,26 @@ def test_rehearsal_on_a_copied_vault_does_not_fence_production_through_another(p
 
 
 @pytest.mark.extended
+def test_live_rehearsal_spares_a_paused_vault_and_is_reported_in_another(primary, start, follow, tmp_path):
+    primary.kill()
+    production = start("--readers", "0", data_dir=primary.data_dir, command=patched(COMMAND, "fast_rivals"))
+    conn = production.connect()
+    for name in ("paused", "forgotten"):
+        add_vault(conn, (tmp_path / name).as_uri(), name)
+    done(conn)
+    on(production, "vault", "pause", "paused")
+    test = follow("test")
+    on(production, "vault", "pause", "main")
+    _, tested = promote(test)
+    put(conn, "production", 1)
+    wait_until(lambda: issues(conn).get("cluster_has_rival", {}).get("critical"), "the issue")
+    assert issues(conn)["cluster_has_rival"]["info"]["vault"] == "forgotten"
+    assert not (tmp_path / "paused/clusters").exists()
+    on(production, "promote", "--discard", STATE["id"].run(tested))
+    on(production, "verify", "--vault", "forgotten")
+
+
+@pytest.mark.extended
 def test_writes_wait_for_a_hanging_vault_and_a_demotion_for_writes_but_not_for_ever(primary, start, tmp_path):
     assert primary.stop() == 0
     (marker := tmp_path / "vault.hangs").touch()

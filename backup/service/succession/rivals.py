@@ -34,6 +34,7 @@ log = logging.getLogger("rewinddb.backup")
 
 CHECK_INTERVAL_S: Final = 900.0
 ACTIVE_CHECK_INTERVAL_S: Final = MARK_INTERVAL_S + 5  # a running cluster changes its vault more often than this
+PAUSED_CHECK_INTERVAL_S: Final = 60.0  # while another vault is paused, and may hide a promotion
 RETRY_S: Final = 60.0
 WRITING_CHECKS: Final = 2
 COPY_ADVICE: Final = (
@@ -78,7 +79,7 @@ class Rivals:
         finished = {task.id for task in tasks if task.finished}  # a check or an expiry may have news
         for key, status in statuses.items():
             vault, check = status.document, self._checks.setdefault(key, _VaultCheck())
-            inputs = (vault.url, vault.claimed, status.display_state, self._fence.stored, finished)
+            inputs = (vault.url, vault.claimed, status.display_state, self._fence.stored, finished, self._interval_s)
             is_due = inputs != check.inputs or self._backups.launcher.seconds() >= check.due_s
             if is_due and not check.is_running:
                 check.inputs = inputs
@@ -102,6 +103,11 @@ class Rivals:
         earlier = {state.family, state.predecessor, *self._predecessors()}
         is_discarded = any(state.cluster_id in one.content.discarded for one in self._fence.claims.values() if one)
         return promote_command(() if self._may_be_copy or is_discarded or discarded & earlier else discarded)
+
+    @property
+    def _interval_s(self) -> float:
+        has_paused = any(vault.pause for vault in self._backups.documents.all(VAULTS).values())
+        return PAUSED_CHECK_INTERVAL_S if has_paused else CHECK_INTERVAL_S
 
     @property
     def _may_be_copy(self) -> bool:
@@ -173,7 +179,7 @@ class Rivals:
                 now_s,
             )
         is_active = check.changes or check.ends != {one.cluster_id: one.end for one in check.standing.relatives}
-        check.due_s = now_s + (ACTIVE_CHECK_INTERVAL_S if is_active else CHECK_INTERVAL_S)
+        check.due_s = now_s + (ACTIVE_CHECK_INTERVAL_S if is_active else self._interval_s)
 
 
 def _advice(command: str) -> str:
