@@ -1,6 +1,6 @@
 """Rebuilds the rows of a stopped server from a checkpoint or a vault, and its own log.
 
-Invariant: the log and the identity are only read. The new rows replace the old ones by one rename, after they have
+Invariant: a sound log and the identity are only read. The new rows replace the old ones by one rename, after they have
 passed the full check at an entry from which the log continues. The next start applies the rest.
 """
 
@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
+from rewinddb.app.storage_startup import restart_log, salvage_log
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.checkpoints import EMPTY_STATE, Checkpoint
 from rewinddb.backup.recovery.reading.history import local_history, vault_history
@@ -71,9 +72,34 @@ def repair(
                     f"{directory.log} is empty, and a repair needs the server's log.",
                     "A standby repairs itself. Restore any other server with `rewinddb restore --data-dir`.",
                 )
-            return _Repair(directory, progress, warn).run(vault)
+            if change := _repair_log(directory):
+                warn(f"{change} The old files are in {directory.path / DAMAGED_DIR}.")
+            return _Repair(directory, progress, warn).run(vault, is_log_changed=bool(change))
     except OSError as error:
         raise ToolFailed(f"The repair of {data_dir} failed: {error}.", "It can be run again.") from error
+
+
+def _repair_log(directory: DataDirectory) -> str:
+    """Discards damaged log that the flushed rows cover. Returns what was changed, if anything. Raises Corrupt."""
+    try:
+        applied_index = stored_index(directory.rows)
+    except StorageDamaged:
+        return ""
+    checkpoints = CheckpointDirectory(directory)
+    try:
+        last_index = scan(directory.log).log_state.last_index
+    except Corrupt as error:
+        if not applied_index or not salvage_log(directory, checkpoints, DamageRecord.read(directory), error):
+            raise
+        return "The damaged start of the log was set aside."
+    if applied_index <= last_index:
+        return ""
+    if not restart_log(directory, checkpoints, applied_index):
+        raise Corrupt(
+            f"The log lacks the entries {last_index + 1} to {applied_index}, which the rows have.",
+            "Nothing was changed. Replace this member, or restore a single server with `rewinddb restore --data-dir`.",
+        )
+    return f"The log had lost its end, and now continues after the rows' entry {applied_index}. Later writes are lost."
 
 
 class _Repair:
@@ -102,16 +128,11 @@ class _Repair:
         # Another leader may still replace the entries after this one.
         self._committed = max(state.first_index - 1, 0 if state.hard_state is None else state.hard_state.log_index)
 
-    def run(self, vault: VaultAccess | None) -> Repaired | None:
+    def run(self, vault: VaultAccess | None, is_log_changed: bool) -> Repaired | None:
         directory = self._directory
         self._record.finish_replacement(directory)
         with suppress(StorageDamaged):
-            if (applied_index := stored_index(directory.rows)) > self._state.last_index:
-                raise Corrupt(
-                    f"The log lacks the entries {self._state.last_index + 1} to {applied_index}, which the rows have.",
-                    "Nothing was changed. A repair cannot replace the log: use `rewinddb restore --data-dir`.",
-                )
-            self._committed = max(self._committed, applied_index)
+            self._committed = max(self._committed, stored_index(directory.rows))
         if (finding := self._record.damage_of(directory) or self._examine()) is None:
             return None
         failures = []
@@ -134,7 +155,7 @@ class _Repair:
         missing = f"The log begins at entry {first}, and no source covers all of the entries 1 to {first - 1}."
         raise ToolFailed(
             "\n".join([f"The rows are damaged ({finding}).", *failures, *([missing] if first > 1 else [])]),
-            "Nothing was changed. If another vault has them, name it with --vault URL.",
+            f"Nothing {'else ' * is_log_changed}was changed. If another vault has them, name it with --vault URL.",
         )
 
     def _examine(self) -> Finding | None:

@@ -16,15 +16,17 @@ from functools import partial
 from pathlib import Path
 
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
+from rewinddb.backup.service.documents import VAULTS
 from rewinddb.consensus.logstore import LogStore, StateBehindLog
 from rewinddb.consensus.messages import Snapshot, decode_conf_state
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import Corrupt, DiskFull, StorageDamaged
 from rewinddb.model.storage_findings import LOG
+from rewinddb.os_calls import sync_path, write_atomically
 from rewinddb.server.cluster.members import LEARNER, VOTER, current_members
 from rewinddb.server.cluster.snapshot_files import installed_snapshot
 from rewinddb.server.host.data_directory import DataDirectory
-from rewinddb.server.integrity.check import Damage
+from rewinddb.server.integrity.check import Check, CheckStorage, Damage
 from rewinddb.server.integrity.records import PLACEHOLDER_DIR, DamageRecord, new_generation, repair_command
 from rewinddb.storage.checking import SETTINGS, manifest_name, stored_index
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -78,16 +80,16 @@ def _open_log(
         file = manifest_name(directory.rows) if has_database(directory.rows) else ""
         raise StorageDamaged(error.message, "", file) from error
     except Corrupt as error:
-        if not applied_index or not _salvage_log(directory, checkpoints, record, error):
+        if not applied_index or record.damage_of(directory) or not salvage_log(directory, checkpoints, record, error):
             raise
     return open_log(applied_index, installed)
 
 
-def _salvage_log(
+def salvage_log(
     directory: DataDirectory, checkpoints: CheckpointDirectory, record: DamageRecord, error: Corrupt
 ) -> bool:
     """Returns whether the damage was in the flushed part of the log, which is then set aside."""
-    if record.damage_of(directory) is not None or not inspection.verify(directory.log)["problems"]:
+    if not inspection.verify(directory.log)["problems"]:
         return False
     with CheckpointReader(directory.rows) as rows:
         salvage = plan_salvage(directory.log, rows.applied_index, partial(_is_membership, directory, rows.catalog))
@@ -96,7 +98,8 @@ def _salvage_log(
     record.finish_replacement(directory)
     named = re.search(r"[0-9a-f-]{25}\.wal", error.message)
     damage = Damage(LOG, directory.log / (named[0] if named else ""), error.message.rstrip("."))
-    record.finding, kept = damage.as_finding(directory.path), new_generation(directory.path, "log")
+    record.finding = record.damage_of(directory) or damage.as_finding(directory.path)
+    kept = new_generation(directory.path, "log")
     record.write(directory)
     checkpoints.set_history_aside(salvage.first_index, kept)
     salvage.carry_out(kept)
@@ -104,6 +107,32 @@ def _salvage_log(
         "%s No row depends on that part, so the log now begins at entry %d. The old files are in %s",
         *(error.message, salvage.first_index, kept),
     )
+    return True
+
+
+def restart_log(directory: DataDirectory, checkpoints: CheckpointDirectory, applied_index: int) -> bool:
+    """Continues a log that has lost its end after sound rows, and returns whether it could.
+
+    The lost Raft terms may be used again, so no other member, vault or checkpoint may know them.
+    """
+    state = inspection.scan(directory.log).log_state
+    if state.hard_state is None or not state.conf_states:
+        return False
+    conf = decode_conf_state(payload := state.conf_states[-1].payload)
+    with CheckpointReader(directory.rows) as rows:
+        if VAULTS.all(rows.catalog) or not _is_membership(directory, rows.catalog, payload):
+            return False
+    request = CheckStorage(rows=directory.rows, log_index=applied_index, scratch=directory.path)
+    if [*conf.voters, *conf.learners] != [directory.identity.member_id] or Check(request).finish().rows:
+        return False
+    kept = new_generation(directory.path, "log")
+    for path in directory.log.glob("0*.wal"):
+        write_atomically(kept / path.name, path.read_bytes(), mode=0o640)
+    sync_path(kept)
+    checkpoints.set_aside(checkpoints.checkpoints())
+    checkpoints.set_history_aside(applied_index + 1, kept)
+    raft_term = max(state.hard_state.raft_term, state.last_term)
+    LogStore(directory.log, applied_index, installed=Snapshot(applied_index, raft_term, conf)).close()
     return True
 
 

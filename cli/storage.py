@@ -31,6 +31,8 @@ def repair(data_dir: Path, **flags: Any) -> None:
     output, vault = Output(flags), VaultArguments.pop_from(flags)
     with output.errors(name_options=False), output.progress_bar("repairing") as bar:
         done = run_repair(data_dir, vault.access() if vault.is_given else None, RestoreProgressBar(bar), output.warn)
+    if done is None and output.warnings:  # about the log
+        output.done(["the rows are sound", "repair successful"], {"repaired": True, "warnings": output.warnings})
     if done is None:
         output.done(["The rows and the log are sound, so nothing was changed"], {"repaired": False})
     lines = [

@@ -92,7 +92,10 @@ def list_segments(files: Files, directory: Path, synced: SyncedEnd | None = None
 
 def _end_hint(directory: Path) -> str:
     name = directory / SYNCED_NAME
-    return f"{DAMAGE_HINT} With no other member and no backup, delete {name} to start with the remaining entries."
+    return (
+        f"{DAMAGE_HINT} With no other member and no backup, delete {name} to start with the remaining entries."
+        " If the rows are ahead of those, then run `rewinddb repair`."
+    )
 
 
 def open_log(

@@ -1,5 +1,6 @@
 """Damaged storage is found, never copied, and repaired."""
 
+import os
 import re
 import resource
 import shlex
@@ -197,3 +198,36 @@ def test_lack_of_descriptors_is_not_damage(tmp_path):
         resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
         assert problems and all(one.startswith("not checked") for one in problems)
         assert servers.rows()[0]["storage"]["finding"] is None
+
+
+def test_check_rewrites_the_identity_and_repair_continues_a_truncated_log(tmp_path):
+    with running_servers(tmp_path, 1) as servers:
+        [member] = servers.members
+        identity = (path := member.folder / "identity.json").read_bytes()
+        for damage in (flip_bit, os.unlink):
+            damage(path)
+            servers.verify(expect=0)
+            assert path.read_bytes() == identity
+        member.process.stop()
+        os.truncate(max(member.folder.glob("log/0*.wal")), 20_000)
+        assert "delete " in run_cli("repair", "--data-dir", member.folder, expect=1).stderr
+        (member.folder / "log/synced").unlink()
+        assert "Later writes are lost" in run_cli("repair", "--data-dir", member.folder).stderr
+        with member.start().connect() as conn:
+            servers.write(conn)
+        member.kill()
+        member.start()
+        servers.wait_until_sound()
+        assert "was damaged" not in member.process.output
+
+
+def test_repair_of_both_old_log_and_rows(tmp_path):
+    with running_servers(tmp_path, 1, has_vault=True) as servers:
+        [member] = servers.members
+        member.process.stop()
+        flip_bit(min(member.folder.glob("log/0*.wal")), 20_000)
+        damage_rows(member)
+        result = run_cli("repair", "--data-dir", member.folder)
+        assert "was set aside" in result.stderr and "from the vault" in result.stdout
+        member.start()
+        servers.wait_until_sound()

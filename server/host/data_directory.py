@@ -24,7 +24,7 @@ import os
 import shutil
 import time
 from collections.abc import Collection, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -189,6 +189,14 @@ class DataDirectory:
             self.use_rows(self._rows_name)
         return is_wrong
 
+    def restore_identity(self) -> bool:
+        """Rewrites identity.json if it is damaged or lost, and returns whether it was."""
+        with suppress(Corrupt):
+            if self._read_identity() == self.identity:
+                return False
+        self._write_identity(self.identity)
+        return True
+
     def begun(self) -> None:
         """Records that this member has participated in its cluster."""
         if not self.identity.is_begun:
@@ -350,7 +358,7 @@ class DataDirectory:
             document = json.loads(path.read_text(encoding="utf-8"))
             document.pop("asked_name", None)  # stored here by some unreleased builds
             identity = Identity(**document)
-        except (OSError, ValueError, TypeError) as error:
+        except (OSError, ValueError, TypeError, AttributeError) as error:
             raise Corrupt(f"{path} cannot be read: {error}", "Restore it from a copy of this directory.") from error
         if identity.format != FORMAT:
             raise Corrupt(

@@ -145,6 +145,8 @@ class StorageHealth:
             self.report(result.rows)
         elif known is not None and known.kind != DIVERGENT and only_files is None and start == START:
             await self._withdraw(known)
+        if self._directory.restore_identity():
+            log.warning("identity.json was damaged, and has been written again")
         if self.damage is None and self._directory.restore_rows_name():
             log.warning("rows.current was damaged, and has been written again")
         if result.history and self.damage is None and not self._retiring.is_running:

@@ -96,12 +96,12 @@ class ServerCollector(Collector):
         if (status := self._context.cluster.storage_status()) is None:
             return
         yield _gauge("storage_damaged", "Whether this server's rows are damaged.", status.is_damaged)
-        for name, text, time_ms in (
-            ("scrub", "End of the last complete scrub", status.scrubbed_ms),
-            ("comparison", "End of the last comparison of all members", status.compared_ms),
-            ("finding", "When damage was last found on this server", status.finding.time_ms if status.finding else 0),
-        ):
-            yield _gauge(f"storage_{name}_timestamp_seconds", f"{text}; 0 for never.", time_ms / 1000)
+        text = "End of the last complete scrub; 0 for never."
+        yield _gauge("storage_scrub_timestamp_seconds", text, status.scrubbed_ms / 1000)
+        text = "End of the last comparison of all members; 0 for never."
+        yield _gauge("storage_comparison_timestamp_seconds", text, status.compared_ms / 1000)
+        text = "When damage was last found on this server; 0 for never."
+        yield _gauge("storage_finding_timestamp_seconds", text, status.finding.time_ms / 1000 if status.finding else 0)
 
 
 class LiveCollector(Collector):

@@ -1,3 +1,5 @@
+"""A damaged log loses only what flushed rows cover."""
+
 import random
 import shutil
 import threading

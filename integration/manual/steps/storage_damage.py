@@ -1,3 +1,5 @@
+"""Test steps for docs/storage-damage.md."""
+
 # %% Check the storage: start
 from integration.kit.damage import flip_bit, largest_file, make_rows, rows_directory
 

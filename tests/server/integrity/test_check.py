@@ -1,3 +1,5 @@
+"""Only lasting damage is a finding."""
+
 import os
 import random
 from contextlib import closing
