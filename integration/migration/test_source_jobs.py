@@ -111,6 +111,19 @@ def test_lag_delays_a_backup_and_bars_its_period_from_overwriting(proxy, there, 
         assert shop.orders.filter(r.row["price"].default(10) == 10).count().run(there) >= expected
 
 
+def test_row_that_differs_only_in_its_time_zone(proxy, there, shop):
+    placed = r.iso8601("2020-01-01T00:00:00+02:00")
+    shop.orders.update({"placed": placed}).run(there)
+    then, expected = proxy.proved_time(shop.name), shop.orders.order_by("id").run(there, time_format="raw")
+    shop.orders.update({"price": 0}).run(there)
+    shop.orders.get(0).delete().run(there)
+    shop.orders.insert(ORDERS[0] | {"placed": placed.in_timezone("Z")}).run(there)
+    assert "only time zones" in proxy.cli("undo", "--table", shop.name, "--since", then, expect=(0, 2))
+    assert shop.orders.sum("price").run(there) == 200
+    proxy.cli("restore", "-i", shop.name, "--key", "0", "--replace", "--to", then)
+    assert shop.orders.order_by("id").run(there, time_format="raw") == expected
+
+
 def test_backup_names_unreadable_table_and_keeps_its_last_proved_image(proxy, there, shop):
     r.db(shop.db).table_create("other").run(there)
     r.db(shop.db).table("other").insert({}).run(there)

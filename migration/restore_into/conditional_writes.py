@@ -67,6 +67,10 @@ class ConditionalWriter:
         return {"keys": keys, "first_error": result["first_error"].default(None)}
 
 
+def rows_by_key(rows: Iterable[bytes], primary_key: str) -> dict[bytes, bytes]:
+    return {primary_key_bytes(d.loads(row)[primary_key]): row for row in rows}
+
+
 def written_keys(summaries: Iterable[Any]) -> set[bytes]:
     return {primary_key_bytes(d.canonical(key)) for summary in summaries for key in summary["keys"]}
 

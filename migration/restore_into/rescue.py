@@ -10,7 +10,7 @@ Invariant: a row is written only if the destination has the earlier version, whi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -19,16 +19,14 @@ import msgspec
 from rewinddb.backup.vaults.planning.proved_states import Verdict, require_proved
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.dump.driver_client import ConnectionParams, DriverSession, r, server_version
-from rewinddb.migration.restore_into.conditional_writes import ConditionalWriter, Replacement
+from rewinddb.migration.restore_into.conditional_writes import ConditionalWriter, Replacement, rows_by_key
 from rewinddb.migration.restore_into.remote_table import RemoteTable
 from rewinddb.migration.restore_into.restore import RemoteRestore, TablePlan
 from rewinddb.migration.restore_into.table_diff import RowSource, diff_ranges
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
-from rewinddb.model import datum as d
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import plural
-from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
 
 BATCH_ROWS: Final = 200
@@ -201,12 +199,8 @@ class Rescue:
     def _write(self, table: TableRescue, keys: list[bytes]) -> set[bytes]:
         """Replaces each row that is still the earlier version, and returns the keys of those that it has replaced."""
         name, primary_key = table.counts.name, table.counts.past.primary_key
-        old, new = (_by_key(side.rows(keys), primary_key) for side in (table.earlier, table.counts.past.side))
+        old, new = (rows_by_key(side.rows(keys), primary_key) for side in (table.earlier, table.counts.past.side))
         hook = r.db(name.database).table(name.table).get_write_hook()
         has_hook = self._session.run(f"write hook of {name}", hook.ne(None))
         writer = ConditionalWriter(self._session, name, primary_key, has_hook)
         return writer.replace(Replacement(key, old.get(key), new.get(key)) for key in keys)
-
-
-def _by_key(rows: Iterable[bytes], primary_key: str) -> dict[bytes, bytes]:
-    return {primary_key_bytes(d.loads(row)[primary_key]): row for row in rows}

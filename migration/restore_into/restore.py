@@ -20,6 +20,8 @@ from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.schema import TableLoadPlan, prepare_tables, restore_expiry, restore_indexes, restore_write_rules
 from rewinddb.dump.stored_functions import is_same_index
+from rewinddb.migration.restore_into.conditional_writes import ConditionalWriter
+from rewinddb.migration.restore_into.equal_rows import skipped_rows
 from rewinddb.migration.restore_into.permissions import Need, require_permissions, row_needs
 from rewinddb.migration.restore_into.placement import TableCreator
 from rewinddb.migration.restore_into.remote_table import RemoteTable
@@ -98,7 +100,11 @@ class RemoteRestore:
 
     def survey(self, bar: ProgressBar) -> list[TablePlan]:
         """Plans the changes. Raises ToolFailed, as for another primary key or an unproved state."""
-        listed = r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", "primary_key", "indexes", EXPIRY)
+        listed = (
+            r.db(SYSTEM_DATABASE)
+            .table("table_config")
+            .pluck("db", "name", "primary_key", "indexes", "write_hook", EXPIRY)
+        )
         configs = {TableName(one["db"], one["name"]): one for one in self._session.run("list tables", listed)}
         bar.measure_by_rows(sum(past.rows for past, _ in self._tables))
         plans = []
@@ -114,7 +120,10 @@ class RemoteRestore:
             plan.notices += [] if past.verdict is None else past.verdict.notices()
             is_empty = plan.inserted == past.rows and not plan.deleted and self._keys is None
             lacking = [f"`{one.name}`" for one in past.info.indexes if one.name not in config.get("indexes", ())]
-            if lacking and past.verdict is not None and not is_empty and self._keys is None:
+            keeps_definition = past.verdict is not None and not is_empty and self._keys is None
+            if keeps_definition and past.info.hook and not config.get("write_hook"):
+                plan.notices.append(f"{name} has rows, so it does not get its former write hook.")
+            if keeps_definition and lacking:
                 plan.notices.append(f"{name} has rows, so it does not get its former indexes {', '.join(lacking)}.")
             if is_empty and EXPIRY not in config and past.info.settings.get(EXPIRY):
                 plan.notices.append(paused_notice(str(name)))
@@ -175,7 +184,22 @@ class RemoteRestore:
             loader.stop()
             raise
         for plan in plans:
+            if plan.changed:
+                self._rewrite_skipped_rows(plan, tables[plan.past.name].has_hook)
             self._session.run(f"sync {plan.name}", r.db(plan.name.database).table(plan.name.table).sync())
+
+    def _rewrite_skipped_rows(self, plan: TablePlan, has_hook: bool) -> None:
+        """Deletes and inserts the rows that the server has taken for unchanged: see `equal_rows`."""
+        target, primary_key = self._side(plan), plan.past.primary_key
+        writer = ConditionalWriter(self._session, plan.name, primary_key, has_hook)
+        for keys in filter(None, (change.changed for change in self._changes(plan))):
+            rows = skipped_rows(target, plan.past.side, keys, primary_key)
+            writer.replace(row._replace(new=None) for row in rows)
+            writer.replace(row._replace(old=None) for row in rows)
+            if rows and diff_keys(plan.past.side, target, [row.key for row in rows]).is_any:
+                raise ToolFailed(
+                    f"Some rows of {plan.name} that differed only in a time zone are not restored.", "Restore again."
+                )
 
     def create_tables(self, plans: Sequence[TablePlan], warn: Callable[[str], None]) -> dict[TableName, LoadedTable]:
         """Creates missing tables with the definitions that they had."""

@@ -23,6 +23,7 @@ from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, r
 from rewinddb.migration.replication.worker.address import replication_origin
 from rewinddb.migration.replication.worker.outbox import stored_row
 from rewinddb.migration.restore_into.conditional_writes import BATCH_BYTES, ConditionalWriter, Replacement, written_keys
+from rewinddb.migration.restore_into.equal_rows import is_skipped
 from rewinddb.migration.restore_into.remote_table import RemoteTable
 from rewinddb.migration.source_jobs.undo_journal import (
     REFUSED,
@@ -51,6 +52,10 @@ MAX_TRIES: Final = 50
 DOUBT_WARNING: Final = (
     "An interruption hides whether some counters were already reverted, because they have changed since. They are "
     "left alone and listed as conflicts."
+)
+TIME_ZONE_WARNING: Final = (
+    "The source ignores a write that changes only time zones, so such rows are listed as conflicts. "
+    "`rewinddb restore --key` brings them back."
 )
 
 Pipe = WorkerPipe[UndoStep, Proceed]
@@ -128,7 +133,12 @@ class _SourceUndo:
         for key, (builder, _, _) in rows.items():
             if present.get(key) != builder.history.row:
                 builder.add(present.get(key), next(self._positions), False)
-            yield key, undo_row(builder.history, self.job.overwrite, self.job.delta, self._fields)
+            result = undo_row(builder.history, self.job.overwrite, self.job.delta, self._fields)
+            if is_skipped(row := builder.history.row, result.row):
+                self.job = replace(self.job, warnings=list(dict.fromkeys([*self.job.warnings, TIME_ZONE_WARNING])))
+                before, now = _value_at(result.row, ()), _value_at(row, ())
+                result = UndoResult(row, [*result.conflicts, FieldConflict((), before, now, now)], [])
+            yield key, result
 
     def _write(self, writes: list[Replacement], results: dict[bytes, UndoResult], by_field: bool) -> list[JournalRow]:
         """Returns the outcomes. Raises ToolFailed if they are unknown."""
