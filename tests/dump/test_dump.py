@@ -38,6 +38,7 @@ def test_archive_and_summary(tmp_path, has_views):
         "is_one_point": has_views,
         "bytes": file.stat().st_size,
         "seconds": len(server.queries),
+        "notices": [],
         "warnings": [],
     }
     assert list(tmp_path.iterdir()) == [file] and file.stat().st_mode & 0o777 == 0o600

@@ -34,6 +34,7 @@ def test_directory_and_summary(tmp_path, has_views):
         "is_one_point": has_views,
         "bytes": 0,
         "seconds": len(server.queries),
+        "notices": [],
         "warnings": [],
     }
     files = files_in(directory)

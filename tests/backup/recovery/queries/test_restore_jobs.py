@@ -209,7 +209,13 @@ def test_events_are_tables_then_count_then_chunks(small: ScriptedHistory) -> Non
     small.fill(4).ship()
     pipe = RecordingPipe(small.folder / "scratch")
     job = job_of(small, scratch=str(pipe.scratch))
-    assert read_tables(job, pipe) == {"log_index": 4, "time_ms": 4000, "not_in_step": [], "documents": []}
+    assert read_tables(job, pipe) == {
+        "log_index": 4,
+        "time_ms": 4000,
+        "not_in_step": [],
+        "documents": [],
+        "visible_rows": {},
+    }
     [(event, scan)], planned = pipe.events, plan_of(job)
     assert (event, scan["plan"], scan["lines"]) == ("tables", planned.as_plain(), planned.describe())
     plain = to_builtins(TableDefinition())

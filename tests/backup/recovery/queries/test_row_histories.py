@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import sys
 from itertools import product
 from pathlib import Path
 from typing import Any
@@ -154,7 +155,7 @@ class Reader:
 
 def read(folder: Path, log: dict[str, Any], *queries: Any, **fields: Any) -> Reader:
     reader = Reader(folder / "scratch")
-    who = {"user": None, "address": None, "from_ms": 0, "to_ms": 0}
+    who = {"user": None, "address": None, "from_ms": 0, "to_ms": sys.maxsize}
     job = {"queries": list(map(str, queries)), **who, "done": None, "scratch": str(reader.scratch), "log": log}
     read_row_histories({**job, **fields}, reader)
     return reader
@@ -494,7 +495,14 @@ def test_only_touched_rows_are_sorted(small, monkeypatch):
     index = small.by(WritingQuery(*ANNA, "insert"), put_row(1, 1))
     small.write(put_row(1, 1, 5), put_row(2, 1), *(put_row(1, number) for number in range(2, 40)))
     small.fill(7)
-    job = {"user": None, "address": None, "from_ms": 0, "to_ms": 0, "done": None, "scratch": str(small.folder / "s")}
+    job = {
+        "user": None,
+        "address": None,
+        "from_ms": 0,
+        "to_ms": sys.maxsize,
+        "done": None,
+        "scratch": str(small.folder / "s"),
+    }
     job |= {"queries": [str(index)], "vault": small.access, "log": small.own_log(3)}
     pipe = RecordingPipe()
     assert read_row_histories(job, pipe) is None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import tracemalloc
 from pathlib import Path
 
@@ -31,7 +32,7 @@ def test_undo_of_a_delete_does_not_hold_the_deleted_rows(tmp_path: Path, monkeyp
     past, count, size = ScriptedHistory(tmp_path), 400, 100_000
     checkpoint = past.write(*(put_row(1, number, f'"{"x" * size}"') for number in range(count)))
     query = past.by(WritingQuery("anna", "", "delete"), *(delete_row(1, number) for number in range(count)))
-    job = {"queries": [str(query)], "user": None, "address": None, "from_ms": 0, "to_ms": 0}
+    job = {"queries": [str(query)], "user": None, "address": None, "from_ms": 0, "to_ms": sys.maxsize}
     job |= {"log": past.own_log(query, checkpoints=[checkpoint]), "scratch": str(tmp_path / "scratch")}
     pipe = RecordingPipe()
     tracemalloc.start()
