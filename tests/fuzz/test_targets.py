@@ -30,6 +30,7 @@ def test_each_parser_accepts_a_seed_and_survives_truncation(name, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.repeated
 @pytest.mark.parametrize("name", TARGETS)
 def test_long_numbers_and_deep_nesting_give_a_value_or_a_documented_error(name, tmp_path):
     target = TARGETS[name](tmp_path)

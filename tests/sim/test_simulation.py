@@ -52,6 +52,7 @@ def test_history_satisfies_invariants_when_snapshots_hit_full_disk() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.repeated
 def test_histories_cover_faults_and_elections() -> None:
     """Elections, operations, state comparisons and most kinds of faults actually occur."""
     outcomes = [run_seed(seed) for seed in (1, 2, 3, 4, 5, 6)]
@@ -94,6 +95,7 @@ def test_history_is_deterministic() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.repeated
 def test_different_seeds_give_different_histories() -> None:
     assert len({run_seed(seed).digest for seed in (1, 2, 3)}) == 3
     assert len({plan_of(seed) for seed in range(50)}) > 40
@@ -109,6 +111,7 @@ def test_failure_prints_replay_command(capsys: pytest.CaptureFixture[str]) -> No
 
 
 @pytest.mark.slow
+@pytest.mark.repeated
 def test_parallel_run_matches_serial_run(capsys: pytest.CaptureFixture[str]) -> None:
     counts = []
     for jobs in ("1", "2"):
