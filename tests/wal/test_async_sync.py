@@ -385,7 +385,7 @@ def syncs_of(path, loop):
     syncs = open_aio_syncer(path, loop)
     if syncs is None:
         loop.close()
-        assert sys.platform != "linux", "io_submit does not work here, so AIO syncs cannot be tested"
+    assert syncs is not None or sys.platform != "linux", "io_submit does not work here, so AIO syncs cannot be tested"
     return syncs
 
 

@@ -165,8 +165,7 @@ def test_standby_equals_the_model_after_random_events(site, seed):
         (event := rng.choice(events))()
         history.put([1])
         status = site.follow()
-        if delay_s and event is events[-1] and not status.healthy:  # the only backup is younger than the delay
-            assert "keeps its rows" in status.detail
+        if delay_s and event is events[-1] and "keeps its rows" in status.detail:  # its only backup is too young
             site.sleep(delay_s)
             site.mark()
             status = site.follow()

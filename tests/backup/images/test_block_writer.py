@@ -329,14 +329,16 @@ def test_last_uploads_of_a_worker_are_awaited(small, pools, monkeypatch, fails):
 
 def test_aborted_capture_stops_its_workers(small, pools, monkeypatch):
     """The worker is stuck until it is killed, and then requests more work."""
-    is_ended, before = Event(), set(threading.enumerate())
+    is_stuck, is_ended, before = Event(), Event(), set(threading.enumerate())
 
     def stuck(key_range):
+        is_stuck.set()
         assert is_ended.wait(20)
         return RangeResult([], None), 0, 0
 
     def progress(what, rows, size):
         if not is_ended.is_set():
+            assert is_stuck.wait(20)
             raise KeyboardInterrupt
 
     monkeypatch.setattr(capturing, "_read_in_worker", stuck)

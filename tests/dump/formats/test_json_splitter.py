@@ -8,7 +8,7 @@ from io import BytesIO
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from rewinddb.dump.formats.json_splitter import JsonRowSplitter, json_rows
@@ -72,6 +72,7 @@ def test_truncated_array_is_detected(rows: list[Any], size: int, chunk: int) -> 
 
 
 @given(st.binary(max_size=80) | st.text('[]{},:"\\ \n\t1ae', max_size=60).map(str.encode), st.integers(1, 20))
+@example(b'[{"a":1},{}]', 3)
 def test_every_result_is_an_object(data: bytes, chunk: int) -> None:
     try:
         found = cut(data, [chunk])

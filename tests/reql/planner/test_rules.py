@@ -158,7 +158,7 @@ def test_planned_writes_change_what_the_scan_would(seed, budgets):
         if not isinstance(outcome(worlds[0], selection, plans=False), list):
             continue
         write = rng.choice([selection.update({"a": rng.choice(NUMBERS), "b": 1}), selection.limit(2).delete()])
-        query, optargs = write.do(lambda result, rest=selection: [result, rest.count()]), {"atomic": rng.random() < 0.5}
+        query, optargs = r.expr([write, selection.count()]), {"atomic": rng.random() < 0.5}
         scanned, planned = (outcome(world, query, at == 1, **optargs) for at, world in enumerate(worlds))
         if not isinstance(scanned, list):
             break  # the write has made a row on which the predicate fails

@@ -127,9 +127,10 @@ class TestParseQuery:
     def test_deeply_nested_row_uses_the_standard_library(self):
         deep = b"[" * 1500 + b"]" * 1500
         try:
-            assert parse_query(self.insert(deep))[1][1][1][1][-1]
-        except ReqlResourceLimitError as error:
-            assert error.message == "Query is nested too deeply."
+            found = parse_query(self.insert(deep))[1][1][1][1][-1]
+        except ReqlResourceLimitError as error:  # depending on the recursion limit
+            found = error.message
+        assert isinstance(found, list) or found == "Query is nested too deeply."
 
 
 def test_parsing_a_large_query_yields() -> None:

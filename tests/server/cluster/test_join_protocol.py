@@ -112,6 +112,7 @@ def test_invitation_is_validated(document, invitation, cluster_id, now_ms, reaso
 
 @given(st.binary(max_size=200))
 @example(b"\x99\x00\xa1\x80")
+@example(new_request().to_bytes()[len(MAGIC) + LENGTH.size : -MAC_BYTES])
 def test_garbage_is_refused(data):
     with pytest.raises(JoinRefused):
         new_request().decode_response(data)

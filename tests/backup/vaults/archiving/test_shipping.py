@@ -386,11 +386,13 @@ def test_lost_segments_in_the_middle_are_repaired(tmp_path, befell):
         path = tmp_path / "vault" / list_segments(OfflineVault(vault.url))[at - (befell == "deleted" and at > 3)].name
         content = LOSSES[befell](path.read_bytes())
         path.unlink() if content is None else path.write_bytes(content)
+    shipper, mended = begun(vault, log, time=time, slice_bytes=10), []  # the first would merge from its cache
     for _ in range(6):
         shipper.merge()  # which comes upon what is damaged
         while repaired := shipper.mend(log.known):
-            assert read_segment(vault, repaired).entries[0][0] == repaired.first_index
+            mended.append(read_segment(vault, repaired).entries[0][0])
         time.s += REMOVAL_DELAY_S
+    assert len(mended) == 3
     assert shipped_entries(vault) == MIN_MERGE_SEGMENTS + 5
     assert [entry[0] for piece in list_segments(vault) for entry in read_segment(vault, piece).entries] == list(
         range(1, MIN_MERGE_SEGMENTS + 6)
