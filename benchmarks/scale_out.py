@@ -24,7 +24,7 @@ from rethinkdb import r
 
 from benchmarks.closed_loop import cpu_seconds
 from benchmarks.tables import print_columns, print_row
-from benchmarks.timing import MB, rewinddb, run_timed
+from benchmarks.timing import MB, Timing, rewinddb, run_timed
 from integration.kit.faults.proving_server import TOGGLE_SIGNAL
 from integration.kit.proxied_source import Proxy, now, rethinkdb_cluster
 from integration.kit.replication import SHOP, status, tables
@@ -97,11 +97,11 @@ class Bench:
             for _ in range(self.rounds):
                 proxy.proved_time("shop.orders")
                 SHOP.table_drop("orders").run(self.there)
-                ours.append(rewinddb(proxy.server, "undrop", "shop.orders")[0].wall_s)
-                theirs.append(run_timed(None, *restore)[0].wall_s)
+                ours.append(self._timed(rewinddb, proxy.server, "undrop", "shop.orders")[0])
+                theirs.append(self._timed(run_timed, None, *restore)[0])
                 assert ORDERS.count().run(self.there) == r.db("plain").table("orders").count().run(self.there) == rows
                 r.db("plain").table_drop("orders").run(self.there)
-        print_row(f"undrop of {rows:,} rows, s", median(ours), median(theirs), "`rethinkdb restore`")
+        _print_timings(f"undrop of {rows:,} rows", ours, theirs, "`rethinkdb restore`")
         r.expr([r.db_drop("plain"), SHOP.table_drop("orders")]).run(self.there)
 
     def move(self, sizes: Sequence[int]) -> None:
@@ -110,12 +110,12 @@ class Bench:
             passes = [
                 self._first_pass(stack.enter_context(ServerProcess(self.folder / f"old{mb}")), mb) for mb in sizes
             ]
-            small, large = map(median, zip(*([stop_s() for stop_s in passes] for _ in range(self.rounds)), strict=True))
-        print_row(f"write stop of a move of {sizes[1]} MB, s", large, small, f"{sizes[0]} MB")
+            small, large = zip(*([second() for second in passes] for _ in range(self.rounds)), strict=True)
+        _print_timings(f"write stop of a move of {sizes[1]} MB", large, small, f"{sizes[0]} MB")
         for megabytes in sizes:
             SHOP.table_drop(f"moved{megabytes}").run(self.there)
 
-    def _first_pass(self, server: ServerProcess, megabytes: int) -> Callable[[], float]:
+    def _first_pass(self, server: ServerProcess, megabytes: int) -> Callable[[], Timing]:
         name, conn = f"moved{megabytes}", server.connect()
         keys = [str(uuid.uuid4()) for _ in range(megabytes * MB // MOVED_ROW_BYTES)]
         self._create(name, 0)
@@ -128,13 +128,13 @@ class Bench:
         restore, since = ("restore", "-i", "shop", "--into", f"rethinkdb://{self.address}"), now()
         rewinddb(server, *restore, "--to", since)
 
-        def second_pass() -> float:
+        def second_pass() -> Timing:
             nonlocal since
             SHOP.table(name).get_all(r.args(keys[:CHANGED_ROWS])).update({"at": since}).run(conn)
-            timing, report = rewinddb(server, *restore, "--since", since, "--to", "latest")
+            timing, report = self._timed(rewinddb, server, *restore, "--since", since, "--to", "latest")
             assert (report["tables"][0]["changed"], report["conflicts"]) == (len(keys[:CHANGED_ROWS]), [])
             since = now()
-            return timing.wall_s
+            return timing
 
         return second_pass
 
@@ -150,6 +150,12 @@ class Bench:
     def _source_cpu_s(self) -> float:
         return sum(cpu_seconds(node.process.pid) for node in self.nodes)
 
+    def _timed(self, run: Callable[..., tuple[Timing, Any]], *arguments: Any) -> tuple[Timing, Any]:
+        """Adds the source's CPU time to that of a command."""
+        before_s = self._source_cpu_s()
+        timing, output = run(*arguments)
+        return Timing(timing.wall_s, timing.cpu_s + self._source_cpu_s() - before_s), output
+
     def _in_turns(self, proxy: Any, measure: Callable[[], float]) -> tuple[float, float]:
         """Returns the medians with and without proofs."""
         results = []
@@ -157,6 +163,11 @@ class Bench:
             results.append(measure())
             os.kill(proxy.server.pid, TOGGLE_SIGNAL)
         return median(results[::2]), median(results[1::2])
+
+
+def _print_timings(name: str, results: Sequence[Timing], baselines: Sequence[Timing], baseline: str) -> None:
+    for at, unit in enumerate(("s", "CPU s of all processes")):
+        print_row(f"{name}, {unit}", *(median(one[at] for one in side) for side in (results, baselines)), baseline)
 
 
 @click.command()

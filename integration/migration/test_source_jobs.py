@@ -302,3 +302,18 @@ def test_proxy_of_another_cluster_writes_nothing(node, there, shop, start, tmp_p
         ):
             assert "proxy of another cluster" in staging.cli(*command, expect=1)
     assert shop.orders.filter({"price": 0}).count().run(there) == 20
+
+
+@pytest.mark.extended
+def test_purge_works_and_stopping_replication_fails_a_waiting_backup(node, there, shop, tmp_path):
+    with closing(Proxy(tmp_path / "other", node, only=[shop.db])) as other:
+        other.proved_time(shop.name)
+        done(other.conn, "erasures", table=shop.name, keys=[1], purge=True)
+        assert shop.orders.count().run(there) == 19
+        other.link.rate = 20_000
+        shop.orders.update({"note": "x" * 100_000}).run(there)
+        backup = other.start_job("backups")
+        wait_until(lambda: SYSTEM.table("backups").filter({"state": "running"}).count().run(other.conn))
+        wait_until(lambda: gaps(other, shop.name)[-1]["until"] is None)
+        SYSTEM.table("sources").delete().run(other.conn)
+        assert backup()["incomplete"] == {shop.name: "Replication was stopped."}

@@ -9,6 +9,7 @@ from typing import Final
 from rewinddb.backup.service.replicated_source import Proofs
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.migration.replication.documents import current_source, replicas
+from rewinddb.migration.replication.ownership import is_owner
 from rewinddb.migration.replication.replicated_table import ReplicatedTable
 from rewinddb.migration.replication.replicator import Replicator
 from rewinddb.migration.replication.service import ReplicationService
@@ -59,13 +60,16 @@ class Prover:
         source, known = current_source(catalog), {key: catalog.name_of(one) for key, one in replicas(catalog).items()}
         local = set(map(catalog.name_of, catalog.tables.values())).difference(known.values())
         expected = {key: name for key, name in known.items() if selects(names, name)}
-        is_local = bool(names) and not expected and (local >= set(names) or self._replication.replicator is None)
-        if source is None or is_local:
+        if source is not None and self._replication.replicator is None:
+            local.update(one.name for one in catalog.databases.values() if one.uuid not in source.databases)
+        if source is None or (names and not expected and local.issuperset(names)):
             return Proofs()
         wait = _Wait(names, self._seconds() + self._replication.delays.proof_s)
         while wait.waiting != {} and self._seconds() < wait.until_s:
-            if current_source(self._documents.catalog()) is None:  # after a cutover, this server has all writes
+            if is_owner(catalog := self._documents.catalog()):  # a cutover has fetched all writes
                 return Proofs()
+            if current_source(catalog) is None:
+                return Proofs((), dict.fromkeys(expected.values() or [source.url], "Replication was stopped."))
             if (replicator := self._replication.replicator) is None:
                 await self._pause(check)
             else:
