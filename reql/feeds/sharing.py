@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 from contextlib import suppress
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 import orjson
 
@@ -20,8 +20,6 @@ from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, Parameter, RawWithPath
 from rewinddb.reql.syntax.registry import SINGLE_SERVER, has_trait
 from rewinddb.reql.syntax.traits import PASSES_CHANGES
-
-_OTHER_STEPS: Final = (Term.GET, Term.MIN, Term.MAX, Term.CONCAT_MAP)
 
 
 class SharedPart(NamedTuple):
@@ -74,7 +72,7 @@ def _is_fixed_source(node: Node) -> bool:
 def _is_fixed_step(node: Node) -> bool:
     """Whether a term's effect on a feed's rows is the same in all queries with its text."""
     return (
-        (has_trait(node.term, PASSES_CHANGES) or node.term in _OTHER_STEPS)
+        has_trait(node.term, PASSES_CHANGES)
         and 0 < len(node.arguments) == len(node.raw[1])
         and not any(part.determinism & ~SINGLE_SERVER for part in node.arguments[1:])
         and _has_fixed_options(node)

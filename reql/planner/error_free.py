@@ -14,19 +14,9 @@ from rewinddb.reql.planner.conditions import MAX_DEPTH, FieldPath, chained_argum
 from rewinddb.reql.runtime.partial_decoding import is_row
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Parameter
+from rewinddb.reql.syntax.registry import has_trait
+from rewinddb.reql.syntax.traits import NEVER_FAILS
 
-_NEVER_FAILING: Final = (
-    Term.EQ,
-    Term.NE,
-    Term.LT,
-    Term.LE,
-    Term.GT,
-    Term.GE,
-    Term.NOT,
-    Term.AND,
-    Term.OR,
-    Term.DEFAULT,
-)
 _SCALARS: Final = (str, int, float, bool, type(None))
 _EMPTY_ARRAY: Final = [Term.MAKE_ARRAY, []]
 
@@ -105,7 +95,7 @@ class ErrorFreeTests:
         if raw[0] == Term.HAS_FIELDS and (path := self._path(parts[0])) is not None:
             self._objects.add(path)
             return all(name.__class__ is str for name in parts[1:])
-        is_total = raw[0] in _NEVER_FAILING or (raw[0] == Term.CONTAINS and self._require_array(parts[0]))
+        is_total = has_trait(raw[0], NEVER_FAILS) or (raw[0] == Term.CONTAINS and self._require_array(parts[0]))
         return is_total and all(self._is_safe(part, depth + 1) for part in parts)
 
     def _require_array(self, raw: Any) -> bool:

@@ -29,6 +29,7 @@ PROPAGATES_ROWS: Final = next(_bits)  # returns rows if its first argument does
 RETURNS_NON_DATUM: Final = next(_bits)
 RETURNS_OBJECT: Final = next(_bits)  # or a string; never a sequence
 AGGREGATES: Final = next(_bits)
+NEVER_FAILS: Final = next(_bits)  # on any datums
 PASSES_CHANGES: Final = next(_bits)  # its effect on a feed's rows depends only on its arguments
 
 # Arguments.

@@ -49,6 +49,7 @@ from rewinddb.reql.syntax.traits import (
     FORBIDS_WRITES,
     INLINABLE,
     NONE,
+    PASSES_CHANGES,
     SIZE_OF_FIRST,
     SIZE_SCALAR,
     SORTS_BY_FIELD,
@@ -372,7 +373,7 @@ def _extreme(id: Term, name: str, sign: int) -> None:
         optargs={"index": None},
         grouped="stream",
         needs_path=True,
-        traits=FORBIDS_WRITES | AGGREGATES | INLINABLE | SIZE_OF_FIRST | SORTS_BY_FIELD,
+        traits=PASSES_CHANGES | FORBIDS_WRITES | AGGREGATES | INLINABLE | SIZE_OF_FIRST | SORTS_BY_FIELD,
         lifts=NONE,
     )
     def extreme(env: Env, value: Any, *funcs: Any, path: Path, index: Any = ABSENT) -> Any:

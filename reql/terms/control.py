@@ -47,6 +47,7 @@ from rewinddb.reql.syntax.traits import (
     CHEAP,
     INLINABLE,
     KEY_EXPRESSION,
+    NEVER_FAILS,
     NONE,
     RETURNS_NON_DATUM,
     RETURNS_OBJECT,
@@ -349,7 +350,7 @@ def branch(compiler: Compiler, raw: list[Any], path: Path) -> Node:
 
 
 def _logic(id: Term, name: str, stops_at: bool) -> None:
-    @special(id, name, "0..*", traits=INLINABLE | SIZE_OF_ALL)
+    @special(id, name, "0..*", traits=NEVER_FAILS | INLINABLE | SIZE_OF_ALL)
     def compile(compiler: Compiler, raw: list[Any], path: Path) -> Node:
         nodes = _lazy_nodes(compiler, raw, path, id)
         taken_slot = compiler.new_slot()
@@ -386,7 +387,13 @@ _logic(Term.AND, "and", stops_at=False)
 _logic(Term.OR, "or", stops_at=True)
 
 
-@special(Term.DEFAULT, "default", "2", traits=KEY_EXPRESSION | TAKES_GROUPED_DATA | INLINABLE | SIZE_OF_ALL, lifts=ALL)
+@special(
+    Term.DEFAULT,
+    "default",
+    "2",
+    traits=NEVER_FAILS | KEY_EXPRESSION | TAKES_GROUPED_DATA | INLINABLE | SIZE_OF_ALL,
+    lifts=ALL,
+)
 def default(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     """Returns the first argument unless it is null or missing (terms/error.cc). A function receives the message."""
     nodes = _lazy_nodes(compiler, raw, path, Term.DEFAULT)

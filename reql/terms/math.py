@@ -23,12 +23,21 @@ from rewinddb.reql.streams.row_sources import grouped_value, over_groups
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, convert_value
 from rewinddb.reql.syntax.registry import TermSpec, fail, special, term
-from rewinddb.reql.syntax.traits import ALL, CHEAP, INLINABLE, KEY_EXPRESSION, SIZE_OF_ALL, SIZE_SCALAR, SIZE_UNKNOWN
+from rewinddb.reql.syntax.traits import (
+    ALL,
+    CHEAP,
+    INLINABLE,
+    KEY_EXPRESSION,
+    NEVER_FAILS,
+    SIZE_OF_ALL,
+    SIZE_SCALAR,
+    SIZE_UNKNOWN,
+)
 
 # ---- comparison and logic --------------------------------------------------------------------------------------
 
 
-@term(Term.NOT, "not", "1", takes=(as_bool,), traits=CHEAP | INLINABLE | SIZE_SCALAR, result_kind="bool")
+@term(Term.NOT, "not", "1", takes=(as_bool,), traits=NEVER_FAILS | CHEAP | INLINABLE | SIZE_SCALAR, result_kind="bool")
 def not_(env: Env, value: bool) -> bool:
     return not value
 
@@ -107,7 +116,7 @@ def _comparison(
             left = right
         return not inverted
 
-    _chain(id, "2..*", loop, frozenset((int, float, str)), fast, SIZE_SCALAR)
+    _chain(id, "2..*", loop, frozenset((int, float, str)), fast, NEVER_FAILS | SIZE_SCALAR)
 
 
 _comparison(Term.EQ, order.equal, operator.eq)

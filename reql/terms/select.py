@@ -191,7 +191,14 @@ def find_table(env: Env, database: Db, name: str, identifier_format: str = "name
 _FROM_GET: Final = ("get",)
 
 
-@term(Term.GET, "get", "2", takes=(as_table, as_datum), traits=RETURNS_OBJECT | INLINABLE | FINDS_ROWS, lifts=range(2))
+@term(
+    Term.GET,
+    "get",
+    "2",
+    takes=(as_table, as_datum),
+    traits=PASSES_CHANGES | RETURNS_OBJECT | INLINABLE | FINDS_ROWS,
+    lifts=range(2),
+)
 def get(env: Env, table: Table, key: Any) -> SingleSelection:
     try:
         return SingleSelection(table, key, table.source.get(env, key), _FROM_GET)

@@ -202,7 +202,7 @@ class ConcatMap(Operation):
     takes=(as_rows, as_func),
     grouped="stream",
     needs_path=True,
-    traits=FORBIDS_WRITES | PROPAGATES_ROWS | INLINABLE,
+    traits=PASSES_CHANGES | FORBIDS_WRITES | PROPAGATES_ROWS | INLINABLE,
 )
 def concat_map(env: Env, value: Any, func: Func, *, path: Path) -> Any:
     return materialize_if_array(env, as_stream(env, value).add(ConcatMap(func, path)))
