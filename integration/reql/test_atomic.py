@@ -161,8 +161,11 @@ def test_no_room_is_booked_twice_across_failovers(cluster):
 
 @pytest.mark.extended
 @pytest.mark.alone
-def test_query_at_the_size_limit_causes_no_election(cluster):
+def test_query_at_the_size_limit_causes_no_election(tmp_path, request):
     """It runs alone, because a server on an overloaded machine can miss the election timeout for other reasons."""
+    cluster = Cluster(tmp_path, "--readers", "0", is_proxied=False, election_timeout_ms=None)
+    request.addfinalizer(cluster.close)
+    cluster.grow(3)
     large, limits = r.table("large"), Limits()
     run(cluster, r.expr([r.table_create("large"), large.index_create("u", unique=True), large.index_create("text")]))
     cluster.wait_for_voters(3)
