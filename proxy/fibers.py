@@ -31,6 +31,7 @@ from rewinddb.model.errors import (
     RewindError,
 )
 from rewinddb.os_calls import monotonic_seconds
+from rewinddb.proxy.fiber_stack import call_below_event_loop
 from rewinddb.reql.context.responses import (
     DeferredResponse,
     DoneCallback,
@@ -88,7 +89,7 @@ class Fiber:
     __slots__ = ("__weakref__", "allocated_bytes", "done", "interruption", "item", "switch", "wait", "work")
 
     def __init__(self, pool: FiberPool) -> None:
-        self.switch = greenlet(pool._loop).switch
+        self.switch: Callable[[], Any] = partial(call_below_event_loop, greenlet(pool._loop).switch)
         self.work: Any = None  # the function that the next run calls with the item
         self.item: Any = None
         self.allocated_bytes = 0  # memory that `QueryGuard` attributes to the current run
@@ -351,6 +352,8 @@ class FiberPool:
         An idle fiber must keep no objects alive. The greenlet therefore takes no arguments, since it would retain those
         of its first switch.
         """
+        assert self.current is not None
+        self.current.switch = getcurrent().switch  # only the first switch determines its place on the stack
         while True:
             fiber: Any = self.current
             work, fiber.work = fiber.work, None

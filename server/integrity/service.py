@@ -196,7 +196,7 @@ class IntegrityService:
         return {"id": key, **to_datum(self._server.fibers.wait(Deferred.fromCoroutine(self._verify_on_loop())))}
 
     async def _verify_on_loop(self) -> object:
-        await self._runner.sleep(0)  # leaves the fiber, in which a write to a peer's socket can crash libuv
+        await self._runner.sleep(0)  # leaves the query's fiber
         return await self._comparisons.verify()
 
     async def _check_snapshot(self, rows: Path, log_index: int) -> None:
