@@ -101,6 +101,7 @@ def run_round(servers, pattern, how, rng):
 @pytest.mark.timeout(3000)
 @pytest.mark.parametrize("count", [1, 3], ids=["single", "cluster"])
 def test_answers_are_right_and_no_write_is_lost(tmp_path, rng, rounds, count):
+    rounds = rounds if rounds <= 3 else max(rounds, len(CASES))  # a run longer than CI's has every case
     with running_servers(tmp_path, count, has_vault=count == 1) as servers:
         identities = [(row["id"], row["server_id"]) for row in servers.rows()]
         for pattern, how in itertools.islice(itertools.cycle(rng.sample(CASES, len(CASES))), rounds):

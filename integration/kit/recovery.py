@@ -45,8 +45,11 @@ def read_state(conn):
 
 
 def replicated_part(state):
-    """A proxy's drivers read its source. A replica has other IDs, no passwords, and grants with the same effect."""
-    part = {key: value for key, value in state.items() if key[0] in ("database", "index", "row")}
+    """A proxy's drivers read its source. A replica has other IDs, no passwords, and grants with the same effect.
+
+    For a minute, it keeps dropped databases without their tables, and deleted users without their rights.
+    """
+    part = {key: value for key, value in state.items() if key[0] in ("index", "row")}
     users, tables, grants = (
         [one for key, one in state.items() if key[0] == kind] for kind in ("user", "table", "grant")
     )
@@ -56,7 +59,7 @@ def replicated_part(state):
         part["table", db, name] = table | {"id": None, "shards": None}
         for user in (one["id"] for one in users):
             effective = ChainMap(*(granted.get((user, *scope), {}) for scope in ((db, name), (db, None), (None, None))))
-            part["grant", user, db, name] = [right for right in ("read", "write", "config") if effective.get(right)]
+            part |= {("grant", user, db, name, one): True for one in ("read", "write", "config") if effective.get(one)}
     return part
 
 
@@ -86,7 +89,8 @@ def check_recovery(server, conn, password=""):
         return 0
     compared = dict
     if _is_forwarding(conn):
-        compared = replicated_part
+        compared, tables = replicated_part, SYSTEM.table("table_config").pluck("db", "name").distinct()
+        wait_until(lambda: _locally(tables).run(conn) == tables.run(conn), "the replication of the source's catalog")
         password = password if _locally(SYSTEM.table("users").get("admin")["password"]).run(conn) else ""
 
     def compare():
