@@ -59,8 +59,8 @@ cluster:
   peers: []
   secret_file: ""
   # Turns the data directory into a new single-member cluster. Use it for a copy of another server's directory, or for
-  # the last member of a cluster that has permanently lost its quorum. It takes effect once per directory, so it can
-  # stay in the file. With `peers`, it can be set on all servers and takes effect only if the quorum is lost
+  # the last member of a cluster that has permanently lost its quorum. It acts again only after a start without it, so
+  # it can stay in the file. With `peers`, it can be set on all servers and takes effect only if the quorum is lost
   # (docs/disaster-recovery.md).
   as_new_cluster: false
   # With both `peers` and `as_new_cluster`: how long to wait for unresponsive peers before regarding them as lost.
@@ -270,7 +270,7 @@ logging:
   level: info
   # text, or json for one object per line.
   format: text
-  # Empty: standard error.
+  # Empty: standard error, or with --daemon, log_file in the data directory.
   file: ""
   # A file like conf/logging.yaml, which replaces the three settings above.
   config_file: ""

@@ -19,7 +19,7 @@ system_tables:
   differences: "[Differences](time-travel-queries.md#compare-two-points-in-time) between two times. Read with `get`"
   history: "[Versions of a document](time-travel-queries.md#document-history). Read with `get`"
   invitations: "[Join tokens](cluster.md#manage-members)"
-  erasure_list: "The [erasure list](erasure.md#the-erasure-list), with hashes in place of keys. Only for `admin`"
+  erasure_list: "The [erasure list](erasure.md#the-erasure-list), with hashes in place of keys"
   erasures: "[Erasure jobs](erasure.md#from-a-driver)"
   jobs: Running queries and index builds. Users see their own
   logs: Recent lines of the server log
@@ -31,7 +31,7 @@ system_tables:
   replica_states: "[Whether replicas are proved complete](fields.md#replica_states) at a recovery target. Read with `get`"
   restorable: "The [earliest restorable time](point-in-time-recovery.md#without-a-vault), and [replication gaps](live-replication.md#proofs-and-gaps)"
   restores: "[Restore jobs](point-in-time-recovery.md#from-a-driver)"
-  storage_checks: "`get(\"now\")` [checks the storage of all members](storage-damage.md#check-the-storage), and returns the result. Only for `admin`"
+  storage_checks: "`get(\"now\")` [checks the storage of all members](storage-damage.md#check-the-storage), and returns the result"
   rewinddb_issues: "RewindDB's `current_issues`, also [through a proxy](proxy-mode.md#queries-that-rewinddb-answers-itself)"
   role_changes: "[Demotions and promotions](standby.md#from-a-driver) of this cluster"
   schema_violations: "The [rows that do not match a schema](schemas.md#find-the-rows-that-do-not-match). Read with `get`"
