@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import re
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
@@ -28,7 +28,7 @@ from rewinddb.server.cluster.snapshot_files import installed_snapshot
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.integrity.check import Check, CheckStorage, Damage
 from rewinddb.server.integrity.records import PLACEHOLDER_DIR, DamageRecord, new_generation, repair_command
-from rewinddb.storage.checking import SETTINGS, manifest_name, stored_index
+from rewinddb.storage.checking import SETTINGS, manifest_name, read_replaced_rows, stored_index
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.rocks import RocksEngine, has_database
@@ -37,8 +37,8 @@ from rewinddb.wal.salvage import plan_salvage
 
 log = logging.getLogger("rewinddb.storage")
 
-OpenLog = Callable[[int, Snapshot | None], LogStore]
-"""Opens the log for rows at an applied index, which may come from a snapshot. Changes nothing if it raises Corrupt."""
+OpenLog = Callable[[int, Snapshot | None, Callable[[Iterator[bytes]], object]], LogStore]
+"""Takes a `LogStore`'s `applied_index`, `installed` and `check_replay`. Changes nothing if it raises Corrupt."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ def check_files(directory: DataDirectory, checkpoints: CheckpointDirectory, open
         record = DamageRecord.read(directory)
         shutil.rmtree(directory.path / PLACEHOLDER_DIR, ignore_errors=True)
         try:
-            store = _open_log(directory, checkpoints, record, open_log)
+            store = _confirmed(partial(_open_log, directory, checkpoints, record, open_log))
         except StorageDamaged as error:
             return _start_without_rows(directory, record, open_log, error)
         record.finish_replacement(directory)
@@ -66,23 +66,28 @@ def check_files(directory: DataDirectory, checkpoints: CheckpointDirectory, open
     return CheckedFiles(store, directory.rows, record)
 
 
+def _confirmed(read: Callable[[], LogStore]) -> LogStore:
+    """A finding takes two reads."""
+    try:
+        return read()
+    except StorageDamaged:
+        return read()
+
+
 def _open_log(
     directory: DataDirectory, checkpoints: CheckpointDirectory, record: DamageRecord, open_log: OpenLog
 ) -> LogStore:
+    applied_index, installed = stored_index(directory.rows), installed_snapshot(directory.rows)
+    check_replay = partial(read_replaced_rows, directory.rows)
     try:
-        applied_index = stored_index(directory.rows)
-    except StorageDamaged:
-        applied_index = stored_index(directory.rows)  # a finding takes two reads
-    installed = installed_snapshot(directory.rows)
-    try:
-        return open_log(applied_index, installed)
+        return open_log(applied_index, installed, check_replay)
     except StateBehindLog as error:
         file = manifest_name(directory.rows) if has_database(directory.rows) else ""
         raise StorageDamaged(error.message, "", file) from error
     except Corrupt as error:
         if not applied_index or record.damage_of(directory) or not salvage_log(directory, checkpoints, record, error):
             raise
-    return open_log(applied_index, installed)
+    return open_log(applied_index, installed, check_replay)
 
 
 def salvage_log(
@@ -165,4 +170,4 @@ def _start_without_rows(
     with closing(RocksEngine(placeholder := directory.path / PLACEHOLDER_DIR, SETTINGS)) as engine:
         engine.write(WriteSet(), committed)
         engine.flush()
-    return CheckedFiles(open_log(committed, None), placeholder, record, error)
+    return CheckedFiles(open_log(committed, None, lambda payloads: None), placeholder, record, error)

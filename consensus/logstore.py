@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import struct
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
@@ -33,7 +33,7 @@ from rewinddb.model.errors import Corrupt, RewindError
 from rewinddb.wal.async_sync import AsyncSyncer
 from rewinddb.wal.files import Files
 from rewinddb.wal.log_state import LogState
-from rewinddb.wal.reader import DAMAGE_HINT, EntryReader, open_log
+from rewinddb.wal.reader import DAMAGE_HINT, EntryReader, OpenedLog, open_log
 from rewinddb.wal.record import FIRST_ENTRY_KIND, Kind, Record
 from rewinddb.wal.recycling import retain_none
 from rewinddb.wal.segment import DEFAULT_SEGMENT_BYTES, Segment
@@ -67,6 +67,7 @@ class LogStore:
         applied_index: The state machine's durable index, from which the core starts.
         installed: The last snapshot installed in the state machine. If the server stopped before the log was restarted
             after it, that is done now.
+        check_replay: Receives a sole voter's payloads after `applied_index`, and may raise before the log changes.
 
     Raises:
         Corrupt: The log is damaged or does not cover `applied_index`.
@@ -83,17 +84,23 @@ class LogStore:
         cache_bytes: int = DEFAULT_CACHE_BYTES,
         syncs: AsyncSyncer | None = None,
         older: SegmentRetainer | None = None,
+        check_replay: Callable[[Iterator[bytes]], object] = lambda payloads: None,
     ) -> None:
         def needs_restart(state: LogState) -> bool:
             return installed is not None and installed.index == applied_index and _needs_restart(state, installed)
 
-        def check(state: LogState) -> None:
-            if not needs_restart(state) and not state.first_index - 1 <= applied_index <= state.last_index:
+        def check(opened: OpenedLog) -> None:
+            if needs_restart(state := opened.log_state):
+                return
+            if not state.first_index - 1 <= applied_index <= state.last_index:
                 raise (StateBehindLog if applied_index < state.first_index - 1 else Corrupt)(
                     f"The log in {directory} has entries {state.first_index} to {state.last_index},"
                     f" but the stored data is as of entry {applied_index}: part of the log or of the data is lost.",
                     DAMAGE_HINT,
                 )
+            if state.conf_states and len(decode_conf_state(state.conf_states[-1].payload).voters) == 1:
+                records = opened.entries(applied_index + 1)
+                check_replay(one.payload for one in records if _KINDS[one.kind] == EntryKind.NORMAL)
 
         opened = open_log(directory, files, check)
         log_state = opened.log_state

@@ -16,6 +16,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, decode_stored, packed_contents
 from rewinddb.model.errors import StorageDamaged
 from rewinddb.storage.catalog_documents import INDEXES_HIGH, NEXT_ID_KEY, TABLES_HIGH, TABLES_LOW
 from rewinddb.storage.engine import scan
@@ -68,6 +69,22 @@ def stored_index(directory: Path) -> int:
             for _ in scan(reader, low, high):
                 pass
         return reader.applied_index
+
+
+def read_replaced_rows(directory: Path, payloads: Iterator[bytes]) -> None:
+    """Reads all that a state machine reads when it applies these log entries."""
+    effects = (effect for payload in payloads if payload for effect in decode_stored(payload).effects)
+    if not has_database(directory) or (first := next(effects, None)) is None:
+        return
+    with closing(RocksReader(directory, SETTINGS)) as reader:
+        for effect in chain([first], effects):
+            if effect[0] in (PUT_ROW, DELETE_ROW):
+                reader.get(table_prefix(effect[1]) + effect[2])
+            elif effect[0] == PUT_ROWS and (keys := packed_contents(effect)[0]):
+                prefix = table_prefix(effect[1])
+                if reader.scan_chunk(prefix + min(keys), prefix + max(keys) + b"\0", 1)[0]:
+                    for key in keys:
+                        reader.get(prefix + key)
 
 
 def check_file(file: Path, scratch: Path) -> Steps:

@@ -28,14 +28,13 @@ from rewinddb.model.errors import Corrupt, RewindError, ToolFailed
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.wal.files import Files, OsFiles
 from rewinddb.wal.log_state import LogState
-from rewinddb.wal.reader import EntryReader, OpenedLog, add_segment, decode_file, list_segments
+from rewinddb.wal.reader import OpenedLog, add_segment, decode_file, list_segments
 from rewinddb.wal.record import DecodedSegment, Record, StopReason
 from rewinddb.wal.record import Kind as RecordKind
 from rewinddb.wal.segment import Segment
 from rewinddb.wal.synced_end import read_synced_end
 
 _ATTEMPTS: Final = 4
-_CHUNK_BYTES: Final = 1 << 20
 
 
 class EffectRow(TypedDict):
@@ -120,19 +119,15 @@ def describe(directory: Path, from_index: int | None = None, limit: int | None =
 
 def _describe(directory: Path, from_index: int | None, limit: int | None) -> Iterator[EffectRow]:
     opened = scan(directory)
-    reader = EntryReader(opened.log_state.map, {segment.number: segment.path for segment in opened.segments})
-    names = _Names()
-    low, high, shown = opened.log_state.first_index, opened.log_state.last_index + 1, 0
-    while low < high:
-        for record in reader.read(low, high, _CHUNK_BYTES):
-            low = record.log_index + 1
-            for line in _lines(record, names):
-                if from_index is not None and record.log_index < from_index:
-                    continue
-                if limit is not None and shown >= limit:
-                    return
-                shown += 1
-                yield line
+    names, shown = _Names(), 0
+    for record in opened.entries(opened.log_state.first_index):
+        for line in _lines(record, names):
+            if from_index is not None and record.log_index < from_index:
+                continue
+            if limit is not None and shown >= limit:
+                return
+            shown += 1
+            yield line
 
 
 class _Names:

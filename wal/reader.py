@@ -48,6 +48,7 @@ DAMAGE_HINT: Final = (
 )
 _ANCHOR_BATCH: Final = 64
 _READ_BYTES: Final = 64 << 10
+_BATCH_BYTES: Final = 1 << 20  # of the entries that are in memory at once
 _ZERO_BYTES: Final = 1 << 20
 _SCAN_BYTES: Final = 4 << 20  # read size when scanning a segment
 
@@ -63,6 +64,13 @@ class OpenedLog:
     log_state: LogState
     synced: SyncedEnd | None = None  # from the `synced` file
     broken: list[Path] = field(default_factory=list)  # copies of the torn tails discarded by this open
+
+    def entries(self, low: int) -> Iterator[Record]:
+        """Yields the entries from `low` to the last. Raises Corrupt."""
+        reader = EntryReader(self.log_state.map, {segment.number: segment.path for segment in self.segments})
+        while records := reader.read(low, self.log_state.last_index + 1, _BATCH_BYTES):
+            yield from records
+            low = records[-1].log_index + 1
 
 
 def corruption_error(path: Path, offset: int, what: str) -> Corrupt:
@@ -99,7 +107,7 @@ def _end_hint(directory: Path) -> str:
 
 
 def open_log(
-    directory: Path, files: Files | None = None, check: Callable[[LogState], object] = lambda state: None
+    directory: Path, files: Files | None = None, check: Callable[[OpenedLog], object] = lambda opened: None
 ) -> OpenedLog:
     """Scans the log in `directory` (created if missing), truncates a torn tail and syncs the rest.
 
@@ -113,7 +121,7 @@ def open_log(
         raise fatal_error(error, directory) from error
 
 
-def _open_log(directory: Path, files: Files, check: Callable[[LogState], object]) -> OpenedLog:
+def _open_log(directory: Path, files: Files, check: Callable[[OpenedLog], object]) -> OpenedLog:
     files.make_directory(directory)
     files.sync_directory(directory)  # the previous process may have exited between a rename and its sync
     synced = read_synced_end(files, directory)
@@ -122,7 +130,7 @@ def _open_log(directory: Path, files: Files, check: Callable[[LogState], object]
     opened = OpenedLog(directory, None, [], spares, LogState(), synced)
     stop_reason = StopReason.END
     if not segments:
-        check(opened.log_state)
+        check(opened)
     for position, segment in enumerate(segments):
         is_last = position == len(segments) - 1
         handle = files.open(segment.path, writable=is_last)
@@ -131,7 +139,7 @@ def _open_log(directory: Path, files: Files, check: Callable[[LogState], object]
             has_header = add_segment(opened, segment, decoded, is_last)
             data = b"" if has_header else read_all(files, handle)
             if is_last:
-                check(opened.log_state)
+                check(opened)
             if has_header and is_last:
                 _repair_tail(files, handle, opened, segment, decoded)
         finally:

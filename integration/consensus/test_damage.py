@@ -10,7 +10,7 @@ import psutil
 import pytest
 from rethinkdb import errors, r
 
-from integration.consensus.damage_runs import SETTINGS, running_servers
+from integration.consensus.damage_runs import ROWS, SETTINGS, running_servers
 from integration.kit.cli import run_cli
 from integration.kit.damage import TABLE, change_row, data_files, flip_bit, largest_file, make_rows, rows_directory
 from integration.kit.server_watch import expect_traceback
@@ -94,6 +94,23 @@ def test_refused_start_changes_nothing_and_a_checkpoint_repairs_it(tmp_path):
         assert "from the checkpoint" in run_cli("repair", "--data-dir", member.folder).stdout
         member.start()
         servers.wait_until_sound()
+
+
+def test_start_that_could_not_replay_its_log_changes_nothing(tmp_path):
+    with running_servers(tmp_path, 1, has_vault=True) as servers:
+        [member] = servers.members
+        member.process.stop()
+        servers.configure(storage=SETTINGS["storage"] | {"flush_interval_ms": 3_600_000})
+        with member.start().connect() as conn:
+            TABLE.filter(r.row["id"] % 3 == 1).delete().run(conn)
+        member.kill()
+        path, before = damage_rows(member), data_files(member.folder)
+        refusal = member.start_refused()
+        assert path.name in refusal and "`rewinddb repair --data-dir" in refusal
+        assert data_files(member.folder) == before
+        run_cli("repair", "--data-dir", member.folder)
+        with member.start().connect() as conn:
+            assert list(TABLE.order_by("id").run(conn)) == [row for row in make_rows(ROWS) if row["id"] % 3 != 1]
 
 
 def test_snapshot_with_a_damaged_file_is_rejected(tmp_path):

@@ -68,7 +68,7 @@ def start(servers, member, damaged, rng):
     try:
         member.start()
     except StartupFailed as refusal:
-        assert data_files(member.folder) == before or "cannot be applied" in refusal.message, refusal.message
+        assert data_files(member.folder) == before, refusal.message
         path, contents = damaged
         if path.parent == member.folder / "log":
             path.write_bytes(contents)

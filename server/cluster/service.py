@@ -91,6 +91,7 @@ def open_log(
     directory: DataDirectory,
     applied_index: int,
     installed: Snapshot | None,
+    check_replay: Callable[[Iterator[bytes]], object],
     *,
     segment_bytes: int,
     loop: Loop,
@@ -106,6 +107,7 @@ def open_log(
         segment_bytes=segment_bytes,
         syncs=open_aio_syncer(directory.log, loop),
         older=older,
+        check_replay=check_replay,
     )
     if not store.initial_state()[1].voters:
         if directory.identity.is_begun:

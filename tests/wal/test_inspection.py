@@ -79,7 +79,7 @@ def test_partial_listing_resolves_earlier_names(directory):
 
 def test_a_log_that_is_read_in_many_chunks_is_shown_whole(directory, monkeypatch):
     whole = list(describe(directory))
-    monkeypatch.setattr("rewinddb.wal.inspection._CHUNK_BYTES", 1)
+    monkeypatch.setattr("rewinddb.wal.reader._BATCH_BYTES", 1)
     assert list(describe(directory)) == whole
     assert list(describe(directory, limit=0)) == []
 
