@@ -430,15 +430,16 @@ class JobQueue(Generic[JobT]):
     async def _run(self, job: Job[JobT], outcome: Coroutine[Any, Any, JobT | None]) -> None:
         try:
             row = await outcome
+            may_continue = row is not None
             if row is not None and row.error == STEPPED_DOWN and self._recover and self.documents.is_leader():
                 self._has_recovered = False  # this server leads again, and recovers the job as any other leader would
             elif row is not None and not self._is_stopped:
-                await self._end(row, job)
+                may_continue = await self._end(row, job)
         finally:
             self.running = None
         if not self._is_stopped:
             self.documents.changed()
-            if row is not None:  # otherwise the log may refuse the next start as well
+            if may_continue:  # after a refusal by the log, an immediate retry would be refused as well, without end
                 self.tick()
 
     async def _outcome(self, job: Job[JobT], queued: JobT) -> JobT | None:
@@ -474,13 +475,15 @@ class JobQueue(Generic[JobT]):
             return self.ended(job, job.row, job.cancelled or str(error))
         return job.outcome or self.ended(job, row)
 
-    async def _end(self, row: JobT, job: Job[JobT] | None = None) -> None:
-        """Commits an outcome and notifies its waiters. A `job` that ran here may have committed it already."""
+    async def _end(self, row: JobT, job: Job[JobT] | None = None) -> bool:
+        """Commits an outcome and notifies its waiters. Returns False if the log refused it.
+
+        A `job` that ran here may have committed it already.
+        """
         proposed = None if job is None else job.outcome
         may_retry = (row.error or "").startswith((INTERRUPTED, STEPPED_DOWN)) and (row.attempt or 1) < MAX_ATTEMPTS
         if row.error == POSTPONED or (self._is_resumable and may_retry):
-            await self._requeue(row)
-            return
+            return await self._requeue(row)
 
         def effects(catalog: Catalog) -> Iterator[Effect]:
             nonlocal row
@@ -508,8 +511,9 @@ class JobQueue(Generic[JobT]):
         except RewindError as error:
             self._has_recovered = False  # it may still appear to be running; check again
             self._notify(row.id, error, None)
-        else:
-            self._notify(row.id, None, row)
+            return False
+        self._notify(row.id, None, row)
+        return True
 
     def _trim(self, newest_id: str, catalog: Catalog) -> Iterator[Effect]:
         """Deletes the oldest finished jobs, and before them any that a clock which was ahead dated in the future."""
@@ -521,8 +525,8 @@ class JobQueue(Generic[JobT]):
         for old in finished[: max(len(finished) + 1 - MAX_FINISHED_JOBS, 0)]:
             yield self.collection.delete(old.id)
 
-    async def _requeue(self, row: JobT) -> None:
-        """Queues an interrupted or postponed job again, with the progress that it has committed."""
+    async def _requeue(self, row: JobT) -> bool:
+        """Queues an interrupted or postponed job again, with its committed progress. Returns False if refused."""
 
         def effects(catalog: Catalog) -> Iterator[Effect]:
             if not self.documents.is_leader():
@@ -536,6 +540,8 @@ class JobQueue(Generic[JobT]):
             await self.documents.change(effects)
         except RewindError:
             self._has_recovered = False  # retried here or by the next leader
+            return False
+        return True
 
     def _log_crash(self, failure: Failure) -> None:
         log.error("could not finish a job in %s: %s", self.collection.name, failure.getTraceback())

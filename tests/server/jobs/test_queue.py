@@ -186,6 +186,27 @@ def test_reelected_leader_recovers_its_own_job_before_the_next():
     assert (server.outcomes, server.states()) == ([SUCCESSFUL], {"a": SUCCESSFUL, "b": RUNNING})
 
 
+@pytest.mark.parametrize("is_resumable", [False, True])
+def test_outcome_that_the_log_refuses_is_retried_once_per_tick(is_resumable):
+    """A leader refuses proposals while it shuts down, transfers its leadership or waits for its disk."""
+    attempts = []
+
+    class FailingServer(Server):
+        async def _work(self, job):
+            attempts.append(job.id)
+            raise RewindError(INTERRUPTED)
+
+    server = FailingServer(is_resumable, recovers=True)
+    server.add("a", RUNNING, started=Timestamp.at(0))
+    server.is_full = True
+    server.tick()
+    server.tick()
+    assert (attempts, server.states()) == (["a", "a"], {"a": RUNNING})
+    server.is_full = False
+    server.tick()
+    assert (server.states(), server.events()) == ({"a": FAILED}, [FAILED])
+
+
 def test_stepping_down_cancels_the_job_and_its_result_is_discarded(server):
     server.add("a")
     server.tick(is_leader=False)
