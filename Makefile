@@ -8,6 +8,7 @@ BIN := $(VENV)/bin
 CONSTRAINTS := deploy/constraints.txt
 PINNED := $(if $(CONSTRAINTS),PIP_CONSTRAINT=$(CONSTRAINTS) PIP_BUILD_CONSTRAINT=$(CONSTRAINTS))
 INSTALL := $(PINNED) $(BIN)/python -m pip install --quiet --disable-pip-version-check --editable
+STORES := $(VENV)/.extra-gcs $(VENV)/.extra-azure
 CORES ?= $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 ROUNDS ?= 20
 FAULTS_S ?= 60
@@ -70,7 +71,7 @@ check: lint test test-slow
 
 test-all: SEED = $(COMMIT_SEED)
 test-all: export ASSERT_COVERAGE = $(CURDIR)/build/asserts
-test-all: $(VENV)/.tools $(VENV)/.extra-site $(VENV)/.compiled  ## every test that needs only this clone
+test-all: $(VENV)/.tools $(STORES) $(VENV)/.extra-site $(VENV)/.compiled  ## every test that needs only this clone
 	@echo "All seeds derive from SEED=$(SEED). Pass it to a target to repeat its choices."
 	rm -rf build/asserts
 	$(MAKE) SIDE_BY_SIDE=1 -j $(CORES) -Orecurse $(addprefix timed-,lint console-check site)
@@ -97,7 +98,7 @@ format: $(VENV)/.tools
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
-integration: $(VENV)/.tools $(VENV)/.compiled  ## real processes: kill -9, the official tools, full disk
+integration: $(VENV)/.tools $(STORES) $(VENV)/.compiled  ## real processes: kill -9, the official tools, full disk
 	$(BIN)/pytest integration $(REAL) -m "not alone and not release" --rounds $(ROUNDS) --cluster-seconds $(FAULTS_S) $(ARGS)
 	$(ALONE)
 
@@ -110,7 +111,7 @@ subject: $(VENV)/.tools $(VENV)/.compiled  ## those of one folder or file: IN=ba
 pauses: $(VENV)/.tools $(VENV)/.compiled  ## the tests of integration-core, or of IN=FOLDER, while random processes are paused
 	$(BIN)/python -m integration.kit.faults.random_pauses $(SEED) $(BIN)/pytest integration/$(IN) $(CORE)
 
-integration-extended: $(VENV)/.tools $(VENV)/.compiled  ## the others: see integration/suites.py
+integration-extended: $(VENV)/.tools $(STORES) $(VENV)/.compiled  ## the others: see integration/suites.py
 	$(BIN)/pytest integration $(REAL) -n $$((2 * $(CORES))) -m "extended and not alone" $(SHORT_RUNS) $(RECOVERY) $(ARGS)
 	$(ALONE)
 
