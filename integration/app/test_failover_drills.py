@@ -19,6 +19,7 @@ def test_one_cluster_stays_writable_and_restorable(tmp_path, seed, pytestconfig)
 
 
 @pytest.mark.extended
+@pytest.mark.no_recovery_check("its servers have a deliberate flaw, and it ends while two clusters compete for a vault")
 @pytest.mark.parametrize(
     ("flaw", "event", "violation"),
     [

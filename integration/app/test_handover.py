@@ -97,7 +97,7 @@ def test_rehearsal_on_a_copied_vault_does_not_fence_production_through_another(p
     assert "claim is not copied" in on(test.process, "vault", "sync", "main", "other", expect=1)["error"]
     assert "--discard" in on(test.process, "promote", expect=1)["error"]
     put(conn, "production", 1)
-    assert not (tmp_path / "other/claims").exists()
+    assert not any(tmp_path.glob("other/claims/*/*")) and any(copy.glob("claims/*/*"))
 
 
 @pytest.mark.extended
@@ -109,6 +109,7 @@ def test_live_rehearsal_spares_a_paused_vault_and_is_reported_in_another(primary
         add_vault(conn, (tmp_path / name).as_uri(), name)
     done(conn)
     on(production, "vault", "pause", "paused")
+    shipped(conn)
     test = follow("test")
     on(production, "vault", "pause", "main")
     _, tested = promote(test)

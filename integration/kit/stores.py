@@ -10,7 +10,7 @@ from gcp_storage_emulator.server import create_server
 from moto.server import ThreadedMotoServer
 from rethinkdb import r
 
-import rewinddb
+import rewinddb  # noqa: F401  (adds `backup` and `restore` to the driver)
 from integration.kit.clusters import free_port
 from integration.kit.vaults import SYSTEM, done, shipped, vault
 from integration.kit.waiting import wait_until
@@ -91,4 +91,3 @@ def use_a_vault(conn):
     r.table_drop("t").run(conn)
     r.db("test").restore().run(conn)
     assert table.count().run(conn) in (1500, 2000)
-    assert rewinddb is not None

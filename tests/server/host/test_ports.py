@@ -23,8 +23,10 @@ def test_each_port_is_checked(section, whom):
 
 def test_disabled_port_is_not_checked():
     with socket.create_server(("127.0.0.1", 0)) as other:
-        flags = {"driver.port": 0, "cluster.port": 0, "http.port": other.getsockname()[1], "http.enabled": False}
-        check_ports_free(load(None, flags))
+        flags = {"driver.port": 0, "cluster.port": 0, "http.port": other.getsockname()[1]}
+        check_ports_free(load(None, flags | {"http.enabled": False}))
+        with pytest.raises(RewindError, match=f"for HTTP on 127.0.0.1 port {flags['http.port']}"):
+            check_ports_free(load(None, flags | {"http.enabled": True}))
 
 
 def test_specific_address() -> None:
