@@ -70,6 +70,7 @@ def test_repair_joins_the_vault_and_the_log_or_changes_nothing(tmp_path):
         member.kill()
         with member.start().connect() as conn:
             assert servers.damage_issues()
+            assert "damaged storage" in servers.cli("erase", "test.t", "0", "--purge", "--yes", expect=1).stderr
             servers.write(conn)
         member.kill()
         before, away = data_files(member.folder), (tmp_path / "vault").rename(tmp_path / "moved")
@@ -197,6 +198,7 @@ def test_failed_compaction_leaves_reads_and_a_purge_deletes_the_old_files(tmp_pa
         with member.start().connect() as conn:
             TABLE.insert({"id": -3}).run(conn)
             assert (member.folder / "damaged").exists()
+            assert "in damaged/" in servers.cli("erase", "test.t", "--dry-run", "5").stdout
             done(conn, "erasures", table="test.t", keys=[-3], purge=True)
         assert not (member.folder / "damaged").exists()
         servers.wait_until_sound()

@@ -39,6 +39,12 @@ def on_servers(settings: Settings, now_ms: int) -> Iterator[Remainder]:
     yield Remainder(where=EVERY_SERVER, what="storage files", until="a compaction happens to rewrite them")
 
 
+def in_damaged_files(server: str) -> Remainder:
+    return Remainder(
+        where=f"server {server}", what="any files that a repair keeps in damaged/", until="you delete them"
+    )
+
+
 def in_branch(server: str, name: str) -> Remainder:
     return Remainder(where=f"branch {name} on {server}", what="storage files and log", until="it is dropped")
 

@@ -35,6 +35,7 @@ from rewinddb.model.erasure import ERASURE_LIST, SECRET_BYTES, ErasureList, KeyD
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_size, plural
 from rewinddb.model.origin import WritingQuery
+from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.model.succession import handover_of
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.documents import LogEvent, Timestamp
@@ -233,6 +234,7 @@ class ErasureRunner:
     def _remains(self) -> Iterator[Remainder]:
         now_ms = self._documents.now_ms()
         yield from remains.on_servers(self._server.settings, now_ms)
+        yield from (remains.in_damaged_files(name) for name, storage in self._storage() if storage.finding)
         for server, state in self._states().items():
             yield from (remains.in_branch(server, name) for name in ([] if state is None else state.branches))
         for vault in self._documents.all(VAULTS).values():
@@ -262,6 +264,7 @@ class ErasureRunner:
         reasons = [
             *problems,
             *(f"Server {name} is unreachable." for name, state in self._states().items() if not state),
+            *(f"Server {name} must repair its damaged storage." for name, one in self._storage() if one.is_damaged),
         ]
         for vault in self._documents.all(VAULTS).values():
             listing = self._backups.inventory.listing(vault)
@@ -322,6 +325,12 @@ class ErasureRunner:
     def _states(self) -> dict[str, MemberState | None]:
         """The state of each member, by name."""
         return {name: self._member.state_of(member_id) for member_id, name in self._member.names().items()}
+
+    def _storage(self) -> Iterator[tuple[str, StorageStatus]]:
+        """The name of each member that reports on its storage, and that report."""
+        for member_id, name in self._member.names().items():
+            if (status := self._server.cluster.status_of(member_id)) and status.storage:
+                yield name, status.storage
 
     def forget_keys(self) -> None:
         """Drops the keys of jobs that were cancelled before they started, or that another leader has ended."""
