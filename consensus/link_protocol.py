@@ -211,6 +211,9 @@ class SlicedFrame:
         return bool(self._head) and self._at == len(self._view)
 
 
+_CHANNELS: Final = {channel.value: channel for channel in Channel}
+
+
 class FrameCodec:
     """Encodes or decodes the frames of one direction of a link. MACs are zeros until a key is set.
 
@@ -219,14 +222,13 @@ class FrameCodec:
     """
 
     def __init__(self, max_bytes: int = MAX_HANDSHAKE_BYTES) -> None:
-        self.max_bytes = max_bytes
-        self._key = b""
-        self._count = 0
+        self.use_key(b"", max_bytes)
         self._buffer = bytearray()
 
     def use_key(self, key: bytes, max_bytes: int) -> None:
         """Authenticates all further frames with `key`."""
         self._key = key
+        self._keyed = blake2b(key=key, digest_size=MAC_BYTES)
         self._count = 0
         self.max_bytes = max_bytes
 
@@ -235,7 +237,8 @@ class FrameCodec:
             return bytes(MAC_BYTES)
         if len(payload) >= LARGE_FRAME_BYTES:
             return Poly1305.generate_tag(self._one_time_key(channel), payload)
-        code = blake2b(self._next_sequence(channel), key=self._key, digest_size=MAC_BYTES)
+        code = self._keyed.copy()
+        code.update(self._next_sequence(channel))
         code.update(payload)
         return code.digest()
 
@@ -260,7 +263,8 @@ class FrameCodec:
         if size >= LARGE_FRAME_BYTES:
             large = Poly1305(self._one_time_key(channel))
             return SlicedFrame(channel, payload, large.update, large.finalize)
-        code = blake2b(self._next_sequence(channel), key=self._key, digest_size=MAC_BYTES)
+        code = self._keyed.copy()
+        code.update(self._next_sequence(channel))
         return SlicedFrame(channel, payload, code.update, code.digest)
 
     def _check(self, size: int) -> None:
@@ -283,9 +287,9 @@ class FrameCodec:
             del buffer[:end]
             if not hmac.compare_digest(mac, self._mac(channel, payload)):
                 raise LinkBroken("A frame failed authentication: it was modified, replayed or dropped in transit.")
-            if channel not in Channel._value2member_map_:
+            if channel not in _CHANNELS:
                 raise LinkBroken(f"Received a frame for the unknown channel {channel}.")
-            yield Channel(channel), payload
+            yield _CHANNELS[channel], payload
 
 
 def encode_refusal(reason: str) -> bytes:

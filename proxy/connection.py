@@ -496,13 +496,15 @@ class Connection(SessionRunner, asyncio.Protocol):
             self._wire.abort()
 
     def _send_body(self, token: int, body: bytes) -> None:
-        if len(body) < _MIN_SHARED_BODY_BYTES:
-            self._send(frame(token, body))
-        else:
+        if len(body) >= _MIN_SHARED_BODY_BYTES:
             self._send(frame_header(token, body))
             self._write_out()
             self._send(body)  # not copied, so all its readers share one buffer
             self._write_out()
+        elif self._is_processing or self._is_lost:
+            self._send(frame(token, body))
+        else:
+            self._wire.write(frame(token, body))  # a feed sends nothing while its client is not reading
 
     def _send_chunks(self, chunks: ChunkedFrame) -> None:
         self._write_out()

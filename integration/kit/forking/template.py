@@ -33,9 +33,9 @@ PRELOADED = (
     "rewinddb.backup.service.metrics",
     "rewinddb.proxy.web.http",
     "rewinddb.server.host.error_reporting_loop",
+    "rewinddb.server.host.reactor",
     "caio",
     "multiprocessing.popen_forkserver",
-    "twisted.internet.asyncioreactor",
     "yaml",
 )
 """With the modules of all jobs. A fork imports anything else when it needs it."""
