@@ -17,6 +17,7 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, decode_stored, packed_contents
+from rewinddb.model.effect_types import RawEffect
 from rewinddb.model.errors import StorageDamaged
 from rewinddb.storage.catalog_documents import INDEXES_HIGH, NEXT_ID_KEY, TABLES_HIGH, TABLES_LOW
 from rewinddb.storage.engine import scan
@@ -73,7 +74,7 @@ def stored_index(directory: Path) -> int:
 
 def read_replaced_rows(directory: Path, payloads: Iterator[bytes]) -> None:
     """Reads all that a state machine reads when it applies these log entries."""
-    effects = (effect for payload in payloads if payload for effect in decode_stored(payload).effects)
+    effects: Iterator[RawEffect] = chain.from_iterable(decode_stored(one).effects for one in payloads if one)
     if not has_database(directory) or (first := next(effects, None)) is None:
         return
     with closing(RocksReader(directory, SETTINGS)) as reader:
