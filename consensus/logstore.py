@@ -10,7 +10,6 @@ from __future__ import annotations
 import struct
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -34,7 +33,7 @@ from rewinddb.wal.async_sync import AsyncSyncer
 from rewinddb.wal.files import Files
 from rewinddb.wal.log_state import LogState
 from rewinddb.wal.reader import DAMAGE_HINT, EntryReader, OpenedLog, open_log
-from rewinddb.wal.record import FIRST_ENTRY_KIND, Kind, Record
+from rewinddb.wal.record import FIRST_ENTRY_KIND, Kind, Record, new_record
 from rewinddb.wal.recycling import retain_none
 from rewinddb.wal.segment import DEFAULT_SEGMENT_BYTES, Segment
 from rewinddb.wal.writer import LogWriter
@@ -43,7 +42,6 @@ DEFAULT_CACHE_BYTES: Final = 16 << 20  # entry cache for lagging members; older 
 SINGLE_MEMBER_CACHE_BYTES: Final = 256 << 10  # cache size without followers; fits in the CPU cache
 _VOTE: Final = struct.Struct("<Q")
 _KINDS: Final = {FIRST_ENTRY_KIND + kind: kind for kind in EntryKind}
-_record: Final[Callable[[tuple[int, int, int, bytes]], Record]] = partial(tuple.__new__, Record)  # twice as fast
 
 
 class StateBehindLog(Corrupt):
@@ -363,7 +361,7 @@ class LogStore:
             if entry.raft_term != raft_term:
                 raft_term = entry.raft_term
                 note(entry.index, raft_term)
-            records.append(_record((FIRST_ENTRY_KIND + entry.kind, raft_term, entry.index, data)))
+            records.append(new_record((FIRST_ENTRY_KIND + entry.kind, raft_term, entry.index, data)))
         self._cache.extend(entries)
         self._cache_bytes += size + ENTRY_OVERHEAD_BYTES * len(entries)
         self._last_index = entries[-1].index

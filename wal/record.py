@@ -25,7 +25,9 @@ Each group is followed by at least a header's length of zeros, so old contents a
 from __future__ import annotations
 
 import struct
+from collections.abc import Callable
 from enum import Enum, IntEnum
+from functools import partial
 from typing import Final, NamedTuple
 
 import google_crc32c
@@ -61,6 +63,9 @@ class Record(NamedTuple):
     raft_term: int
     log_index: int
     payload: bytes = b""
+
+
+new_record: Final[Callable[[tuple[int, int, int, bytes]], Record]] = partial(tuple.__new__, Record)  # twice as fast
 
 
 class StopReason(Enum):
@@ -122,7 +127,7 @@ def decode_prefix(data: bytes, segment: int, keep_payloads: bool = True) -> tupl
         if checksum(data[offset + _BEFORE_CHECKED : end]) != crc:
             return records, offsets, offset, 0
         payload = data[offset + HEADER_BYTES : end] if kind < first_dropped else b""
-        records.append(Record(kind, raft_term, log_index, payload))
+        records.append(new_record((kind, raft_term, log_index, payload)))
         offsets.append(offset)
         offset = end
     return records, offsets, offset, HEADER_BYTES

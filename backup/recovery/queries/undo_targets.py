@@ -269,16 +269,20 @@ class UndoTargets:
             return
         position = write_position(entry.log_index, 0)
         for part, names in zip(parts, matches, strict=True):
-            rows = list(enumerate(SingleRowEffect.among(part.effects), position))
-            position += len(rows)
-            rows = [row for row in rows if row[1].key != HIDDEN_KEY]
-            if names:
+            rows = []
+            for effect in SingleRowEffect.among(part.effects):
+                if effect.key != HIDDEN_KEY:
+                    rows.append((position, effect))
+                position += 1
+            if not names:
+                continue
+            if self._filter.owner is not None:
                 self._check_owner(part)
             if self._filter.names:
                 self._seen.update(names)
                 if part.effects and PutRows.includes(part.effects[0]):
                     self._packed.update(names)
-            if names and self._is_narrowed and not self._is_within(part, entry, catalog):
+            if self._is_narrowed and not self._is_within(part, entry, catalog):
                 self._with_rows.update(names if rows else ())
                 continue
             targeted: dict[int, SingleRowEffect] = {}
@@ -286,9 +290,10 @@ class UndoTargets:
                 found = self._matching_rows(name, rows, entry.log_index, catalog)
                 if found and part.is_atomic and self._filter.atomic_rows:
                     found = self._whole_unit(part.query, rows, len(found), catalog)
-                if new := [(at, effect) for at, effect in found if at not in targeted]:  # IDs may overlap
-                    self._summarize(name, part, time_ms, len(new), entry.log_index)
-                    targeted.update(new)
+                before = len(targeted)  # IDs may overlap
+                targeted.update(found)
+                if len(targeted) > before:
+                    self._summarize(name, part, time_ms, len(targeted) - before, entry.log_index)
             if len(targeted) < len(rows) and len(self._divided) < MAX_LISTED:
                 self._divided.update(
                     name._replace(tables=(), key="", entries=()) for name in names if isinstance(name, QueryId)
@@ -297,7 +302,7 @@ class UndoTargets:
                     self._divided.add(part.query)
             self.positions.extend(sorted(targeted))
             self._touch(targeted.values(), catalog, part.query)
-            if targeted and attribute(part.origin, EXPIRY_USER) is Attribution.MATCH:
+            if displayed(part.origin).user == EXPIRY_USER:
                 self._expired_tables.update(effect.table_id for effect in targeted.values())
 
     def _is_within(self, part: QueryEffects, entry: ScannedEntry, catalog: Catalog) -> bool:
@@ -340,7 +345,7 @@ class UndoTargets:
                 origin = (
                     part.origin.shape if name.has_all_addresses and isinstance(part.origin, Origin) else part.origin
                 )
-                if part.query[:2] == name[:2]:
+                if part.query.entry == name.entry and part.query.position == name.position:
                     if isinstance(part.origin, UnknownOrigin) and part.origin.is_marked:
                         raise NotInLog(
                             f"The origin of query {part.query} is unknown, so the queries of {name} cannot be found.",

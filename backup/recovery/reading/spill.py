@@ -57,16 +57,18 @@ class SpilledNumbers:
 
     def __init__(self, folder: Path | None) -> None:
         self._stored = SpilledBytes(folder)
-        self._count = 0
+        self._newest = array("Q")
 
     def extend(self, numbers: Iterable[int]) -> None:
-        added = array("Q", numbers)
-        self._stored.put(added.tobytes())
-        self._count += len(added)
+        self._newest.extend(numbers)
+        if len(self._newest) * self._newest.itemsize >= READ_BYTES:
+            self._stored.put(self._newest.tobytes())
+            del self._newest[:]
 
     def __len__(self) -> int:
-        return self._count
+        return self._stored.size // self._newest.itemsize + len(self._newest)
 
     def __iter__(self) -> Iterator[int]:
         for offset in range(0, self._stored.size, READ_BYTES):
             yield from array("Q", self._stored.read(offset, READ_BYTES))
+        yield from self._newest
