@@ -125,15 +125,7 @@ REQUIREMENTS = (
     ("jq", _has("jq"), ("test_guides.py::*dump-and-restore*]",)),
     ("chromedriver", _has("chromedriver"), ("test_console*", "test_site.py*")),
     ("the site: run `make site`", (ROOT / "build/site").exists, ("test_site.py*",)),
-    (
-        "the console's packages: run `make console`",
-        (ROOT / "console/node_modules/axe-core").exists,
-        (
-            "test_console_accessibility.py*",
-            "test_console_terms.py*",
-            "test_console_undo.py::test_conflict_is_overwritten*",
-        ),
-    ),
+    ("the console's packages: run `make console`", (ROOT / "console/node_modules").exists, ("test_console_terms.py*",)),
     ("the packages: run `make dist`", (ROOT / "dist").exists, ("test_dist.py*",)),
     ("nginx and caddy", _has("nginx", "caddy"), ("test_reverse_proxy.py*",)),
     (

@@ -86,6 +86,8 @@ def run(browser, text):
 
 def violations(browser, options=None):
     """Returns the serious and critical accessibility violations that axe finds on the current page."""
+    if not AXE.exists():
+        pytest.skip("the test needs the console's packages: run `make console`")
     browser.send("/execute/sync", script=AXE.read_text(encoding="utf-8"), args=[])
     return browser.js_async(VIOLATIONS, options or {})
 
@@ -104,4 +106,4 @@ def capture(browser, name):
         browser.js_async("await new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))")
         if directory := os.environ.get("CONSOLE_SCREENSHOTS"):
             browser.screenshot(Path(directory) / f"{name}-{width}.png")
-        assert browser.js(OVERFLOWS) == []
+        assert not (found := browser.js(OVERFLOWS)), f"{found} overflow a window of {width} pixels"
