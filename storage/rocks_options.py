@@ -5,6 +5,7 @@ These settings affect performance only, never the engine's contents.
 
 from __future__ import annotations
 
+import resource
 from dataclasses import dataclass
 from typing import Final
 
@@ -69,6 +70,14 @@ class RocksSettings:
 DEFAULT_SETTINGS: Final = RocksSettings()
 
 
+def _new_options() -> Options:
+    options = Options(raw_mode=True)
+    # Each opening starts 15 threads, and aborts the process if it cannot. These limits count their 120 MiB of stacks.
+    if any(resource.getrlimit(one)[0] != resource.RLIM_INFINITY for one in (resource.RLIMIT_DATA, resource.RLIMIT_AS)):
+        options.set_max_file_opening_threads(1)
+    return options
+
+
 def database_options(settings: RocksSettings, cache: Cache | None = None) -> Options:
     """The RocksDB options, also used for bulk loading. `cache` is an existing block cache to use.
 
@@ -84,7 +93,7 @@ def database_options(settings: RocksSettings, cache: Cache | None = None) -> Opt
     # makes a 1 KB get 0.3 µs faster and files 0.5% larger.
     blocks.set_block_restart_interval(4)
     blocks.set_bloom_filter(10, False)
-    options = Options(raw_mode=True)
+    options = _new_options()
     # Charge memtables to the block cache, which saves 30 MB with a million rows of 1 KB.
     max_bytes = settings.write_buffer_bytes * settings.memtables
     options.set_write_buffer_manager(WriteBufferManager.new_write_buffer_manager_with_cache(max_bytes, False, cache))
@@ -121,7 +130,7 @@ def unfiltered_options(cache: Cache) -> Options:
     """The options of a secondary instance that loads blocks into `cache` without consulting bloom filters."""
     blocks = BlockBasedOptions()
     blocks.set_block_cache(cache)
-    options = Options(raw_mode=True)
+    options = _new_options()
     options.set_block_based_table_factory(blocks)
     options.set_max_open_files(limit() // UNFILTERED_FILES_SHARE)  # with a limit, files are opened on first use
     options.set_skip_stats_update_on_db_open(True)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -94,3 +96,23 @@ def test_bulk_load_files_use_fast_or_no_compression(tmp_path: Path, is_packed: b
     blocks = b"".join(values_in(file.path))
     assert (b"LZ4" in blocks, b"NoCompression" in blocks) == (is_packed, not is_packed)
     assert (file.path.stat().st_size < 100_000) is is_packed
+
+
+OPEN_NEAR_LIMIT = """
+import resource, sys, psutil
+from pathlib import Path
+from rewinddb.storage.checking import open_checked
+
+limit = getattr(psutil.Process().memory_info(), sys.argv[3]) + (48 << 20)
+resource.setrlimit(getattr(resource, sys.argv[2]), (limit, limit))
+open_checked(Path(sys.argv[1])).close()
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux counts the stacks of threads in both limits")
+@pytest.mark.parametrize(("limit", "usage"), [("RLIMIT_DATA", "data"), ("RLIMIT_AS", "vms")])
+def test_storage_opens_near_a_memory_limit_of_the_process(tmp_path: Path, limit: str, usage: str) -> None:
+    RocksEngine(tmp_path / "db", RocksSettings(cache_bytes=8 << 20)).close()
+    command = [sys.executable, "-c", OPEN_NEAR_LIMIT, str(tmp_path / "db"), limit, usage]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
