@@ -28,7 +28,8 @@ REAL := -q -rfEs -p no:twisted -o addopts=--import-mode=importlib -n $$((3 * $(C
 	--dist loadfile --no-loadscope-reorder --durations 15 --cpu-report 200
 REPETITIONS := --rounds 3 --cluster-seconds 20
 SHORT_RUNS = $(REPETITIONS) --seed $(SEED)
-CORE = $(REAL) -m "not extended and not release" $(SHORT_RUNS) $(RECOVERY) $(ARGS)
+SELECTION := not extended and not release
+CORE = $(REAL) -m "$(SELECTION)" $(SHORT_RUNS) $(RECOVERY) $(ARGS)
 ALONE := $(BIN)/pytest integration -q -p no:twisted -o addopts=--import-mode=importlib -m alone --seed $(SEED) $(RECOVERY)
 # Without cached bytecode, every process that a test starts would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -104,6 +105,11 @@ integration: $(VENV)/.tools $(STORES) $(VENV)/.compiled  ## real processes: kill
 
 integration-core: $(VENV)/.tools $(VENV)/.compiled  ## the integration tests that protect data
 	$(BIN)/pytest integration $(CORE)
+
+# CI runs no test of the console, so IN=console selects all of them.
+ifneq ($(filter console console/%,$(IN)),)
+subject pauses: SELECTION := extended
+endif
 
 subject: $(VENV)/.tools $(VENV)/.compiled  ## those of one folder or file: IN=backup
 	$(BIN)/pytest integration/$(or $(IN),$(error IN must name a folder of integration/)) $(CORE)
