@@ -30,6 +30,7 @@ def test_examples(page, tmp_path, monkeypatch, request):
     Guide(tmp_path, monkeypatch, request.addfinalizer).run(page, read_with_steps(page))
 
 
+@pytest.mark.timeout(3600)  # four minutes of CPU time, beside other tests
 def test_pages_can_be_followed_on_one_server(tmp_path, monkeypatch, request):
     """No page takes a name that an earlier one has used. Outputs differ here, as they include earlier data."""
     navigation = re.findall(r": (\S+\.md)$", (ROOT / "mkdocs.yml").read_text(encoding="utf-8"), re.MULTILINE)

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import pytest
 from rethinkdb import r
-from rethinkdb.errors import ReqlAvailabilityError, ReqlDriverError
+from rethinkdb.errors import ReqlAvailabilityError, ReqlDriverError, ReqlInternalError, ReqlOpFailedError
 
 from integration.kit.faults.proving_server import CREDULOUS
 from integration.kit.proxied_source import Proxy, now, rethinkdb_cluster
@@ -36,6 +36,16 @@ class Disagreement(AssertionError):
 def expect_none(wrong, what):
     if wrong:
         raise Disagreement(f"{len(wrong)} {what}, such as {sorted(wrong)[:5]}")
+
+
+def run_on_source(query, conn):
+    """A write reads its table's hook first. If no replica is reachable, RethinkDB reports an internal error."""
+    try:
+        return query.run(conn)
+    except ReqlInternalError as error:
+        if "none of the servers were accessible" in error.message:
+            raise ReqlOpFailedError(error.message) from error
+        raise
 
 
 class Target(NamedTuple):
@@ -71,7 +81,7 @@ class Client:
     def write(self, query):
         with suppress(ReqlAvailabilityError, ReqlDriverError):
             self._conn = self._conn if self._conn.is_open() else self._node.connect()
-            return not query.run(self._conn)["errors"]
+            return not run_on_source(query, self._conn)["errors"]
         return False
 
     def insert(self, count, size=0):
@@ -110,7 +120,7 @@ class History:
         def attempt():
             with self.nodes[0].connect() as conn:
                 SHOP.wait().run(conn)
-                return [query.run(conn)]
+                return [run_on_source(query, conn)]
 
         return wait_until(attempt, pause_s=0.2)[0]
 
