@@ -103,7 +103,17 @@ class Count(Terminal):
         return accumulator + len(rows)
 
     def split_for_parallel_scan(self) -> tuple[Terminal, Terminal]:
-        return PartialResult(self), Sum(None)
+        return PartialResult(self), AddCounts()
+
+
+class AddCounts(Count):
+    """Merges the counts of a parallel scan's parts. Unlike `Sum`, it keeps the accumulator an integer."""
+
+    __slots__ = ()
+
+    def step(self, env: Env, accumulator: Any, rows: Rows) -> int:
+        total: int = sum(rows, 0 if accumulator is NO_ROWS else accumulator)
+        return total
 
 
 class CountMatching(Terminal):
@@ -131,7 +141,7 @@ class CountMatching(Terminal):
         return 0 if accumulator is NO_ROWS else accumulator
 
     def split_for_parallel_scan(self) -> tuple[Terminal, Terminal]:
-        return PartialResult(self), Sum(None)
+        return PartialResult(self), AddCounts()
 
 
 @term(

@@ -293,3 +293,12 @@ def test_indivisible_scan_goes_to_the_scan_reader():
         done = world.peers[0].done
         assert world.run(query) == value
         assert (world.peers[0].done > done) == is_divided
+
+
+@pytest.mark.parametrize("query", [TABLE.group("late").count(), TABLE.count(r.row["late"])], ids=["group", "predicate"])
+def test_count_that_begins_in_a_later_part_is_an_integer(query):
+    world = DividedWorld(math.inf)
+    world.make_table("t", [{"id": number, "late": number > 30} for number in range(40)])
+    with small_chunks():
+        assert outcome(world.run, query) == outcome(world.run_whole, query)
+    assert world.peers[0].done
