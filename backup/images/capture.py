@@ -78,6 +78,13 @@ def excluded_tables(catalog: Catalog, tables: Sequence[Table]) -> tuple[tuple[in
     )
 
 
+def excluded_databases(catalog: Catalog, tables: Sequence[Table]) -> tuple[tuple[str, str], ...]:
+    """Returns the UUIDs and names of the databases that have none of `tables`."""
+    held = {table.database for table in tables}
+    databases = catalog.databases.values()
+    return tuple(sorted((one.uuid, one.name) for one in databases if one.uuid not in held and not is_scratch(one)))
+
+
 class CaptureResult(NamedTuple):
     """A completed base backup and the hash of its stored manifest."""
 
@@ -147,6 +154,7 @@ def _store_blocks(
         parent=request.parent,
         next_id=image.catalog.next_id,
         left_out=excluded_tables(image.catalog, tables),
+        other_databases=excluded_databases(image.catalog, tables) if request.selection else (),
         format=FORMAT if changes is None else INCREMENTAL_FORMAT,
         depends_on=None if changes is None else changes.parent.image,
         ancestors=() if changes is None else changes.parent.chain,

@@ -179,7 +179,7 @@ def _segments(info: LocalLogInfo) -> Iterator[LocalSegment]:
 class CheckpointState(BaseState):
     """A local checkpoint. It is opened when its contents are first needed, and then stays locked."""
 
-    selection = left_out = ancestors = ()
+    selection = left_out = other_databases = ancestors = ()
 
     def __init__(self, info: LocalLogInfo, checkpoint: Checkpoint) -> None:
         self.image, self.cluster_id = checkpoint.name, info.cluster_id

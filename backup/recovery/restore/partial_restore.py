@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -22,12 +22,13 @@ from rewinddb.backup.recovery.reading.restore_plan import (
 )
 from rewinddb.backup.recovery.reading.target_scan import TargetScan, scan_to_target, select_tables
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult, TableSubset, rebuild, scratch_directory
+from rewinddb.backup.vaults.format.manifest import ImageManifest
 from rewinddb.backup.vaults.format.plan import NoBaseImage
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import TableEffect
+from rewinddb.model.effect_types import CreateDatabase, DatabaseEffect, TableEffect
 from rewinddb.model.users import USERS
 from rewinddb.storage.bulk_load import BulkLoad
 from rewinddb.storage.catalog_documents import creation_effects
@@ -121,14 +122,14 @@ def rebuild_from_partial_backups(
         with ExitStack() as images:
             for number, planned in enumerate(parts.planned):
                 with suggesting_workarounds(planned):
-                    source = planned.source
+                    source = _with_other_databases(planned).source
                     surveys.append(found := scan_to_target(source))
                     chosen = [table for table in select_tables(found, ()) if table.table_id not in tables]
                     scratch = images.enter_context(scratch_directory(folder.with_name(f"{folder.name}.part{number}")))
                     rebuild(source, scratch, progress, TableSubset(found, chosen))
                 image = images.enter_context(CheckpointReader(scratch))
                 tables.update((table.table_id, image) for table in chosen)
-                for effect in _effects(found.state.catalog, chosen):
+                for effect in _effects(found.state.catalog, chosen, dict(planned.plan.image.other_databases)):
                     catalog.apply(effect)
                 catalog.next_id = max(catalog.next_id, found.state.catalog.next_id)
             for table_id in sorted(tables):
@@ -145,10 +146,21 @@ def rebuild_from_partial_backups(
     return rebuilt, _missing_data(parts, surveys, catalog)
 
 
-def _effects(catalog: Catalog, tables: Sequence[Table]) -> Iterator[Effect]:
-    """Yields the effects that create a catalog's databases and system documents, and the given tables."""
+def _with_other_databases(planned: RestorePlan) -> RestorePlan:
+    """A replay ignores the creation of a table in a database that it does not know, and a move into one."""
+    if not isinstance(image := planned.plan.image, ImageManifest):
+        return planned
+    catalog = (*(CreateDatabase(uuid, name) for uuid, name in image.other_databases), *image.catalog)
+    return replace(planned, plan=replace(planned.plan, image=replace(image, catalog=catalog)))
+
+
+def _effects(catalog: Catalog, tables: Sequence[Table], other_databases: Collection[str]) -> Iterator[Effect]:
+    """Yields the effects that create the given tables, the system documents, and all but the empty other databases."""
     ids = {table.table_id for table in tables}
+    unused = set(other_databases) - {table.database for table in tables}
     for effect in creation_effects(catalog):
+        if (of_database := DatabaseEffect.of(effect)) is not None and of_database.uuid in unused:
+            continue
         if (of_table := TableEffect.of(effect)) is None or of_table.table_id in ids:
             yield effect
 

@@ -116,6 +116,7 @@ class BaseState:
         next_id: the catalog's next unused table or index ID.
         selection: "db" or "db.table" names; empty for the whole server.
         left_out: (table_id, "db.table") of the tables that existed but were not selected.
+        other_databases: (uuid, name) of the databases that existed but are not in `catalog`.
         ancestors: the base backups that it depends on, oldest first.
     """
 
@@ -130,6 +131,7 @@ class BaseState:
     next_id: int
     selection: tuple[str, ...]
     left_out: tuple[tuple[int, str], ...]
+    other_databases: tuple[tuple[str, str], ...]
     ancestors: tuple[ImageManifest, ...]
 
     @property
@@ -171,7 +173,7 @@ class BareState(BaseState):
     raft_term: int
     time_ms: int
     catalog: tuple[Effect, ...] = ()
-    tables = selection = left_out = ancestors = ()
+    tables = selection = left_out = other_databases = ancestors = ()
     next_id = 0
 
 
@@ -198,6 +200,7 @@ class ImageManifest(BaseState):
     parent: str | None = None  # the base backup from which this one was synthesized or consolidated; not a dependency
     next_id: int = 0
     left_out: tuple[tuple[int, str], ...] = ()
+    other_databases: tuple[tuple[str, str], ...] = ()
     depends_on: str | None = None
     ancestors: tuple[ImageManifest, ...] = field(default=(), compare=False, repr=False)
 

@@ -58,8 +58,8 @@ def test_backed_up_and_new_tables_match_model(tmp_path: Path, vault: Vault, seed
     history.write(*history.create_database())
     history.write(*history.create_table())
     taken: dict[str, tuple[int, set[int]]] = {}  # selection -> the log index and tables of its newest backup
-    compared = 0
-    for _ in range(3):
+    backups = compared = 0
+    while backups < 3 or not compared:
         history.steps(40)
         named = {
             (f"{database}.{table}", database)[history.rng.randrange(2)] for database, table in history.model.by_name()
@@ -69,7 +69,9 @@ def test_backed_up_and_new_tables_match_model(tmp_path: Path, vault: Vault, seed
         chosen = history.rng.choice(sorted(named))
         history.image(vault, chosen)
         held = {at for at, table in history.model.tables.items() if chosen in names_of(history, at)}
+        taken = {name: backup for name, backup in taken.items() if not name.startswith(f"{chosen}.")}
         taken[chosen] = history.last_index, held
+        backups += 1
         history.steps(15)
         history.ship(vault)
         parts = plan_full_restore(vault, LATEST, None, None, ())
@@ -96,7 +98,6 @@ def test_backed_up_and_new_tables_match_model(tmp_path: Path, vault: Vault, seed
         assert missing_data.others == 0
         assert sorted(path.name for path in tmp_path.glob(f"{folder.name}*")) == [folder.name]
         compared += len(expected)
-    assert compared
     history.close()
 
 
@@ -150,6 +151,20 @@ def test_missing_data_is_reported(tmp_path: Path, vault: Vault, shop: History) -
     _, missing_data = rebuild_from_partial_backups(parts, tmp_path / "users", ignore_progress)
     assert missing_data.has_users and "users" not in " ".join(missing_data.in_words())
     shop.close()
+
+
+def test_tables_are_followed_into_other_databases(tmp_path: Path, vault: Vault, shop: History) -> None:
+    shop.write((int(Kind.CREATE_DATABASE), "a", "archive"), (int(Kind.CREATE_DATABASE), "u", "unrelated"))
+    shop.image(vault, "shop")
+    shop.write((int(Kind.ALTER_TABLE), 1, {"database": "a"}))
+    shop.write((int(Kind.CREATE_TABLE), 4, "t4", "a", "new", "id", {}), put(4, 0))
+    shop.write((int(Kind.DROP_DATABASE), "d"))
+    shop.ship(vault)
+    parts = plan_partial_restore(vault, LATEST)
+    assert parts is not None
+    rebuilt, _ = rebuild_from_partial_backups(parts, tmp_path / "back", ignore_progress)
+    assert rebuilt.counts == {1: 1, 4: 1}
+    assert {name: set(one.tables) for name, one in rebuilt.catalog.databases.items()} == {"archive": {"orders", "new"}}
 
 
 def test_plans_are_described_together(vault: Vault, shop: History) -> None:
