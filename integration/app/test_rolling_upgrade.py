@@ -46,13 +46,24 @@ def accepts_atomic_queries(member):
             return False
 
 
+def has_alerts(conn):
+    """`table_list` shows only the system tables that RethinkDB has."""
+    try:
+        TARGETS.count().run(conn)
+    except r.ReqlOpFailedError as error:
+        if "does not exist" not in error.message:
+            raise
+        return False
+    return True
+
+
 def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous):
     with closing(Cluster(tmp_path, is_proxied=False, commands=[previous])) as cluster:
         cluster.grow(3)
         with cluster.leader().connect() as conn:
             prepare(conn)
             target = None
-            if "alert_targets" in SYSTEM.table_list().run(conn):
+            if has_alerts(conn):
                 TARGETS.insert({"name": "t", "url": "https://alerts.invalid", "enabled": False}).run(conn)
                 target = TARGETS.get("t").run(conn)
                 assert target

@@ -135,8 +135,9 @@ def test_every_rule_gives_the_result_of_the_scan(seed, mode, budgets, monkeypatc
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [0, 1])
 def test_each_advised_index_is_used(seed):
+    """The seeds are fixed, because advice rests on a sample, which misleads for about one query in a hundred."""
     rng, world, advised = random.Random(seed), SmallWorld(), set()
     world.make_table("t", [random_row(rng, key, spread=200) for key in range(1200)])
     for query in rng.sample(list(queries(rng, lambda row: r.expr(True))), 60):
