@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -20,6 +21,7 @@ from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
+from tests.backup.vault_kit import OfflineVault
 
 CLUSTER = "c1"
 SETTINGS = RocksSettings(cache_bytes=8 << 20, memtable_bytes=1 << 20)
@@ -264,3 +266,12 @@ def rows_in(machine: Machine) -> Iterator[tuple[tuple[str, str], Rows]]:
     for table in catalog.tables.values():
         name = (catalog.databases_by_uuid[table.database].name, table.name)
         yield name, dict(machine.store.scan(table.table_id))
+
+
+def random_histories(folder: Path, seed: int, entries: int) -> Iterator[tuple[Vault, History]]:
+    """Yields up to ten histories, for a test that continues until it has compared enough. One may have few rows."""
+    for number in range(10):
+        (own := folder / f"history{number}").mkdir()
+        vault = OfflineVault(f"file://{own}/vault")
+        with closing(random_history(own, vault, seed + 1000 * number, entries=entries)) as history:
+            yield vault, history

@@ -42,7 +42,7 @@ from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.model.selection import TableName
 from tests.backup.history_requests import as_json, diff_targets, log_info, read_tables
 from tests.backup.plain_source import vault_source
-from tests.backup.random_history import History, random_history
+from tests.backup.random_history import History, random_histories, random_history
 from tests.backup.scripted_history import (
     HIDDEN,
     HIDE,
@@ -66,27 +66,27 @@ def spans(vault: Vault) -> list[HistorySpan]:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30, 33))
 def test_versions_match_model(tmp_path: Path, seed: int) -> None:
-    vault = OfflineVault(f"file://{tmp_path}/vault")
-    history = random_history(tmp_path, vault, seed, entries=400)
-    known = spans(vault)
-    assert len(known) == 1
-    oldest = known[0].base.log_index
-    names = {name for state in history.states.values() for name in state.by_name()}
     reported = 0
-    for name in sorted(names)[:6]:
-        for number in (0, 7, 13):
-            key = primary_key_bytes(number)
-            found = [
-                (version.log_index, version.table_id, version.row)
-                for version in document_versions(known, TableName(*name), key)
-                if version.change != EXISTED
-            ]
-            by_entry = sorted(found, key=lambda version: version[:2])  # tables that one entry writes come in any order
-            assert by_entry == expected_versions(history, oldest, name, key)
-            assert [version[0] for version in found] == [version[0] for version in by_entry]
-            reported += len(found)
+    for vault, history in random_histories(tmp_path, seed, entries=400):
+        known = spans(vault)
+        assert len(known) == 1
+        oldest = known[0].base.log_index
+        names = {name for index, state in history.states.items() if index >= oldest for name in state.by_name()}
+        for name in sorted(names)[:6]:
+            for number in (0, 7, 13):
+                key = primary_key_bytes(number)
+                found = [
+                    (version.log_index, version.table_id, version.row)
+                    for version in document_versions(known, TableName(*name), key)
+                    if version.change != EXISTED
+                ]
+                by_entry = sorted(found, key=lambda version: version[:2])  # one entry's tables come in any order
+                assert by_entry == expected_versions(history, oldest, name, key)
+                assert [version[0] for version in found] == [version[0] for version in by_entry]
+                reported += len(found)
+        if reported > 20:
+            break
     assert reported > 20
-    history.close()
 
 
 def expected_versions(history: History, oldest: int, name: tuple[str, str], key: bytes):

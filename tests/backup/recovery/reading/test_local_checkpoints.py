@@ -183,7 +183,7 @@ class Leaping(CheckpointedHistory):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(90, 93))
+@pytest.mark.parametrize("seed", [90, 91, 92])  # these have a checkpoint while the clock is ahead
 def test_time_target_is_corrected_for_clock_steps(tmp_path: Path, seed: int) -> None:
     history = Leaping(tmp_path, seed)
     assert any(150 <= one.log_index < 220 for one in history.kept)

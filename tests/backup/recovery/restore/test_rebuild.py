@@ -29,7 +29,7 @@ from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.backup.plain_source import vault_source
-from tests.backup.random_history import FIELD_B, History, random_history
+from tests.backup.random_history import FIELD_B, History, random_histories, random_history
 from tests.backup.scripted_history import ScriptedHistory, delete_row, ignore_progress, open_in, put_packed, put_row
 from tests.backup.vault_kit import OfflineVault
 from tests.memory_engine import MemoryEngine
@@ -52,31 +52,31 @@ def shop(folder: Path) -> History:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10, 14))
 def test_selected_tables_match_model(tmp_path: Path, seed: int) -> None:
-    vault = OfflineVault(f"file://{tmp_path}/vault")
-    history = random_history(tmp_path, vault, seed, entries=400)
-    contents = list_contents(vault)
-    oldest = min(image.log_index for image in contents.images)
     compared = 0
-    for index in range(oldest, history.last_index + 1, 11):
-        model = history.states[index].by_name()
-        if not model:
-            continue
-        source = vault_source(vault, plan_restore(contents.images, contents.segments, StopPoint(index=index)))
-        scan = scan_to_target(source)
-        selected = history.rng.sample(sorted(model), history.rng.randrange(1, min(3, len(model)) + 1))
-        tables = select_tables(scan, [TableName(*name) for name in selected])
-        folder = tmp_path / f"at{index}"
-        rebuilt = rebuild(source, folder, lambda *_: None, TableSubset(scan, tables))
-        assert {tuple(scan.table_name(table)) for table in tables} == set(selected)
-        for table in tables:
-            modelled = model[scan.table_name(table).database, table.name]
-            assert rows_of(folder, table.table_id) == modelled.rows
-            assert rebuilt.counts[table.table_id] == len(modelled.rows)
-            assert set(table.indexes) == set(modelled.indexes)
-            assert (table.write_hook is not None) == modelled.hook
-            compared += len(modelled.rows)
+    for vault, history in random_histories(tmp_path, seed, entries=400):
+        contents = list_contents(vault)
+        oldest = min(image.log_index for image in contents.images)
+        for index in range(oldest, history.last_index + 1, 11):
+            model = history.states[index].by_name()
+            if not model:
+                continue
+            source = vault_source(vault, plan_restore(contents.images, contents.segments, StopPoint(index=index)))
+            scan = scan_to_target(source)
+            selected = history.rng.sample(sorted(model), history.rng.randrange(1, min(3, len(model)) + 1))
+            tables = select_tables(scan, [TableName(*name) for name in selected])
+            folder = history.folder / f"at{index}"
+            rebuilt = rebuild(source, folder, lambda *_: None, TableSubset(scan, tables))
+            assert {tuple(scan.table_name(table)) for table in tables} == set(selected)
+            for table in tables:
+                modelled = model[scan.table_name(table).database, table.name]
+                assert rows_of(folder, table.table_id) == modelled.rows
+                assert rebuilt.counts[table.table_id] == len(modelled.rows)
+                assert set(table.indexes) == set(modelled.indexes)
+                assert (table.write_hook is not None) == modelled.hook
+                compared += len(modelled.rows)
+        if compared > 200:
+            break
     assert compared > 200
-    history.close()
 
 
 def test_database_selection_and_missing_names(tmp_path: Path) -> None:

@@ -34,7 +34,7 @@ from rewinddb.model.packed_rows import compress_rows, unpack_rows
 from rewinddb.model.packed_rows import decode_rows as rows_in_plain
 from rewinddb.model.selection import TableName
 from tests.backup.plain_source import vault_source
-from tests.backup.random_history import History, random_history
+from tests.backup.random_history import History, random_histories
 from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, ignore_progress, make_table, put_row, row_of
 from tests.backup.vault_kit import OfflineVault
 
@@ -55,26 +55,29 @@ def rows_in(chunks: list[RowChunk]) -> dict[int, dict[bytes, bytes]]:
 @pytest.mark.parametrize("seed", range(30, 34))
 @pytest.mark.parametrize("are_own", [False, True])
 def test_chunks_match_model(tmp_path: Path, seed: int, are_own: bool) -> None:
-    vault = OfflineVault(f"file://{tmp_path}/vault")
-    history = random_history(tmp_path, vault, seed, entries=300)
-    contents = list_contents(vault)
-    starts = [image.log_index for image in contents.images]
     passed_on = rebuilt = 0
-    for index in sorted({*starts, *(start + 2 for start in starts), *range(min(starts), history.last_index, 19)}):
-        state = history.states[index]
-        if not state.tables:
-            continue
-        source = vault_source(vault, plan_restore(contents.images, contents.segments, StopPoint(index=index)), are_own)
-        scan = scan_to_target(source)
-        tables = select_tables(scan, [])
-        total, chunks = table_chunks(source, scan, tables, tmp_path / f"at{index}", ignore_progress)
-        found = rows_in(list(chunks))
-        assert found == {table_id: table.rows for table_id, table in state.tables.items() if table.rows}
-        assert total == sum(map(len, found.values()))
-        rebuilt += len(scan.touched.keys() & found.keys())
-        passed_on += len(found.keys() - scan.touched.keys())
+    for vault, history in random_histories(tmp_path, seed, entries=300):
+        contents = list_contents(vault)
+        starts = [image.log_index for image in contents.images]
+        soon_after = [min(start + 2, history.last_index) for start in starts]
+        for index in sorted({*starts, *soon_after, *range(min(starts), history.last_index, 19)}):
+            state = history.states[index]
+            if not state.tables:
+                continue
+            source = vault_source(
+                vault, plan_restore(contents.images, contents.segments, StopPoint(index=index)), are_own
+            )
+            scan = scan_to_target(source)
+            tables = select_tables(scan, [])
+            total, chunks = table_chunks(source, scan, tables, history.folder / f"at{index}", ignore_progress)
+            found = rows_in(list(chunks))
+            assert found == {table_id: table.rows for table_id, table in state.tables.items() if table.rows}
+            assert total == sum(map(len, found.values()))
+            rebuilt += len(scan.touched.keys() & found.keys())
+            passed_on += len(found.keys() - scan.touched.keys())
+        if passed_on > 1 and rebuilt > 10:
+            break
     assert passed_on > 1 and rebuilt > 10
-    history.close()
 
 
 def image_of(folder: Path, vault: Vault, rows: dict[bytes, bytes]) -> History:

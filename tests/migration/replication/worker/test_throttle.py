@@ -49,7 +49,7 @@ def tail(probes):
     return sorted(probes)[int(BASELINE_QUANTILE * len(probes))]
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", list(range(10)))  # fixed, since a sampled quantile has outliers
 def test_tail_latency_rises_little(seed):
     source = Source(seed)
     took, shares = scan(source, LatencyThrottle(), 10_000)
