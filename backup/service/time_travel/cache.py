@@ -271,7 +271,8 @@ class TimeTravelCache:
         if point.rows is not None:
             point.storage = None
             point.rows.close()
-            self._remove(point.folder)
+            if not point.jobs:  # otherwise a worker is writing there, and `_add_table` removes it
+                self._remove(point.folder)
 
     def _remove(self, folder: Path) -> None:
         self._in_thread(shutil.rmtree, folder, True)

@@ -360,3 +360,16 @@ def test_point_waits_for_the_rebuild_of_another_with_the_same_table(bench, monke
     held.callback(None)
     assert [data.get(7, b"a") for data in points] == [b"1", b"1"]
     assert [type(request) for request in bench.past.requests] == [ReadCatalog, ReadCatalog, RebuildTable]
+
+
+def test_evicted_point_keeps_its_directory_until_its_worker_has_ended(tmp_path):
+    bench = Bench(tmp_path)
+    data = bench.data("index:5")
+    bench.past.held = []
+    with pytest.raises(TimeoutError):
+        data.get(7, b"a")
+    bench.cache.evict_all()
+    assert bench.removed == []
+    folder = bench.past.requests[-1].folder
+    bench.past.held[0].callback(PastStorage(folder, frozenset([7])))
+    assert bench.removed == [folder.parent.name]
