@@ -56,7 +56,8 @@ def replicated_part(state):
     granted = {(one["user"], one.get("database"), one.get("table")): one["permissions"] for one in grants}
     for table in tables:
         db, name = table["db"], table["name"]
-        part["table", db, name] = table | {"id": None, "shards": None}
+        hook = table["write_hook"] and table["write_hook"]["query"]  # RethinkDB's `function` also has backtrace IDs
+        part["table", db, name] = table | {"id": None, "shards": None, "write_hook": hook}
         for user in (one["id"] for one in users):
             effective = ChainMap(*(granted.get((user, *scope), {}) for scope in ((db, name), (db, None), (None, None))))
             part |= {("grant", user, db, name, one): True for one in ("read", "write", "config") if effective.get(one)}

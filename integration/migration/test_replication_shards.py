@@ -35,7 +35,7 @@ def test_sharded_table_with_moving_primaries(conn, server, tmp_path):
             wait_until(lambda: not status(conn)["in_step"])
             is_over.wait(3)
             servers[2].start()
-            SHOP.reconfigure(shards=3, replicas=2).run(there)
+            wait_until(lambda: SHOP.reconfigure(shards=3, replicas=2).run(there), "the restarted RethinkDB server")
             is_over.wait(3)
             is_over.set()
             for writer in writers:

@@ -207,7 +207,7 @@ def test_keys_stay_unique_and_rows_expire_across_failovers(tmp_path):
 
     def expire(conn):
         key = CLOCK.insert({"at": PAST}).run(conn)["generated_keys"][0]
-        wait_until(lambda: CLOCK.get(key).eq(None).run(conn))
+        wait_until(lambda: CLOCK.get(key).eq(None).run(conn), tolerate=())  # `clients` reconnects
         counts["expired"] += 1
 
     with closing(Cluster(tmp_path, "--readers", "0", is_proxied=False)) as cluster:

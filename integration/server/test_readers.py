@@ -54,11 +54,7 @@ def is_running(pid):
 
 def connect_until(server):
     """Retries until a responsive process serves the connection."""
-    while True:
-        try:
-            return server.connect(timeout=2)
-        except ReqlDriverError:
-            assert server.is_running
+    return wait_until(lambda: server.connect(timeout=2), "a connection")
 
 
 def test_no_read_misses_an_acknowledged_write(start, rng, rounds):
