@@ -67,7 +67,7 @@ class RacingServer(FakeServer):
         self.log.flush = self._release_log
         vars(self.server_context).update(
             settings=Settings(),
-            cluster=SimpleNamespace(member_id=1, name="a", members={}),
+            cluster=SimpleNamespace(member_id=1, name="a", members={}, status_of=lambda member_id: None),
             shared_status=SimpleNamespace(publish=lambda subject, state: None),
             system_tables=self.system,
         )
