@@ -47,7 +47,7 @@ def read_state(conn):
 def replicated_part(state):
     """A proxy's drivers read its source. A replica has other IDs, no passwords, and grants with the same effect.
 
-    For a minute, it keeps dropped databases without their tables, and deleted users without their rights.
+    For a minute, it keeps dropped databases without their tables, and deleted users without their permissions.
     """
     part = {key: value for key, value in state.items() if key[0] in ("index", "row")}
     users, tables, grants = (
