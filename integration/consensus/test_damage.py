@@ -105,9 +105,13 @@ def test_start_that_could_not_replay_its_log_changes_nothing(tmp_path):
         with member.start().connect() as conn:
             TABLE.filter(r.row["id"] % 3 == 1).delete().run(conn)
         member.kill()
-        path, before = damage_rows(member), data_files(member.folder)
+        # The kill can interrupt a compaction. That leaves two files with the rows, of which only one is in use.
+        paths = [path for path in rows_directory(member.folder).glob("*.sst") if path.stat().st_size > 1 << 20]
+        for path in paths:
+            flip_bit(path)
+        before = data_files(member.folder)
         refusal = member.start_refused()
-        assert path.name in refusal and "`rewinddb repair --data-dir" in refusal
+        assert any(path.name in refusal for path in paths) and "`rewinddb repair --data-dir" in refusal
         assert data_files(member.folder) == before
         run_cli("repair", "--data-dir", member.folder)
         with member.start().connect() as conn:
