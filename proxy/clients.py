@@ -32,6 +32,7 @@ from rewinddb.proxy.query_log import QueryLog
 from rewinddb.proxy.scan_throttle import ScanThrottle
 from rewinddb.proxy.session import KILLED, MAX_RUNNING, Query, Session
 from rewinddb.proxy.user_connections import ABORT_AFTER_S, UserConnections, UserLimitsLookup, no_limits
+from rewinddb.proxy.write_batch import WriteBatch
 from rewinddb.reql.context.responses import Evaluator
 
 log = logging.getLogger("rewinddb.proxy")
@@ -171,6 +172,7 @@ class Clients:
         self._secret = random_bytes(16)
         self._next_id = 0
         self._when_empty: defer.Deferred[None] | None = None
+        self.write_batch = WriteBatch()
         self.scheduler = ConnectionScheduler(timers, fibers.seconds)
         self.login_scheduler = ConnectionScheduler(timers, fibers.seconds)  # so that logins never wait for queries
 

@@ -107,7 +107,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._is_scheduled_run = False
         self._is_paused = False
         self._is_lost = False
-        self._outbox: list[bytes] = []  # see _write_out
+        self._outbox: list[bytes] = []  # see flush
         self._outbox_bytes = 0
         self.partial_query_bytes = 0  # of a partially received query; included in clients.receiving_bytes
 
@@ -453,7 +453,7 @@ class Connection(SessionRunner, asyncio.Protocol):
                 actions = session.process_next()
         finally:
             self._is_processing = False
-            self._write_out()
+            self.flush()
             clients.scheduler.charge(seconds() - start_s)
         self._update_reading(session)
 
@@ -471,16 +471,16 @@ class Connection(SessionRunner, asyncio.Protocol):
             self._process(session, session.process_next())
 
     def _send(self, data: bytes) -> None:
-        if not self._is_processing:
+        if not self._is_processing and not self._outbox:
             self._write(data)
             return
         self._outbox.append(data)
         self._outbox_bytes += len(data)
         if self._outbox_bytes >= _MAX_COALESCED_BYTES:
-            self._write_out()
+            self.flush()
 
-    def _write_out(self) -> None:
-        """Flushes buffered responses. Responses to frames that arrived together are sent in one write."""
+    def flush(self) -> None:
+        """Sends the buffered responses in one write: those to frames that arrived together, or of a `WriteBatch`."""
         outbox = self._outbox
         if outbox:
             self._outbox, self._outbox_bytes = [], 0
@@ -498,21 +498,23 @@ class Connection(SessionRunner, asyncio.Protocol):
     def _send_body(self, token: int, body: bytes) -> None:
         if len(body) >= _MIN_SHARED_BODY_BYTES:
             self._send(frame_header(token, body))
-            self._write_out()
+            self.flush()
             self._send(body)  # not copied, so all its readers share one buffer
-            self._write_out()
-        elif self._is_processing or self._is_lost:
+            self.flush()
+        elif self._outbox or (pending := self.clients.write_batch.pending) is None:
             self._send(frame(token, body))
         else:
-            self._wire.write(frame(token, body))  # a feed sends nothing while its client is not reading
+            self._outbox.append(data := frame(token, body))
+            self._outbox_bytes = len(data)
+            pending.append(self)
 
     def _send_chunks(self, chunks: ChunkedFrame) -> None:
-        self._write_out()
+        self.flush()
         for chunk in chunks:
             self._write(chunk)
 
     def _disconnect(self) -> None:
-        self._write_out()
+        self.flush()
         self._wire.close()
 
     # -- reading --------------------------------------------------------------------------------------------------
@@ -542,7 +544,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         assert self.session is not None
         text = "The server is receiving too many large queries at once."
         self._send(error_frame(self.session.received_token, ReqlResourceLimitError(text)))
-        self._write_out()
+        self.flush()
         self._wire.close()
         self.connection_lost(None)
 

@@ -171,7 +171,7 @@ class RelayedConnection(Connection):
             early, self._early = self._early, b""
             self._relay(early)
         if data:
-            self._write_out()
+            self.flush()
             self._wire.write(self._upstream.responses.feed(data))
             if self._is_finishing:
                 self._disconnect_if_finished()
@@ -188,7 +188,7 @@ class RelayedConnection(Connection):
         if not self._is_local or not self._upstream.responses.is_between_frames:
             self._wire.close()
             return
-        self._write_out()
+        self.flush()
         for token in self._upstream.abandon_queries():
             self._wire.write(error_frame(token, ReqlOpFailedError(STREAM_LOST)))
 
@@ -331,7 +331,7 @@ class RelayedConnection(Connection):
             self._perform(session.kill(query))
             session.queries.pop(query.token, None)
             self._end_feed(query.token, is_awaited)
-        self._write_out()
+        self.flush()
         self._is_local = self.is_local_user = self._queries.is_held = False
         held = session.take_held()
         session.set_held(False)

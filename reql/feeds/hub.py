@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from contextlib import closing
+from contextlib import AbstractContextManager, closing, nullcontext
 from typing import Any, Final, NamedTuple, Protocol, cast
 
 from rewinddb.garbage_collector import COLLECTOR
@@ -37,6 +37,7 @@ from rewinddb.reql.feeds.shared_change import RowChange, SharedChange
 UNAVAILABLE: Final = "Changefeed aborted (unavailable)."
 
 ROUND_S: Final = 0.002  # time slice for waking readers
+BATCH_READERS: Final = 32  # woken before their responses are written and the time slice is checked
 CONDENSE_S: Final = 0.004  # time slice for condensing the queues of readers that lag
 PAUSE_PER_READER_S: Final = 40e-6
 MAX_PAUSE_S: Final = 0.004
@@ -146,6 +147,7 @@ class FeedHub:
         self.is_shared = is_shared
         self.live: LiveRegistry | None = None  # a reader process has none
         self.stretches = StretchList(Catalog(), "", lambda: False)  # replaced once the server has opened its catalog
+        self.write_batch: AbstractContextManager[None] = nullcontext()  # may hold back responses until it ends
         self._polled = FeedChannel()
         self.open_count = 0  # of subscriptions
         self._woken: deque[Subscription | FeedGroup] = deque()
@@ -420,21 +422,27 @@ class FeedHub:
             self._scheduled.clear()
             self._round_up_to = self._newest_index
         until_s = self._seconds() + ROUND_S
-        woken_count = 0
         try:
             if self._evaluations:
                 self._end_evaluations()
             while woken:
+                self._wake_batch()
+                if self._seconds() >= until_s:
+                    break
+        finally:
+            self._end_round()
+
+    def _wake_batch(self) -> None:
+        woken = self._woken
+        with self.write_batch:
+            for _ in range(BATCH_READERS):
+                self._round_count += 1
                 reader = woken.popleft()
                 is_busy = reader.wake_reader() if isinstance(reader, Subscription) else self._wake_group(reader)
                 if is_busy is not None:
                     self._busy_readers.append(is_busy)
-                woken_count += 1
-                if not woken_count % 16 and self._seconds() >= until_s:
+                if not woken:
                     break
-        finally:
-            self._round_count += woken_count
-            self._end_round()
 
     def _wake_group(self, group: FeedGroup) -> IsBusy | None:
         """Wakes one feed of a group. Its evaluation decides which of the others follow."""

@@ -132,6 +132,7 @@ class DriverService:
             others=others,
             feed_target=feed_target,
         )
+        feeds.write_batch = self.clients.write_batch
         self.slices = TimeSliceTuner()
         self.tasks = (
             self.clients.users.cancel_overdue_queries,

@@ -859,6 +859,25 @@ def test_close_feeds_closes_only_feed_connections(world, frame):
     assert w.take_responses(idle) == [(1, {"t": 1, "r": [5]})]
 
 
+def test_write_batch_keeps_the_order_of_responses_in_one_write(world, frame):
+    w = world()
+    (broken, broken_wire), (connection, wire) = w.connect(), w.connect()
+    for one in (broken, connection):
+        one.data_received(frame(1, [1, [CHANGES, []]]) + frame(2, [1, [CHANGES, []]]))
+    connection.data_received(frame(3, [1, [WAIT, []]]))
+    w.take_responses(wire)
+    writes, broken_wire.is_closed = wire.writes, True
+    with w.clients.write_batch:
+        for one, token in ((broken, 1), (connection, 2), (connection, 1)):
+            one.send_changes(one.session.queries[token], b'{"t":3,"r":[]}')
+        w.evaluator.waiting.pop().callback(b"5")
+        w.reactor.advance(0)
+        assert wire.writes == writes
+    assert [token for token, _ in w.take_responses(wire)] == [2, 1, 3] and wire.writes == writes + 1
+    w.reactor.advance(0)
+    assert broken_wire.is_aborted and not wire.is_aborted
+
+
 class FakeSocketTransport(FakeTransport):
     """A transport with a file descriptor, like that of a socket without TLS."""
 

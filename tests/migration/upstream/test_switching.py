@@ -3,6 +3,7 @@
 import asyncio
 import json
 import struct
+from contextlib import nullcontext
 
 import pytest
 import pytest_twisted
@@ -19,6 +20,7 @@ from rewinddb.migration.upstream.relayed_connection import (
 from rewinddb.migration.upstream.servers import UpstreamServers
 from rewinddb.migration.upstream.switch import UpstreamSwitch
 from rewinddb.model.listen_address import ListenAddress
+from rewinddb.proxy.frames import frame
 from rewinddb.proxy.handshake import MAGIC_V0_4, WIRE_JSON
 from rewinddb.proxy.listener import DriverListener
 from tests.proxy.test_delegated_login import FakeAuthServers
@@ -152,6 +154,27 @@ def test_held_queries_continue_on_selected_side(world):
         client.ask(8, [1, 8])
         w.switch.release(is_local=w.switch.is_local)
         assert await client.answer() == (8, {"t": 1, "r": [8]})
+
+    yield as_deferred(run())
+
+
+@pytest.mark.parametrize("is_batched", [False, True])
+@pytest_twisted.inlineCallbacks
+def test_local_changes_wait_for_the_end_of_an_upstream_response(world, is_batched):
+    w = yield world()
+
+    async def run():
+        client = await Client(w.port).log_in()
+        client.ask(1, [1, [WAIT, []]])
+        client.ask(2, [1, [CHANGES, ["own"]]])
+        await client.answer()
+        [connection], response = relayed_connections(w.clients), frame(1, b'{"t":1,"r":["there"]}')
+        connection.server_data(response[:-3])
+        with w.clients.write_batch if is_batched else nullcontext():
+            connection.send_changes(connection.session.queries[2], b'{"t":3,"r":["here"]}')
+        connection.server_data(response[-3:])
+        assert await client.answer() == (1, {"t": 1, "r": ["there"]})
+        assert await client.answer() == (2, {"t": 3, "r": ["here"]})
 
     yield as_deferred(run())
 
