@@ -202,7 +202,7 @@ class SnapshotSender:
 
     def _offer(self) -> None:
         assert self._current is not None
-        self._current.sent = self._current.acked
+        self._current.sent = self._current.acked = 0  # the receiver may have lost what it acknowledged
         self._write(
             encode_transfer_message(
                 SnapshotOffer(self._current.transfer_id, self._current.message, self._current.source.size)

@@ -125,6 +125,7 @@ class SnapshotManager:
         self._cached: _CachedSnapshot | None = None
         self._creating_at: int | None = None
         self._conf_changes = 0
+        self._receiving: dict[IncomingSnapshot, bytes] = {}  # with their transfer IDs
         self._verifying: set[bytes] = set()
         self._verified: dict[bytes, tuple[int, Path]] = {}  # (log index, directory) by transfer ID
         self.check_rows: Callable[[Path, int], Deferred[None]] = lambda rows, log_index: succeed(None)
@@ -250,15 +251,27 @@ class SnapshotManager:
             raise RewindError("This snapshot has been received and is being verified.")
         if ship in self._verified:
             return SnapshotSink(self, ship, None, size)
-        for other in self._directory.glob("in-*"):
-            if other.name != f"in-{ship.hex()}":
-                self._discard(other)
-        return SnapshotSink(self, ship, IncomingSnapshot(self._directory / f"in-{ship.hex()}", snapshot, size), size)
+        self._discard_interrupted(ship)
+        incoming = IncomingSnapshot(self._directory / f"in-{ship.hex()}", snapshot, size)
+        self._receiving[incoming] = ship
+        return SnapshotSink(self, ship, incoming, size)
+
+    def _discard_interrupted(self, *resumed: bytes) -> None:
+        """Spares running transfers: two members can send at once, and would otherwise keep restarting each other."""
+        kept = {f"in-{ship.hex()}" for ship in (*resumed, *self._receiving.values(), *self._verifying)}
+        for directory in self._directory.glob("in-*"):
+            if directory.name not in kept:
+                self._discard(directory)
+
+    def stop_receiving(self, incoming: IncomingSnapshot) -> None:
+        self._receiving.pop(incoming, None)
+        incoming.close()
 
     def check(self, ship: bytes, incoming: IncomingSnapshot, done: Done) -> None:
         """Verifies a fully received snapshot, then calls `done` with None or the error."""
         verified = self._data_directory.path / f"rows-{incoming.snapshot.index}-{secrets.token_hex(4)}"
         self._verifying.add(ship)
+        del self._receiving[incoming]
 
         def sealed(_: None) -> None:
             self._verifying.discard(ship)
@@ -310,6 +323,7 @@ class SnapshotManager:
             if not self.take_replaced(old, before):
                 self._in_thread(lambda: _close_and_remove(old, before))
             self._discard_up_to(snapshot.index)
+            self._discard_interrupted()
             done(None)
 
         self._in_thread(lambda: self._open_engine(directory)).addCallbacks(
@@ -361,7 +375,7 @@ class SnapshotSink:
     def close(self) -> None:
         """Ends an interrupted attempt, keeping what was received for the next one."""
         if self._incoming is not None:
-            self._incoming.close()
+            self._snapshots.stop_receiving(self._incoming)
 
 
 def _close_and_remove(engine: Engine, directory: Path) -> None:

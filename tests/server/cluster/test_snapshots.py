@@ -109,30 +109,49 @@ def pair(tmp_path):
         server.close()
 
 
+class Link:
+    """The transfer of one snapshot, whose messages the test passes on."""
+
+    def __init__(self, leader, follower, snapshot, chunk_bytes=64 << 10):
+        self.wire, self.delivered, self.outcomes = [], [], []
+        self.sender = SnapshotSender(
+            leader.snapshots, lambda data: self.wire.append((0, data)), self.outcomes.append, chunk_bytes=chunk_bytes
+        )
+        self.receiver = SnapshotReceiver(
+            follower.snapshots, lambda data: self.wire.append((1, data)), self.delivered.append, 1 << 40
+        )
+        self.sender.link_up()
+        self.sender.start(Message(Kind.SNAPSHOT, 2, 1, 1, snapshot=snapshot), 0.0)
+
+    def pass_on(self, limit=10**9):
+        sent = 0
+        while self.wire and sent < limit:
+            is_reply, data = self.wire.pop(0)
+            sent += 1
+            if is_reply:
+                self.sender.on_reply(decode_transfer_message(data), 0.0)
+            else:
+                self.receiver.on_transfer_message(decode_transfer_message(data))
+        return sent
+
+    def disconnect(self):
+        self.wire.clear()
+        self.receiver.close()
+        self.sender.link_down()
+
+
 def ship(leader, follower, snapshot, limit=10**9, chunk_bytes=64 << 10, reports=None):
     """Sends a snapshot over a link that breaks after `limit` messages.
 
     Returns the delivered Raft message or None, and the number of messages. `reports` receives the sender's outcome.
     """
-    wire, delivered, outcomes = [], [], []
-    sender = SnapshotSender(
-        leader.snapshots, lambda data: wire.append((0, data)), outcomes.append, chunk_bytes=chunk_bytes
-    )
-    receiver = SnapshotReceiver(follower.snapshots, lambda data: wire.append((1, data)), delivered.append, 1 << 40)
-    sender.link_up()
-    sender.start(Message(Kind.SNAPSHOT, 2, 1, 1, snapshot=snapshot), 0.0)
-    sent = 0
-    while wire and sent < limit:
-        side, data = wire.pop(0)
-        sent += 1
-        receiver.on_transfer_message(decode_transfer_message(data)) if side == 0 else sender.on_reply(
-            decode_transfer_message(data), 0.0
-        )
+    link = Link(leader, follower, snapshot, chunk_bytes)
+    sent = link.pass_on(limit)
     if reports is not None:
-        reports += outcomes
-    receiver.close()
-    sender.close()
-    return (delivered or [None])[0], sent
+        reports += link.outcomes
+    link.disconnect()
+    link.sender.close()
+    return (link.delivered or [None])[0], sent
 
 
 def install(server, snapshot):
@@ -213,6 +232,41 @@ def test_transfer_resumes_at_its_offset(pair, tmp_path):
     assert message is not None
     install(follower, snapshot)
     assert state_hash(follower.machine.store) == state_hash(leader.machine.store)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_interleaved_transfers_from_two_members_both_complete(pair, tmp_path, seed):
+    """A refill may change its source, or coincide with the leader's snapshot."""
+    (leader, follower), rng = pair, random.Random(seed)
+    pair.append(other := Server(tmp_path / "other"))
+    for source in (leader, other):
+        source.fill(200)
+    links = [Link(source, follower, source.newest(), 2048) for source in (leader, other)]
+    for _ in range(12):
+        (link := rng.choice(links)).pass_on(rng.randrange(60))
+        if rng.random() < 0.4:
+            link.disconnect()
+            link.sender.link_up()
+    for link in links:
+        link.pass_on()
+        assert link.outcomes == [True]
+    install(follower, rng.choice(links).delivered[0].snapshot)
+    assert state_hash(follower.machine.store) == state_hash(leader.machine.store)
+    assert list(follower.directory.path.glob("rows*/")) == [follower.directory.rows]
+
+
+def test_installation_deletes_the_abandoned_transfer_of_another_member(pair, tmp_path):
+    leader, follower = pair
+    pair.append(other := Server(tmp_path / "other"))
+    for source in (leader, other):
+        source.fill(200)
+    (abandoned := Link(other, follower, other.newest())).pass_on(4)
+    ship(leader, follower, snapshot := leader.newest())
+    [partial] = follower.directory.path.glob("snapshots/in-*")
+    abandoned.disconnect()
+    abandoned.sender.close()
+    install(follower, snapshot)
+    assert not partial.exists()
 
 
 @pytest.mark.parametrize("step", ["__init__", "write", "seal"])
