@@ -24,7 +24,7 @@ from tests.reql.conftest import SmallWorld
 
 T = r.table("t")
 CONTINUE, STOP = b"[2]", b"[3]"
-MAX_CALLS = 36
+CALLS_PER_ROUND, CALLS_PER_READER = 26, 17
 
 
 class FeedWorld(SmallWorld):
@@ -72,6 +72,7 @@ class Server:
         login = UserDirectory({"admin": passwordless_admin()}.get, b"secret")
         evaluator: Any = self.world.evaluator
         self.clients = Clients(evaluator, login, self.fibers, self.clock, "id", "name", ClientLimits())
+        self.world.feeds.write_batch = self.clients.write_batch
 
     def connect(self) -> Driver:
         return Driver(self)
@@ -145,10 +146,12 @@ def test_queued_changes_are_returned_immediately(server: Server) -> None:
     assert [element["new_val"] for element in driver.read_elements()] == [{"id": 1, "a": 7}, None]
 
 
-def test_delivering_a_change_takes_few_calls(server: Server) -> None:
-    """Counts calls from the CONTINUE until the change is sent. This cost is paid once per reader."""
-    driver = server.connect()
-    driver.open_feed(1, T.changes())
+@pytest.mark.parametrize("readers", [1, 21])
+def test_delivering_a_change_takes_few_calls(server: Server, readers: int) -> None:
+    """Counts calls from the CONTINUEs until the change is sent."""
+    drivers = [server.connect() for _ in range(readers)]
+    for driver in drivers:
+        driver.open_feed(1, T.changes())
     calls: list[str] = []
 
     def note(called: Any, event: str, _: Any) -> None:
@@ -157,11 +160,12 @@ def test_delivering_a_change_takes_few_calls(server: Server) -> None:
 
     for number in range(2):
         calls.clear()
-        profile(lambda: driver.send(1, CONTINUE), note)
+        profile(lambda: [driver.send(1, CONTINUE) for driver in drivers], note)
         server.world.run(T.get(1).update({"a": number + 7}))
         profile(server.world.deliver, note)
-        assert [element["new_val"]["a"] for element in driver.read_elements()] == [number + 7]
-    assert len(calls) <= MAX_CALLS, calls
+        for driver in drivers:
+            assert [element["new_val"]["a"] for element in driver.read_elements()] == [number + 7]
+    assert len(calls) <= CALLS_PER_ROUND + readers * CALLS_PER_READER, calls
 
 
 def test_identical_feeds_get_identical_responses(server: Server) -> None:
