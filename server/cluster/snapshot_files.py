@@ -13,6 +13,7 @@ outgoing snapshot takes only the disk space of the data that changes during the 
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import shutil
@@ -41,6 +42,8 @@ MAX_LIST_BYTES: Final = 64 << 20
 HASH_BYTES: Final = 32
 READ_BYTES: Final = 1 << 20
 READAHEAD_BYTES: Final = 4 << 20
+DAMAGED_SNAPSHOT: Final = "The snapshot's rows are damaged"
+_WRONG_CHECKSUM: Final = "was corrupted in transit"
 _FILE_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 
 
@@ -169,6 +172,8 @@ class SnapshotReader:
         if hasattr(os, "posix_fadvise"):  # not available on macOS
             os.posix_fadvise(self._handle, at + size, READAHEAD_BYTES, os.POSIX_FADV_WILLNEED)
         data = os.pread(self._handle, min(size, outgoing._files[number].size - at), at)
+        if not data:  # the file has been truncated
+            raise OSError(errno.EIO, os.strerror(errno.EIO), outgoing._files[number].name)
         outgoing._add_to_checksum(number, at, data)
         return data
 
@@ -287,7 +292,7 @@ class IncomingSnapshot:
         for number, file in enumerate(self._files if checksums is None else self._files[:-1]):
             if not self._is_intact(number, checksums):
                 self.discard()
-                raise Corrupt(f"The snapshot's file {file.name} was corrupted in transit.")
+                raise Corrupt(f"The snapshot's file {file.name} {_WRONG_CHECKSUM}.")
             self._sync_file(self.directory / file.name)
         for name in (LIST_NAME, CHECKSUMS_NAME):
             (self.directory / name).unlink(missing_ok=True)
@@ -329,6 +334,11 @@ class IncomingSnapshot:
     def close(self) -> None:
         """Ends an interrupted attempt, keeping what was received."""
         self._close_file()
+
+
+def suggests_damage(reason: str) -> bool:
+    """Whether the sender's files may have caused a transfer to fail, so that the same snapshot would fail again."""
+    return any(text in reason for text in (DAMAGED_SNAPSHOT, _WRONG_CHECKSUM, os.strerror(errno.EIO)))
 
 
 def installed_snapshot(directory: Path) -> Snapshot | None:

@@ -17,6 +17,7 @@ from rewinddb.model.issue import Issue
 from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.reql.context.env import Env
 from rewinddb.server.cluster.service import ClusterService
+from rewinddb.server.cluster.snapshot_files import DAMAGED_SNAPSHOT, suggests_damage
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.log_retention import LogRetention
 from rewinddb.server.integrity.check import CheckResult, CheckStorage
@@ -38,7 +39,6 @@ from rewinddb.storage.rocks import RocksEngine
 log = logging.getLogger("rewinddb.storage")
 
 TABLE: Final = "storage_checks"
-DAMAGED_SNAPSHOT: Final = "The snapshot's rows are damaged"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -205,7 +205,7 @@ class IntegrityService:
             raise Corrupt(f"{DAMAGED_SNAPSHOT}: {result.rows}")
 
     def _snapshot_rejected(self, reason: str) -> None:
-        if reason.startswith(DAMAGED_SNAPSHOT) or "Input/output error" in reason:
+        if suggests_damage(reason):
             self._cluster.snapshots.release()
             self._health.suspect(named_file(reason) or ANY_FILE)
 

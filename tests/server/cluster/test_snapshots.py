@@ -25,9 +25,11 @@ from rewinddb.server.cluster.snapshot_files import (
     decode_snapshot_header,
     installed_snapshot,
     list_files,
+    suggests_damage,
 )
 from rewinddb.server.cluster.snapshots import OUTGOING_TTL_S, SnapshotManager, in_low_priority_thread
 from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.storage.damage import named_file
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
@@ -113,9 +115,13 @@ class Link:
     """The transfer of one snapshot, whose messages the test passes on."""
 
     def __init__(self, leader, follower, snapshot, chunk_bytes=64 << 10):
-        self.wire, self.delivered, self.outcomes = [], [], []
+        self.wire, self.delivered, self.outcomes, self.rejections = [], [], [], []
         self.sender = SnapshotSender(
-            leader.snapshots, lambda data: self.wire.append((0, data)), self.outcomes.append, chunk_bytes=chunk_bytes
+            leader.snapshots,
+            lambda data: self.wire.append((0, data)),
+            self.outcomes.append,
+            chunk_bytes=chunk_bytes,
+            on_rejected=self.rejections.append,
         )
         self.receiver = SnapshotReceiver(
             follower.snapshots, lambda data: self.wire.append((1, data)), self.delivered.append, 1 << 40
@@ -253,6 +259,20 @@ def test_interleaved_transfers_from_two_members_both_complete(pair, tmp_path, se
     install(follower, rng.choice(links).delivered[0].snapshot)
     assert state_hash(follower.machine.store) == state_hash(leader.machine.store)
     assert list(follower.directory.path.glob("rows*/")) == [follower.directory.rows]
+
+
+@pytest.mark.parametrize("damage", [lambda data: data[:-1], lambda data: data[::-1]], ids=["truncated", "changed"])
+def test_file_damaged_between_two_transfers_is_suspected(pair, tmp_path, damage):
+    leader, follower = pair
+    pair.append(other := Server(tmp_path / "other"))
+    leader.fill(200)
+    ship(leader, other, snapshot := leader.newest())
+    [path] = leader.directory.path.glob("snapshots/made-*/*.sst")
+    path.write_bytes(damage(path.read_bytes()))
+    (link := Link(leader, follower, snapshot)).pass_on()
+    link.disconnect()
+    [reason] = link.rejections
+    assert suggests_damage(reason) and named_file(reason) == path.name
 
 
 def test_installation_deletes_the_abandoned_transfer_of_another_member(pair, tmp_path):
