@@ -1,0 +1,1 @@
+"""Reading, editing and querying data in the console."""
