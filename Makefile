@@ -106,7 +106,7 @@ integration: $(VENV)/.tools $(STORES) $(VENV)/.compiled  ## real processes: kill
 integration-core: $(VENV)/.tools $(VENV)/.compiled  ## the integration tests that protect data
 	$(BIN)/pytest integration $(CORE)
 
-# CI runs no test of the console, so IN=console selects all of them.
+# CI runs no test of the console, so its subjects select all of their tests.
 ifneq ($(filter console console/%,$(IN)),)
 subject pauses: SELECTION := extended
 endif

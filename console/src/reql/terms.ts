@@ -2,7 +2,7 @@
 //
 // Names ignore case and underscores, so getAll, get_all and GET_ALL are the same. A plain object after the required
 // arguments is the term's options, if it has any. An unknown option is an error, and never becomes an argument.
-// integration/console/test_console_terms.py compares the queries with those of the official JavaScript driver.
+// integration/console/data/test_console_terms.py compares the queries with those of the official JavaScript driver.
 import { base64Of } from '../format';
 
 export type Raw = unknown;
