@@ -443,12 +443,14 @@ class _RowUndo:
                 merged = merge_array(before, after, now, change.items)
                 if merged is not None:
                     return self._revert(path, merged)
+        # Fields that are not selected never conflict.
+        old = self._fields.merge(now, before, path) if is_plain_object(before) and is_plain_object(now) else before
         # A balance that has its old value by coincidence still includes the transfer, so for a unit that is a conflict.
-        if holds_old_value(before, after, now) and not self._run.unit:
+        if holds_old_value(old, after, now) and not self._run.unit:
             self._held.setdefault(path, []).extend(self._records(path))
             if path and not self._reverted_paths.isdisjoint(_prefixes(path[:-1])):
                 self._reverted += self._records(path)  # or a repeated undo would find the whole parent in conflict
-            if is_same(before, now):
+            if is_same(old, now):
                 self._conflicts.pop(path, None)
             later = self._later.changed.get(path)
             if later is not None and later.kind == FieldChangeKind.COUNTED and not self._is_counter(path):
@@ -456,7 +458,7 @@ class _RowUndo:
             return now
         if EVERYTHING in self._overwrite or any(".".join(one) in self._overwrite for one in _prefixes(path) if one):
             value = self._fields.merge(now, before, path)
-            if is_same(value, before) or not is_same(value, now):
+            if is_same(value, old) or not is_same(value, now):
                 return self._revert(path, value)
         self._note(UnitState.CONFLICT)
         self._conflicts[path] = self._conflicts.get(path, FieldConflict(path, before, after, now))._replace(

@@ -70,6 +70,9 @@ CASES = {
     "not ignored in an insert": (ignore("t"), [None, {"a": 1}, {"a": 2}, {"a": 1, "t": 2}], {"a": 1, "t": 2}, [""]),
     "inserted again": (ignore("t"), [None, {"t": 1}, None, {"t": 2}], {"t": 2}, [""]),
     "a deleted row returns whole": (ignore("a"), [XY, None], XY, []),
+    "a deleted row is back": (ignore("t"), [{"a": 1, "t": 1}, None, {"a": 1, "t": 2}], {"a": 1, "t": 2}, []),
+    "another row is back": (ignore("t"), [{"a": 1, "t": 1}, None, {"a": 2, "t": 2}], {"a": 2, "t": 2}, [""]),
+    "a removed object is back": (only("a.x"), [XY, {"a": None}, {"a": {"x": 1, "y": 0}}], {"a": {"x": 1, "y": 0}}, []),
 }
 
 
