@@ -171,7 +171,10 @@ def _conflict_hints(row: Row) -> Iterator[str]:
     if any(one["field"] not in ("", *refused) and one.get("after") == one.get("now") for one in conflicts):
         yield "Where NOW equals QUERY, later writes changed the value and changed it back."
     field = next((name for name in row["in_conflict"] if name not in ("", "...", *refused)), "*")
-    yield f"`--overwrite {shlex.quote(field)}` reverts it anyway."
+    if field == "*" and row.get("only_fields") and any(not one["field"] and "now" not in one for one in conflicts):
+        yield "With `--field`, rows that later writes deleted stay deleted."
+    else:
+        yield f"`--overwrite {shlex.quote(field)}` reverts it anyway."
     for conflict in conflicts:
         if all(type(conflict.get(side)) in (int, float) for side in SIDES):
             if conflict["field"] not in row.get("delta", ()):

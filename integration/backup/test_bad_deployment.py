@@ -39,6 +39,27 @@ def test_three_commands_revert_one_field_of_one_period(server, conn):
     assert ORDERS.order_by("id").run(conn) == wrong
 
 
+def test_preview_names_the_databases_of_a_shape(server, conn):
+    def command(*words):
+        return run_cli(*words, "-c", f"127.0.0.1:{server.port}").output
+
+    r.db_create("staging").run(conn)
+    for name in ("test", "staging"):
+        r.db(name).table_create("orders").run(conn)
+        ORDERS.insert([{"id": key, "items": [{"n": 1}]} for key in range(4)]).run(conn, db=name)
+    start = moment(conn)
+    for key, address in enumerate(ADDRESSES):
+        with connect_from(address, server) as host:
+            for name in ("test", "staging"):
+                ORDERS.get(key).update({"items": [{"n": 2}, {"n": 3}]}).run(host, db=name)
+
+    [shape] = re.findall(r"^(\S+:all) .* 8 changed", command("writes", "--since", start), re.MULTILINE)
+    assert "several databases: staging.orders, test.orders." in command("undo", shape, "--dry-run")
+    assert "its array gained, lost or moved items" in command("undo", shape, "--ignore", "items.0.n", "--dry-run")
+    assert "several databases" not in command("undo", shape, "--table", "test")
+    assert [ORDERS.concat_map(r.row["items"]).count().run(conn, db=name) for name in ("test", "staging")] == [4, 8]
+
+
 def test_no_write_shares_a_noted_time_on_any_member(tmp_path):
     with closing(Cluster(tmp_path)) as cluster:
         cluster.grow(2)

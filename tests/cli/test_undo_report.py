@@ -69,6 +69,13 @@ def test_conflicts_are_a_table_with_hints():
     assert re.findall("`(.*?)`", "\n".join(lines[10:])) == ["--overwrite price", "--delta price", "--conflicts FILE"]
 
 
+@pytest.mark.parametrize(("only_fields", "option"), [([], "--overwrite '*'"), (["price"], "--field")])
+def test_overwrite_is_suggested_for_a_deleted_row_only_if_it_restores_it(only_fields, option):
+    row = {"table": "shop.items", "key": 9, "field": "", "before": {"id": 9}, "after": {"id": 9, "price": 0}}
+    lines = output(unchanged=1, only_fields=only_fields, in_conflict={"": 1}, conflicts=[row])
+    assert re.findall("`(.*?)`", "\n".join(lines)) == [option]
+
+
 def test_queries_beyond_the_limit_are_counted():
     group = {**QUERY, "query": "70", "queries": 40, "rows": 40, "text": ""}
     lines = output(taken_back=[QUERY, *[group] * 12], more_queries=5, changed=3)

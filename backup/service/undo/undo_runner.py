@@ -10,7 +10,8 @@ from __future__ import annotations
 import secrets
 import shutil
 import sys
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing
 from pathlib import Path
 from typing import Final
@@ -51,6 +52,7 @@ PHASES: Final = {"log": ("finding the queries", 0), "rows": ("reading the rows",
 
 MAX_READS: Final = 3  # attempts without progress while the log is released faster than it is read
 SMALL_UNDO_ROWS: Final = 1000  # up to this size, an undo is atomic if it has to observe unique indexes
+MAX_LISTED_TABLES: Final = 10  # in a warning
 PROXIED_WARNING: Final = (
     "Writes to the proxied cluster have no user or address, and are left alone. To undo those, give only a table and "
     "a period."
@@ -152,6 +154,7 @@ class UndoRunner:
             _check_filter(row, found, request.successors, ports.data.catalog)
             warnings = list(map(_unattributed_warning, found.unattributed))
             warnings += map(_divided_warning, found.divided)
+            warnings += [] if row.tables else _database_warnings(found.tables.values())
             if unknown := _count_unknown_origin(row, found, ports.data.catalog):
                 warnings.append(_unknown_origin_warning(unknown))
             job.row = replace(job.row, unknown_origin=unknown or UNSET)
@@ -249,6 +252,15 @@ def _unknown_origin_warning(count: int) -> str:
 
 def _divided_warning(name: str) -> str:
     return f"This undo covers only a part of query {name}. To revert all of it, undo {name} without narrowing it."
+
+
+def _database_warnings(tables: Iterable[WrittenTable]) -> Iterator[str]:
+    """The text of a query omits its connection's default database, so one shape can cover production and staging."""
+    names = {table.name for table in tables}
+    repeats = Counter(name.table for name in names)
+    if equal := sorted(str(name) for name in names if repeats[name.table] > 1):
+        listed = ", ".join(equal[:MAX_LISTED_TABLES]) + (", ..." if len(equal) > MAX_LISTED_TABLES else "")
+        yield f"This undo covers tables of the same name in several databases: {listed}. `--table` selects one."
 
 
 def _unattributed_warning(name: str) -> str:

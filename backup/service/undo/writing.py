@@ -351,7 +351,9 @@ def _unmatched_warning(field: str) -> str:
 
 
 def _unmatched_ignore_warning(field: str) -> str:
-    return f"The rows have no field `{field}`, so ignoring it has no effect. Check the name."
+    has_position = any(name.isdigit() for name in field.split(".")[1:])
+    unless = ", or its array gained, lost or moved items" if has_position else ""
+    return f"The rows have no field `{field}`{unless}, so ignoring it has no effect. Check the name."
 
 
 def change_kind(now: bytes | None, new_row: bytes | None) -> str:
