@@ -48,15 +48,17 @@ def replicated_part(state):
     """A proxy's drivers read its source. A replica has other IDs, no passwords, and grants with the same effect.
 
     For a minute, it keeps dropped databases without their tables, and deleted users without their permissions.
+    Indexes and write hooks are compared by their `query`, because RethinkDB's `function` also has backtrace IDs.
     """
-    part = {key: value for key, value in state.items() if key[0] in ("index", "row")}
+    part = {key: value for key, value in state.items() if key[0] == "row"}
+    part |= {key: (value[0] | {"function": None}, value[1]) for key, value in state.items() if key[0] == "index"}
     users, tables, grants = (
         [one for key, one in state.items() if key[0] == kind] for kind in ("user", "table", "grant")
     )
     granted = {(one["user"], one.get("database"), one.get("table")): one["permissions"] for one in grants}
     for table in tables:
         db, name = table["db"], table["name"]
-        hook = table["write_hook"] and table["write_hook"]["query"]  # RethinkDB's `function` also has backtrace IDs
+        hook = table["write_hook"] and table["write_hook"]["query"]
         part["table", db, name] = table | {"id": None, "shards": None, "write_hook": hook}
         for user in (one["id"] for one in users):
             effective = ChainMap(*(granted.get((user, *scope), {}) for scope in ((db, name), (db, None), (None, None))))
