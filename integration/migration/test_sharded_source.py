@@ -49,6 +49,7 @@ def test_each_server_backs_up_and_restores_its_part(start, tmp_path):
             wait_until(lambda conn=conn, table=table: table.count().run(conn, at=moment(conn)) == 400)
             then[database] = moment(conn)
             assert [name for name in TABLES if name in r.db_list().run(conn, at=then[database])] == [database]
+            done(conn)  # logs a proof: otherwise the vault of a lost server may end before `then` is proved
             shipped(conn)
 
         for table in TABLES.values():
