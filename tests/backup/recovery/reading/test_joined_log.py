@@ -80,26 +80,27 @@ def test_each_entry_is_read_from_available_source(tmp_path: Path, vault: Vault, 
     """The vault has lost some segments, and the server has released the start of its log."""
     rng = random.Random(seed)
     server = written(tmp_path, vault, 150, 120)
-    place = own(server, tmp_path, rng.randrange(60, 110))
     later = [segment for segment in list_contents(vault).segments if segment.first_index > 40]
-    for segment in rng.sample(later, 3):
+    lost = rng.sample(later, 3)
+    for segment in lost:
         vault.delete(segment.name)
-    there = {
-        index for chunk in list_contents(vault).segments for index in range(chunk.first_index, chunk.last_index + 1)
-    }
-    there |= set(range(place.first_index, place.last_index + 1))
+    first_lost = min(segment.first_index for segment in lost)
+    archived = indexes_of(list_contents(vault).segments)
     outcomes = set()
-    for index in rng.sample(range(IMAGE, 150), 30):
-        is_known = there.issuperset(range(IMAGE + 1, index + 1))
-        outcomes.add(is_known)
-        if is_known:
-            assert entries_of(plan(vault, f"index:{index}", place)) == expected(server, index)
-            if index + 1 in there:
-                words = f"1970-01-01T00:{index // 60:02}:{index % 60:02}.500Z"
-                assert entries_of(plan(vault, words, place)) == expected(server, index)
-        else:
-            with pytest.raises(LogGap):
-                plan(vault, f"index:{index}", place)
+    for first in (rng.randint(40, first_lost), rng.randint(first_lost + 1, 120)):  # without a gap, and with one
+        place = own(server, tmp_path, first)
+        there = archived | set(range(place.first_index, place.last_index + 1))
+        for index in (first_lost, *rng.sample(range(IMAGE, 150), 14)):
+            is_known = there.issuperset(range(IMAGE + 1, index + 1))
+            outcomes.add(is_known)
+            if is_known:
+                assert entries_of(plan(vault, f"index:{index}", place)) == expected(server, index)
+                if index + 1 in there:
+                    words = f"1970-01-01T00:{index // 60:02}:{index % 60:02}.500Z"
+                    assert entries_of(plan(vault, words, place)) == expected(server, index)
+            else:
+                with pytest.raises(LogGap):
+                    plan(vault, f"index:{index}", place)
     assert outcomes == {True, False}
     server.close()
 
