@@ -4,12 +4,13 @@ from dataclasses import replace
 
 import pytest
 
+from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.server.data.log_snapshot import LogSnapshot
 from rewinddb.server.data.read_set import ReadSet
 from rewinddb.server.data.replica import Replica
 from tests.sim.plan import Plan, plan_of
 from tests.sim.simulation import run_seed
-from tests.sim.transactions import TransactionSimulation
+from tests.sim.transactions import QueryServer, TransactionSimulation
 
 CONTENDED = Plan(clients=8, keys=1, busy_s=4.0, fault_every_s=1.0, faults=("isolate_leader", "transfer", "slow_disk"))
 
@@ -19,7 +20,16 @@ CONTENDED = Plan(clients=8, keys=1, busy_s=4.0, fault_every_s=1.0, faults=("isol
 def test_history_is_serializable(seed):
     simulation = TransactionSimulation(seed, replace(plan_of(seed), busy_s=6.0))
     assert not simulation.run().violation
-    assert any(program.is_atomic and program.answer for program in simulation.programs)
+
+
+@pytest.mark.slow
+def test_history_without_an_atomic_answer_is_a_violation(monkeypatch):
+    def refuse(server, program):
+        raise ReqlOpFailedError("refused")
+
+    monkeypatch.setattr(QueryServer, "execute", refuse)
+    plan = replace(CONTENDED, servers=1, clients=1, busy_s=1.0)
+    assert "no atomic query is answered" in run_seed(1, plan, TransactionSimulation).violation
 
 
 @pytest.mark.slow

@@ -30,7 +30,7 @@ from rewinddb.reql.syntax.ids import Term
 from tests.reql.conftest import SmallWorld
 from tests.sim.clients import SET_UP, TIMEOUT_S
 from tests.sim.server import SimServer
-from tests.sim.simulation import Simulation
+from tests.sim.simulation import SETTLE_S, Simulation
 from tests.sim.world import Violation
 
 KEYS = 6  # per table
@@ -190,10 +190,15 @@ class TransactionSimulation(Simulation):
         for _ in range(self.plan.clients):
             self.world.after(self.world.rng.random(), self._send_program)
         super()._live()
+        if not self.world.run_until(self._has_atomic_answer, SETTLE_S) and self._can_elect():
+            raise Violation(f"no atomic query is answered {SETTLE_S:.0f} s after the cluster has settled")
         check_serializable(self.programs, self.checkers.committed_payloads())
 
+    def _has_atomic_answer(self) -> bool:
+        return any(program.is_atomic and program.answer for program in self.programs)
+
     def _send_program(self) -> None:
-        if not self.is_busy:
+        if not self.is_busy and self._has_atomic_answer():  # faults can prevent a quorum until they are repaired
             return
         world, leader = self.world, self.leader()
         server: Any = leader if leader is not None and world.chance(0.8) else self.any_server()
