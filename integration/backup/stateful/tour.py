@@ -36,22 +36,26 @@ def run_tour(command, report, tour_seed, groups, supporting=()):
         return machine.choose(name for name in possible if runs[name] == fewest)
 
     def run_history(data):
-        assume(data.draw(st.integers(0, 1000)))  # skips the example of all zeros
         machine, runs = history(server), Counter()
         try:
             machine.start(data, {GROUPS[one.group_name] for one in rules.values()})
             while (name := next_rule(machine, runs)) is not None:
                 runs[name] += 1
                 machine.run_rule(rules[name].method)
-        except Exception as error:  # Hypothesis would repeat the history, with other rules missing
-            errors.append(error)
         finally:
             machine.teardown()
+
+    def run_once(data):
+        assume(data.draw(st.integers(0, 1000)))  # skips the example of all zeros
+        try:
+            run_history(data)
+        except Exception as error:  # Hypothesis would repeat the history, with other rules missing
+            errors.append(error)
 
     try:
         for number in range(MAX_HISTORIES):
             if missing():
-                seed(tour_seed + number)(hypothesis_settings(1)(given(st.data())(run_history)))()
+                seed(tour_seed + number)(hypothesis_settings(1)(given(st.data())(run_once)))()
             if errors:
                 raise errors[0]
     finally:
