@@ -10,6 +10,7 @@ from integration.backup.stateful.server import SYSTEM
 from integration.kit.aging import VAULT_NAME
 from integration.kit.server_watch import tracebacks
 from integration.kit.standbys import Standby
+from integration.kit.waiting import wait_until
 from rewinddb.app.standby.control import promote
 
 
@@ -17,6 +18,10 @@ def followed_vault(machine):
     if machine.server.aging is not None:
         return VAULT_NAME
     return next((vault.name for vault in getattr(machine, "vaults", ()) if vault.kept), None)
+
+
+def first_archived_index(vault_directory):
+    return min(int(one.name[:16], 16) for one in vault_directory.glob("log/0*"))
 
 
 class StandbyRules(Machine):
@@ -35,7 +40,7 @@ class StandbyRules(Machine):
         flags = ("--delay", "1h") if self.is_delayed else ()
         standby = Standby(self.link.with_suffix(".data"), self.link.as_uri(), *flags, command=self.server.command)
         self.standby = self.server.companions.enter_context(standby)
-        self.standby.wait_for(0)
+        self.wait_for_standby(0)
 
     @step(weight=2, when=lambda self: self.standby is not None)
     def crash_standby(self):
@@ -50,10 +55,10 @@ class StandbyRules(Machine):
         self.commit()
         snapshots = self.model.snapshots
         self.server.wait_for(self.followed["shipped_index"].default(0) >= snapshots[-1].log_index)
-        self.standby.wait_for(0 if self.is_delayed else snapshots[-1].log_index)
+        self.wait_for_standby(snapshots[-1].log_index)
         copy = self.freeze_vault()
         oldest = min(int(one.parent.name.split("-")[1]) for one in copy.glob("images/*/manifest"))
-        logged = min(int(one.name[:16], 16) for one in copy.glob("log/0*"))
+        logged = first_archived_index(copy)
         reached = max(oldest, logged, self.standby.status().log_index)
         if (
             self.is_delayed
@@ -78,6 +83,20 @@ class StandbyRules(Machine):
                     entries = by_key(found.run(conn))  # fails unless the index is ready
                     require(expected is None or entries == by_key(expected), "standby", f"{index} of {name} differs")
             self.check_standby_log()
+
+    def wait_for_standby(self, log_index):
+        """A delayed standby stays behind, so retention can delete the log that it needs. It then reports that gap."""
+
+        def follows_or_reports_gap():
+            status = self.standby.status()
+            if f"lacks the log after entry {status.log_index}." in status.detail:
+                return not status.healthy and status.log_index + 1 < first_archived_index(self.link)
+            return status.healthy
+
+        if self.is_delayed:
+            wait_until(follows_or_reports_gap, lambda: f"the delayed standby: {self.standby.status()}")
+        else:
+            self.standby.wait_for(log_index)
 
     def freeze_vault(self):
         """Returns the copy. Compaction must not run during the copying."""
