@@ -652,7 +652,7 @@ class RocksEngine(RocksReader):
                 if self._level0_files() + 1 >= SLOWDOWN_FILES:
                     # or it would block holding the GIL
                     raise Overloaded("the storage engine is behind with its compactions")
-                Checkpoint(self._db).create_checkpoint(str(directory))
+                self._create_checkpoint(directory)
             log_index = self.applied_index
         except Overloaded:
             raise
@@ -665,6 +665,20 @@ class RocksEngine(RocksReader):
                 raise damage_error(self.directory / manifest.name, "does not match its checksums")
         return log_index
 
+    def _create_checkpoint(self, directory: Path) -> None:
+        try:
+            Checkpoint(self._db).create_checkpoint(str(directory))
+        except Exception as error:
+            if "/OPTIONS-" not in str(error):
+                raise
+            log.warning("the storage engine rewrites its options file, which a checkpoint needs: %s", error)
+            self._set_options()
+            Checkpoint(self._db).create_checkpoint(str(directory))
+
+    def _set_options(self) -> None:
+        """RocksDB also writes all its options to a new file."""
+        self._db.set_options({"disable_auto_compactions": str(not self._compacts).lower()})
+
     def block_checkpoints(self) -> AbstractContextManager[object]:
         return self._lock
 
@@ -673,7 +687,7 @@ class RocksEngine(RocksReader):
             return
         self._compacts = is_allowed
         try:
-            self._db.set_options({"disable_auto_compactions": str(not is_allowed).lower()})
+            self._set_options()
         except Exception as error:  # the option applies even if its file cannot be written
             log.info("the storage engine could not record its options: %s", error)
 

@@ -412,6 +412,17 @@ def test_checkpoint_opens_read_only_at_its_index(tmp_path: Path, engine: RocksEn
     assert engine.sizes()["keys"] > 0
 
 
+@pytest.mark.parametrize("pattern", ["OPTIONS-*", "IDENTITY", "LO[CG]*", "rocksdict-config.json"])
+@pytest.mark.parametrize("damage", [Path.unlink, lambda path: path.write_bytes(b"[")], ids=["deleted", "overwritten"])
+def test_checkpoint_survives_damage_to_a_file_without_data(tmp_path, engine, pattern, damage):
+    engine.write(rows_of(10), 41)
+    damage(max(engine.directory.glob(pattern)))
+    assert engine.checkpoint(tmp_path / "copy") == 41
+    reader = RocksReader(tmp_path / "copy", SMALL)
+    assert len(reader.scan_chunk(b"r", b"s", 100)[0]) == 10
+    reader.close()
+
+
 def test_an_idle_engine_reports_no_work_and_no_errors(engine: RocksEngine) -> None:
     sizes = engine.sizes()
     idle = ("running_compactions", "running_flushes", "is_write_stopped", "background_errors")
