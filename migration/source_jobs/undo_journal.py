@@ -87,7 +87,11 @@ def build_history(
         digest, paths = (outcome or attempt.row).digest, {one.path for one in attempt.row.reverted}
         later = (one for one in versions() if one.log_index > attempt.log_index)
         position = next((one.log_index for one in later if version_digest(one.row) == digest), None)
-        if position is not None or outcome is not None:
+        # A changefeed delivers a write before it is durable, so a shard that fails can roll back an unacknowledged one.
+        may_be_lost = outcome is None and not attempt.is_observed
+        if position is not None and may_be_lost and _are_changed(paths, base, versions(), position):
+            doubtful |= paths
+        elif position is not None or outcome is not None:
             applied.append(attempt)
         elif (attempt.is_observed and digest) or not _are_changed(paths, base, versions(), attempt.log_index):
             continue

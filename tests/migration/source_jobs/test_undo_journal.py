@@ -34,6 +34,10 @@ def row(balance, **fields):
         (None, False, [row(101)], row(101), False),
         (None, False, [row(102)], row(102), True),
         (None, False, [row(1102)], row(1102), True),
+        (None, False, [row(101), row(1101)], row(1101), True),  # a failed shard has rolled it back
+        (None, False, [row(101), row(1102)], row(1102), True),
+        (None, False, [row(101), row(101, note=None)], row(101, note=None), False),
+        (WRITTEN, False, [row(101), row(1101)], row(1101), False),
     ],
 )
 def test_counter_is_reverted_at_most_once(outcome, is_observed, later, result, is_doubtful):
@@ -46,3 +50,13 @@ def test_counter_is_reverted_at_most_once(outcome, is_observed, later, result, i
     found = build_history(row(100), lambda: versions, journal)
 
     assert (undo_row(found.builder.history, delta=["balance"]).row, bool(found.doubtful)) == (result, is_doubtful)
+
+
+def test_field_whose_revert_may_have_been_rolled_back_is_a_conflict():
+    versions = [Version(1, row(1100), True), Version(10, row(100), False), Version(11, row(1100), False)]
+    sent = JournalRow("", SENT, version_digest(row(100)), "changed", (Reverted(1, 1, ("balance",)),))
+
+    found = build_history(row(100), lambda: versions, [Attempt(3, "first", sent, False)])
+
+    assert not found.applied
+    assert [conflict.field for conflict in undo_row(found.builder.history).conflicts] == ["balance"]
