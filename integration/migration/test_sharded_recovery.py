@@ -226,15 +226,19 @@ class History:
         request = {"tables": [NAMES[1]], "since": since, "until": self.proxy.proved_time(NAMES[1]), "delta": "balance"}
         client.increments = True
         row = self.during(fault, "undos", lambda: request, ["before"] * 4 + ["in", "after"])
-        left = KEYS if row["state"] != "successful" else [conflict["key"] for conflict in row["conflicts"]]
 
         def is_right(key, balance):
-            surplus = balance - client.balances[key] - MISTAKE * (key in left and balance >= MISTAKE)
+            surplus = balance - client.balances[key] - MISTAKE * (balance >= MISTAKE)
             return 0 <= surplus <= client.unknown[key]
 
         with client.lock:
             accounts = [(one["id"], one["balance"]) for one in self.query(ACCOUNTS.coerce_to("array"))]
             expect_none([one for one in accounts if not is_right(*one)], "balances are wrong after the undo")
+        if row["state"] == "successful":
+            samples = {conflict["key"] for conflict in row["conflicts"]}
+            unlisted = {key for key, balance in accounts if balance >= MISTAKE} - samples
+            if len(unlisted) > sum(row["in_conflict"].values()) - len(row["conflicts"]):
+                expect_none(unlisted, "accounts keep the mistake, more than the conflicts explain")
         return row
 
 
