@@ -5,6 +5,7 @@ import signal
 import subprocess
 import sys
 import threading
+from contextlib import contextmanager
 
 import pytest
 from rethinkdb import r
@@ -54,26 +55,32 @@ def test_quiet_invite_prints_only_the_token(server):
     assert ran.stdout.startswith("rdb1.") and len(ran.stdout.split()) == 1 and not ran.stderr
 
 
-def test_stalling_leader_steps_down(cluster):
-    slow = cluster.leader()
+@contextmanager
+def stalling(member, run_s, stall_s):
     is_over = threading.Event()
 
     def hold_up():
-        while not is_over.wait(0.15):
-            os.kill(slow.process.pid, signal.SIGSTOP)
-            is_over.wait(0.4)  # shorter than an election takes
-            os.kill(slow.process.pid, signal.SIGCONT)
+        while not is_over.wait(run_s):
+            os.kill(member.process.pid, signal.SIGSTOP)
+            is_over.wait(stall_s)
+            os.kill(member.process.pid, signal.SIGCONT)
 
     holding = threading.Thread(target=hold_up)
     holding.start()
     try:
-        other = cluster.members[0] if cluster.members[0] is not slow else cluster.members[1]
-
-        def leader():
-            with other.connect() as conn:
-                return [row["id"] for row in cluster.rows(conn, "outdated") if row["is_leader"]]
-
-        wait_until(lambda: leader() not in ([], [slow.id]), "another leader")
+        yield
     finally:
         is_over.set()
         holding.join()
+
+
+def test_stalling_leader_steps_down(cluster):
+    """Its stalls are too short for an election. The followers stall occasionally, as on any busy machine."""
+    slow, (first, second) = cluster.leader(), cluster.followers()
+
+    def leader():
+        with first.connect() as conn:
+            return [row["id"] for row in cluster.rows(conn, "outdated") if row["is_leader"]]
+
+    with stalling(slow, 0.15, 0.4), stalling(first, 10, 0.22), stalling(second, 11, 0.22):
+        wait_until(lambda: leader() not in ([], [slow.id]), "another leader")

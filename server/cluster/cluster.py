@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import Any, Final, Protocol
 
@@ -158,6 +158,7 @@ class Cluster:
         propose: Callable[[list[Effect]], Deferred[None]],
         on_removed: Callable[[RewindError], None],
         longest_sync_ms: Callable[[], float] = lambda: 0.0,
+        slow_seconds: Callable[[], int] = lambda: 0,
         election_timeout_s: float = 0.0,
     ) -> None:
         self._silence_s = old_leader_silence_s(election_timeout_s)
@@ -169,6 +170,7 @@ class Cluster:
         self.is_out_of_space: Callable[[], bool] = lambda: False
         self.stalls = LoopLag(timers)
         self._longest_sync_ms = longest_sync_ms
+        self._slow_seconds = slow_seconds
         self._node = node
         self._catalog = catalog
         self._links = links
@@ -329,6 +331,7 @@ class Cluster:
             round(self._longest_sync_ms(), 1),
             self.is_stopping,
             self.storage_status(),
+            self._slow_seconds(),
         )
 
     def status_of(self, member_id: int) -> MemberStatus | None:
@@ -526,12 +529,12 @@ class Cluster:
         if reason and self._node.is_leader:
             self.step_down(reason)
 
-    def step_down(self, reason: str) -> None:
-        """Transfers leadership to another member, if a suitable one exists."""
+    def step_down(self, reason: str, candidates: Collection[int] | None = None) -> None:
+        """Transfers leadership to another member, or to one of `candidates`, if a suitable one exists."""
         now = self._reactor.seconds()
         if now - self._stepped_down_s < STEP_DOWN_INTERVAL_S:
             return
-        successor = self._successor()
+        successor = self._successor(candidates)
         if successor is not None:
             self._stepped_down_s = now
             log.info("transferring leadership to member %d: %s", successor, reason)
@@ -547,8 +550,10 @@ class Cluster:
         self.step_down("it has to collect its garbage")
         return False
 
-    def _successor(self) -> int | None:
+    def _successor(self, candidates: Collection[int] | None = None) -> int | None:
         followers = self._follower_progress()
+        if candidates is not None:
+            followers = {member: progress for member, progress in followers.items() if member in candidates}
         unfit, unready = [], []
         for member in followers:
             status = self.status_of(member)

@@ -44,6 +44,8 @@ class MemberStatus(msgspec.Struct, array_like=True):
     is_stopping: bool = False
     storage: StorageStatus | None = None
     """None from a version that does not check its storage."""
+    slow_seconds: int | None = None
+    """The seconds of the last minute with a long stall or fsync. None from a version that does not count them."""
 
     @property
     def is_damaged(self) -> bool:

@@ -268,6 +268,7 @@ class ClusterService:
             on_removed=self._on_fatal,
             election_timeout_s=self._settings.cluster.election_timeout_ms / 1000,
             longest_sync_ms=lambda: self._slow_leader.longest_sync_ms(),
+            slow_seconds=lambda: self._slow_leader.slow_seconds(),
         )
         self.cluster.add_handler(follower_feeds.WATCH, feeds.on_watch)
         self.cluster.add_handler(follower_feeds.WATCHED, feeds.on_watched)

@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from rewinddb.server.cluster.member_status import MemberStatus
 from rewinddb.server.cluster.slow_leader import MAX_SLOW_S, SlowLeaderDetector
 from rewinddb.wal.async_sync import SyncTimer
 
@@ -13,16 +14,18 @@ class Cluster:
         self.member_id = self.leader_id = 1
         self.stall_ms = 0.0
         self.other_ms = self.other_sync_ms = 5.0
+        self.slow_seconds = {2: None}
         self.stalls = SimpleNamespace(newest_ms=lambda: self.stall_ms)
         self.reasons = []
 
     def active(self):
-        return [1, 2]
+        return [1, *self.slow_seconds]
 
     def status_of(self, member):
-        return SimpleNamespace(stall_ms=self.other_ms, sync_ms=self.other_sync_ms)
+        return MemberStatus(stall_ms=self.other_ms, sync_ms=self.other_sync_ms, slow_seconds=self.slow_seconds[member])
 
-    def step_down(self, reason):
+    def step_down(self, reason, candidates):
+        self.candidates = candidates
         self.reasons.append(reason)
 
 
@@ -66,8 +69,34 @@ def test_hung_fsync_causes_step_down(cluster):
     assert cluster.reasons
 
 
+def test_leader_yields_only_to_a_member_that_rarely_stalls(cluster):
+    cluster.stall_ms = cluster.other_ms = 400.0
+    cluster.slow_seconds = {2: MAX_SLOW_S, 3: 2}
+    slowness = SlowLeaderDetector(cluster, lambda: 0.005)
+    for _ in range(MAX_SLOW_S):
+        slowness.tick()
+    assert cluster.candidates == [3]
+
+
+def test_follower_counts_its_slow_seconds_of_the_last_minute(cluster):
+    cluster.leader_id = 2
+    slowness = SlowLeaderDetector(cluster, lambda: 0.005)
+    for second in range(80):
+        cluster.stall_ms = 400.0 if second < 30 else 0.0
+        slowness.tick()
+    assert slowness.slow_seconds() == 10
+
+
 @pytest.mark.parametrize(
-    "change", [{"other_ms": 400.0}, {"other_sync_ms": 400.0}, {"leader_id": 2}, {"stall_ms": 60.0}]
+    "change",
+    [
+        {"other_ms": 400.0},
+        {"other_sync_ms": 400.0},
+        {"leader_id": 2},
+        {"stall_ms": 60.0},
+        {"slow_seconds": {2: 21}},
+        {"slow_seconds": {2: 1}, "other_ms": 9000.0},
+    ],
 )
 def test_no_step_down_otherwise(cluster, change):
     """All members are slow, this one is a follower, or it is only slightly slow."""
