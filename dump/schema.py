@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Literal
 
 from rewinddb.dump.cleanup import CreatedObjects
 from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, r
@@ -33,6 +33,9 @@ from rewinddb.model.table_definition import (
 )
 
 _MIN_POLL_S, _MAX_POLL_S = 0.01, 0.5
+_READY_TIMEOUT_S = 60
+
+Readiness = Literal["ready_for_reads", "ready_for_writes", "all_replicas_ready"]
 
 
 @dataclass(frozen=True)
@@ -43,6 +46,12 @@ class TableLoadPlan:
     target: TableName
     info: TableInfo
     has_keys: bool = True
+
+
+def wait_for_table(session: DriverSession, name: TableName, readiness: Readiness) -> None:
+    """Raises ToolFailed after a timeout. RethinkDB already lists a table while it is still creating it."""
+    table = r.db(name.database).table(name.table)
+    session.run(f"wait for {name} to be available", table.wait(wait_for=readiness, timeout=_READY_TIMEOUT_S))
 
 
 def prepare_tables(
@@ -108,6 +117,7 @@ def _prepare_table(
     database = r.db(plan.target.database)
     table = database.table(plan.target.table)
     if plan.target in existing:
+        wait_for_table(session, plan.target, "ready_for_writes")
         hook = None
         if has_write_hooks(version):
             hook = session.run(f"write hook of {plan.target}", table.get_write_hook(), **RAW_FORMATS)
@@ -116,7 +126,7 @@ def _prepare_table(
     missing = r.expr([plan.target.table]).set_difference(database.table_list())
     make = missing.for_each(lambda name: database.table_create(name, **options))
     created.record_table(plan.target, session.run(f"create table: {plan.target}", make))
-    session.run(f"wait for {plan.target}", table.wait(timeout=30))
+    wait_for_table(session, plan.target, "all_replicas_ready")
     settings = valid_settings(plan.info.settings)
     if not settings.items() <= DEFAULT_SETTINGS.items():
         session.run(f"settings of {plan.target}", table.config().update(settings))

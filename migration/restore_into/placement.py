@@ -1,7 +1,7 @@
 """Creates databases and tables with the shards, replicas and grants that they had at the source.
 
-Invariant: an object with grants has a temporary name until they are set. An interrupted run therefore leaves no table
-that the next would fill without its denials. Existing objects and users are never changed.
+Invariant: an object with grants or settings has a temporary name until they are set. An interrupted run therefore
+leaves no table that the next would fill without its denials. Existing objects and users are never changed.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from functools import cached_property
 from typing import Any, Final
 
 from rewinddb.dump.driver_client import DriverSession, PermissionDenied, r
+from rewinddb.dump.schema import wait_for_table
 from rewinddb.migration.cutover.worker.layouts import Layout, fits, shape_of
 from rewinddb.migration.replication.documents import Placement, UserPermissions
 from rewinddb.migration.restore_into.permissions import Need, missing_permissions
@@ -21,7 +22,6 @@ from rewinddb.model.formatting import plural
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
 from rewinddb.model.table_definition import DEFAULT_SETTINGS, valid_settings
 
-READY_TIMEOUT_S: Final = 60
 _SYSTEM: Final = r.db(SYSTEM_DATABASE)
 
 
@@ -47,21 +47,21 @@ class TableCreator:
         if placement.grants is None:
             self._warn(f"{name} gets no grants or denials, because those of {past.name} could not be read.")
         if name.database not in (databases := self._session.run("list databases", r.db_list())):
-            first = self._first_name(name.database, placement.database_grants, "db_config")
+            first = self._first_name(name.database, bool(placement.database_grants), "db_config")
             if first not in databases:
                 self._write(f"create database {name.database}", r.db_create(first))
             self._grant(r.db(first), name.database, placement.database_grants or {})
             if first != name.database:
                 self._write(f"rename {first}", r.db(first).config().update({"name": name.database}))
         grants = self._table_grants(past, placement, name)
-        first = self._first_name(str(name.table), grants, "table_config")
+        settings = dict(valid_settings(past.info.settings).items() - DEFAULT_SETTINGS.items())
+        first = self._first_name(str(name.table), bool(grants or settings), "table_config")
         if first not in self._session.run("list tables", database.table_list()):
             self._create_table(name, first, past.primary_key, placement.shards)
         table = database.table(first)
-        self._session.run(f"wait for {name}", table.wait(timeout=READY_TIMEOUT_S))
+        wait_for_table(self._session, TableName(name.database, first), "all_replicas_ready")
         self._grant(table, str(name), grants)
-        changes = dict(valid_settings(past.info.settings).items() - DEFAULT_SETTINGS.items())
-        if changes := changes | ({} if first == name.table else {"name": str(name.table)}):
+        if changes := settings | ({} if first == name.table else {"name": str(name.table)}):
             self._write(f"configure {name}", table.config().update(changes))
 
     def _table_grants(self, past: TableAtTarget, placement: Placement, name: TableName) -> UserPermissions:
@@ -74,8 +74,8 @@ class TableCreator:
                 grants[row["user"]] = grants.get(row["user"], {}) | _denials(row["permissions"])
         return {user: one for user, one in grants.items() if one}
 
-    def _first_name(self, name: str, grants: UserPermissions | None, config: str) -> str:
-        if not grants or missing_permissions(self._session, _granting(config)):
+    def _first_name(self, name: str, needs_setup: bool, config: str) -> str:
+        if not needs_setup or missing_permissions(self._session, _granting(config)):
             return name
         return temporary_name(name)
 

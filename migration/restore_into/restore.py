@@ -18,7 +18,14 @@ from rewinddb.dump.cleanup import CreatedObjects
 from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r, server_version
 from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
-from rewinddb.dump.schema import TableLoadPlan, prepare_tables, restore_expiry, restore_indexes, restore_write_rules
+from rewinddb.dump.schema import (
+    TableLoadPlan,
+    prepare_tables,
+    restore_expiry,
+    restore_indexes,
+    restore_write_rules,
+    wait_for_table,
+)
 from rewinddb.dump.stored_functions import is_same_index
 from rewinddb.migration.restore_into.conditional_writes import ConditionalWriter
 from rewinddb.migration.restore_into.equal_rows import skipped_rows
@@ -136,6 +143,8 @@ class RemoteRestore:
 
     def _plan(self, past: TableAtTarget, name: TableName, is_new: bool, bar: ProgressBar) -> TablePlan:
         plan = TablePlan(past, name, is_new)
+        if not is_new:
+            wait_for_table(self._session, name, "ready_for_reads")
         if self._keys is not None:
             if is_new:
                 raise ToolFailed(

@@ -1,6 +1,7 @@
 """Restoring tables from a vault into another server whose data has changed since."""
 
 import threading
+from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -10,6 +11,7 @@ from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.dump.driver_client import MAX_ATTEMPTS, ConnectionParams, DriverSession
 from rewinddb.dump.progress import ProgressBar
+from rewinddb.migration.replication.documents import Placement
 from rewinddb.migration.restore_into import restore, target_tables
 from rewinddb.migration.restore_into.remote_table import RemoteTable
 from rewinddb.migration.restore_into.restore import RemoteRestore
@@ -320,3 +322,25 @@ def test_refused_insert_raises(past):
     with pytest.raises(ToolFailed, match="No room"):
         apply_plan(past, now, keys=[3])
     assert now.queries_ending_in("sync") == []
+
+
+@pytest.mark.slow
+@in_thread
+def test_restore_interrupted_after_creating_the_table_keeps_its_settings(target, past, monkeypatch):
+    info = replace(past.info, settings={"durability": "soft"})
+    soft = replace(past, info=info, placement=Placement(id=past.uuid, grants={}))
+    server, run = ConnectionParams("127.0.0.1", target.port), DriverSession.run
+
+    def interrupt_wait(session, action, query, **options):
+        if getattr(query, "statement", None) == "wait":
+            raise KeyboardInterrupt
+        return run(session, action, query, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(DriverSession, "run", interrupt_wait)
+        with pytest.raises(KeyboardInterrupt):
+            apply_plan(soft, server)
+    apply_plan(soft, server)
+
+    assert target.ask(T.config()["durability"]) == "soft"
+    assert target.ask(r.db("test").table_list()) == ["t"]

@@ -1,0 +1,59 @@
+"""Restores and imports into a RethinkDB table that is briefly unavailable, as one is while it is being created."""
+
+import json
+import threading
+
+import pytest
+from rethinkdb import r
+
+from integration.kit.replication import rewinddb
+from integration.kit.rethinkdb_process import RethinkDB
+from integration.kit.vaults import add_vault, done
+from integration.kit.waiting import wait_until
+
+TABLE = r.db("test").table("t")
+ROWS = [{"id": 1, "n": None}, {"id": 2}]
+OUTAGE_S = 3
+
+
+@pytest.fixture
+def servers(tmp_path):
+    first = RethinkDB(tmp_path / "first")
+    second = RethinkDB(tmp_path / "second", join=first)
+    yield first, second
+    first.kill()
+    second.kill()
+
+
+def run_during_outage(servers, *command):
+    """Returns the table's rows after the command."""
+    first, second = servers
+    with first.connect() as there:
+        wait_until(lambda: r.db("rethinkdb").table("server_config").count().run(there) == len(servers))
+        r.table_create("t", shards=2, replicas=2).run(there)
+        second.kill()
+        wait_until(lambda: not TABLE.status()["status"]["ready_for_reads"].run(there))
+        restart = threading.Timer(OUTAGE_S, second.start)
+        restart.start()
+        try:
+            rewinddb(*command)
+        finally:
+            restart.join()
+        return TABLE.order_by("id").run(there)
+
+
+def test_restore_waits_for_the_table(servers, start, tmp_path):
+    vault = (tmp_path / "vault").as_uri()
+    with start(data_dir=tmp_path / "data").connect() as conn:
+        r.table_create("t").run(conn)
+        TABLE.insert(ROWS).run(conn)
+        add_vault(conn, vault)
+        done(conn)
+    flags = ("--to", "latest", "--vault", vault, "--into", f"rethinkdb://127.0.0.1:{servers[0].port}")
+    assert run_during_outage(servers, "restore", *flags) == ROWS
+
+
+def test_import_waits_for_the_table(servers, tmp_path):
+    (path := tmp_path / "t.json").write_text(json.dumps(ROWS))
+    flags = ("-f", path, "--table", "test.t", "--force", "-c", f"127.0.0.1:{servers[0].port}")
+    assert run_during_outage(servers, "import", *flags) == ROWS
