@@ -325,6 +325,31 @@ def test_partitioned_leader_serves_no_stale_reads_or_writes(cluster_of):
             assert r.table("t").get(1)["v"].run(new) == "new"
 
 
+def test_deposed_leader_does_not_skip_writes_because_of_its_stale_rows(cluster_of):
+    """On its own rows, each write would change nothing. They arrive before it learns of its successor."""
+    cluster, table = cluster_of(3, "--readers", "0"), r.table("t")
+    leader, (other, _) = cluster.leader(), cluster.followers()
+    updates = {"atomic": {"atomic": True}, "hard": {}, "reset": {}, "soft": {"durability": "soft"}}
+    old = {key: leader.connect() for key in ("deleted", *updates)}
+    with other.connect() as new:
+        r.table_create("t").run(new)
+        table.insert({"id": "reset", "v": 1}).run(new)
+        leader.pause()
+        cluster.isolate(leader)
+        rows = [{"id": key, "v": 0} for key in old]
+        wait_until(lambda: table.insert(rows, conflict="replace").run(new)["errors"] == 0, "a write elsewhere")
+        table.get("deleted").delete().run(old["deleted"], noreply=True)
+        for key, options in updates.items():
+            table.get(key).update({"v": 1}).run(old[key], noreply=True, **options)
+        leader.resume()
+        for conn in old.values():
+            conn.server()  # the write before it has started
+        cluster.heal()
+        for conn in old.values():
+            conn.close(noreply_wait=True)
+        assert table.order_by("id").run(new) == [{"id": key, "v": 1} for key in updates]
+
+
 def test_any_server_returns_the_stats_and_logs_of_all(cluster_of):
     cluster = cluster_of(3)
     system = r.db("rethinkdb")

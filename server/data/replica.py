@@ -186,6 +186,7 @@ class Replica:
         self.past = past
         self.newest_soft = NOTHING_PROPOSED  # the newest acknowledged soft write: (log_index, raft_term)
         self._newest = NOTHING_PROPOSED
+        self._leadership_losses = 0
         self._unapplied: deque[tuple[int, bytes]] = deque()  # (log_index, payload) of pending proposals
         self._unapplied_bytes = 0
         self._batch: WriteBatch | None = None  # the open batch; see _add_to_batch
@@ -359,7 +360,11 @@ class Replica:
         return partial(self._log.when_applied, *self._propose(effects, query, unpacked=unpacked))
 
     def confirm(self) -> None:
-        """Waits until the pending writes that were read are committed. Raises NotLeader if they may be lost."""
+        """Waits until the rows that were read are committed and known to be current. Otherwise raises NotLeader.
+
+        A deposed leader gets its read index from its successor. That covers later reads, but not those already made.
+        """
+        losses = self._leadership_losses
         self._close_batch()
         if self._newest[0] > self._log.applied_index:
             try:
@@ -369,6 +374,8 @@ class Replica:
                     raise
                 raise NotLeader(error.message, error.hint) from None
         self.prepare_read("single")
+        if self._leadership_losses != losses:
+            raise _not_leader_error()
 
     def prepare_attempt(self) -> None:
         """Proposes the open batch, which a snapshot must not include since it may be rejected. Raises NotLeader."""
@@ -464,6 +471,7 @@ class Replica:
 
     def drop(self) -> None:
         """Discards the pending writes, which may never be applied. Call when leadership is lost."""
+        self._leadership_losses += 1
         self._unapplied.clear()
         self._unapplied_bytes = 0
         self._shared.clear()

@@ -326,6 +326,16 @@ def test_confirm_needs_the_lease(world):
     assert idle.ended
 
 
+def test_confirm_rejects_a_read_index_from_a_later_leader(world):
+    log, _, replica = world
+    log.has_lease = False
+    idle = Run(replica.confirm)
+    replica.drop()
+    log.reads.pop()(None)
+    log.fibers.run_ready()
+    assert isinstance(idle.result, NotLeader)
+
+
 def test_only_the_exempt_fiber_may_write():
     read_only = WriteRestrictions()
     read_only.reasons = {7: "a copy", "uuid": "holds copies"}
