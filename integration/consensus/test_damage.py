@@ -25,6 +25,13 @@ def damage_rows(member):
     return path
 
 
+def damage_rows_and_checkpoints(member):
+    """They share their files only until a compaction."""
+    directories = (rows_directory(member.folder), *member.folder.glob("checkpoints/0*"))
+    for path in {path.stat().st_ino: path for path in map(largest_file, directories)}.values():
+        flip_bit(path)
+
+
 def diverge(member):
     member.process.stop()
     change_row(member.folder, make_rows(7, 8)[0])
@@ -61,7 +68,7 @@ def test_repair_joins_the_vault_and_the_log_or_changes_nothing(tmp_path):
             SYSTEM.table("vaults").update({"pause": True}).run(conn)
         member.process.stop()
         assert "nothing was changed" in run_cli("repair", "--data-dir", member.folder).stdout
-        damage_rows(member)
+        damage_rows_and_checkpoints(member)
         servers.configure(storage=SETTINGS["storage"] | {"scrub_bytes_per_second": 8 << 20})
         member.start()
         [issue] = wait_until(servers.damage_issues, pause_s=0.5)
@@ -249,7 +256,7 @@ def test_repair_of_both_old_log_and_rows(tmp_path):
         [member] = servers.members
         member.process.stop()
         flip_bit(min(member.folder.glob("log/0*.wal")), 20_000)
-        damage_rows(member)
+        damage_rows_and_checkpoints(member)
         result = run_cli("repair", "--data-dir", member.folder)
         assert "was set aside" in result.stderr and "from the vault" in result.stdout
         member.start()
