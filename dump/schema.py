@@ -68,7 +68,10 @@ def prepare_tables(
     Raises ToolFailed before creating anything if a table exists and `force` is not set, or if it has another primary
     key. `version` is the server's; `create` holds table options such as shards and replicas.
     """
-    configs = session.run("list tables", r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", "primary_key"))
+    # `get_write_hook` would need the `config` permission, even on a table without a hook.
+    fields = ("db", "name", "primary_key", *(("write_hook",) if has_write_hooks(version) else ()))
+    configs = session.run("list tables", r.db(SYSTEM_DATABASE).table("table_config").pluck(*fields))
+    hooked = {TableName(config["db"], config["name"]) for config in configs if config.get("write_hook")}
     existing = {TableName(config["db"], config["name"]): config["primary_key"] for config in configs}
     present = [plan for plan in plans if plan.target in existing]
     if present and not force:
@@ -86,7 +89,7 @@ def prepare_tables(
     created.record_databases(result)
     tables = {}
     for plan in plans:
-        tables[plan.source] = table = _prepare_table(session, plan, version, existing, created, create)
+        tables[plan.source] = table = _prepare_table(session, plan, plan.target in hooked, existing, created, create)
         created.loaded.append(table)
     return tables
 
@@ -109,7 +112,7 @@ def _tables_exist_message(plans: list[TableLoadPlan]) -> str:
 def _prepare_table(
     session: DriverSession,
     plan: TableLoadPlan,
-    version: ServerVersion,
+    has_hook: bool,
     existing: dict[TableName, str],
     created: CreatedObjects,
     create: dict[str, Any],
@@ -118,10 +121,7 @@ def _prepare_table(
     table = database.table(plan.target.table)
     if plan.target in existing:
         wait_for_table(session, plan.target, "ready_for_writes")
-        hook = None
-        if has_write_hooks(version):
-            hook = session.run(f"write hook of {plan.target}", table.get_write_hook(), **RAW_FORMATS)
-        return LoadedTable(plan.target, existing[plan.target], is_new=False, has_hook=hook is not None)
+        return LoadedTable(plan.target, existing[plan.target], is_new=False, has_hook=has_hook)
     options = {**create, "primary_key": plan.info.primary_key or create.get("primary_key", "id")}
     missing = r.expr([plan.target.table]).set_difference(database.table_list())
     make = missing.for_each(lambda name: database.table_create(name, **options))

@@ -114,3 +114,14 @@ def test_invalid_request_fails_before_writing(source, there, conn, server, momen
     assert "shop.none" in restore("--to", moment, *connect_flags, "-i", "shop.none", "--into", url, code=1)
     SHOP.table_create("other", primary_key="number").run(there)
     assert "primary key" in restore(*flags, "--into", url, "--as", "shop.users=shop.other", code=1)
+
+
+def test_table_without_a_write_hook_needs_no_config_permission(source, there, server, moment):
+    USERS.set_write_hook(None).run(there)
+    USERS.get(150).delete().run(there)
+    r.db("rethinkdb").table("users").insert({"id": "clerk", "password": False}).run(there)
+    USERS.grant("clerk", {"read": True, "write": True}).run(there)
+    for name in ("table_config", "server_status"):
+        r.db("rethinkdb").table(name).grant("clerk", {"read": True}).run(there)
+    flags = ("--to", moment, "--into", f"rethinkdb://clerk@127.0.0.1:{source.port}", "-c", f"127.0.0.1:{server.port}")
+    assert "1 row inserted" in restore(*flags, "-i", "shop.users")
