@@ -345,3 +345,7 @@ def server_version(session: DriverSession) -> tuple[str, tuple[int, ...]]:
     if found is None:
         raise ToolFailed(f"invalid version string format: {text}")
     return str(text), tuple(int(number) for number in found.groups()[1:])
+
+
+def is_rewinddb(session: DriverSession) -> bool:
+    return "RewindDB" in server_version(session)[0]

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from rewinddb.dump.cleanup import CreatedObjects
-from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, r
+from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, is_rewinddb, r
 from rewinddb.dump.formats.archive_format import TableInfo
 from rewinddb.dump.loader import LoadedTable
 from rewinddb.dump.progress import ProgressBar
@@ -52,6 +52,11 @@ def wait_for_table(session: DriverSession, name: TableName, readiness: Readiness
     """Raises ToolFailed after a timeout. RethinkDB already lists a table while it is still creating it."""
     table = r.db(name.database).table(name.table)
     session.run(f"wait for {name} to be available", table.wait(wait_for=readiness, timeout=_READY_TIMEOUT_S))
+
+
+def wait_for_new_table(session: DriverSession, name: TableName) -> None:
+    """RethinkDB may still be placing its replicas. In RewindDB every member is a replica, and one may be down."""
+    wait_for_table(session, name, "ready_for_writes" if is_rewinddb(session) else "all_replicas_ready")
 
 
 def prepare_tables(
@@ -126,7 +131,7 @@ def _prepare_table(
     missing = r.expr([plan.target.table]).set_difference(database.table_list())
     make = missing.for_each(lambda name: database.table_create(name, **options))
     created.record_table(plan.target, session.run(f"create table: {plan.target}", make))
-    wait_for_table(session, plan.target, "all_replicas_ready")
+    wait_for_new_table(session, plan.target)
     settings = valid_settings(plan.info.settings)
     if not settings.items() <= DEFAULT_SETTINGS.items():
         session.run(f"settings of {plan.target}", table.config().update(settings))

@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import Any, Final
 
 from rewinddb.dump.driver_client import DriverSession, PermissionDenied, r
-from rewinddb.dump.schema import wait_for_table
+from rewinddb.dump.schema import wait_for_new_table
 from rewinddb.migration.cutover.worker.layouts import Layout, fits, shape_of
 from rewinddb.migration.replication.documents import Placement, UserPermissions
 from rewinddb.migration.restore_into.permissions import Need, missing_permissions
@@ -59,7 +59,7 @@ class TableCreator:
         if first not in self._session.run("list tables", database.table_list()):
             self._create_table(name, first, past.primary_key, placement.shards)
         table = database.table(first)
-        wait_for_table(self._session, TableName(name.database, first), "all_replicas_ready")
+        wait_for_new_table(self._session, TableName(name.database, first))
         self._grant(table, str(name), grants)
         if changes := settings | ({} if first == name.table else {"name": str(name.table)}):
             self._write(f"configure {name}", table.config().update(changes))
