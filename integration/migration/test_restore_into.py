@@ -9,7 +9,7 @@ from rethinkdb import r
 
 from integration import DEADLINE_S
 from integration.kit import vaults
-from integration.kit.replication import SHOP, follow, in_sync, odd_documents, rewinddb, rows
+from integration.kit.replication import SHOP, Rewind, follow, in_sync, odd_documents, rewinddb, rows
 from integration.kit.vaults import add_vault, done, shipped
 from integration.kit.waiting import wait_until
 
@@ -125,3 +125,32 @@ def test_table_without_a_write_hook_needs_no_config_permission(source, there, se
         r.db("rethinkdb").table(name).grant("clerk", {"read": True}).run(there)
     flags = ("--to", moment, "--into", f"rethinkdb://clerk@127.0.0.1:{source.port}", "-c", f"127.0.0.1:{server.port}")
     assert "1 row inserted" in restore(*flags, "-i", "shop.users")
+
+
+@pytest.mark.parametrize("has_hook", [False, True])
+def test_rescue_needs_the_config_permission_only_to_bypass_a_write_hook(source, there, conn, server, has_hook):
+    r.db_create("shop").run(conn)
+    for side in (conn, there):
+        SHOP.table_create("users").run(side)
+    USERS.set_write_hook(hook if has_hook else None).run(there)
+    r.db("rethinkdb").table("users").insert({"id": "rescuer", "password": False}).run(there)
+    USERS.grant("rescuer", {"read": True, "write": True, "config": has_hook}).run(there)
+    for name in ("table_config", "server_status"):
+        r.db("rethinkdb").table(name).grant("rescuer", {"read": True}).run(there)
+    since = vaults.moment(conn)
+    USERS.insert({"id": 1, "n": None}).run(conn)
+    user = "admin" if isinstance(source, Rewind) else "rescuer"  # only `admin` may read the erasure list
+    flags = ("--into", f"rethinkdb://{user}@127.0.0.1:{source.port}", "-c", f"127.0.0.1:{server.port}")
+    restore("--since", since, "--to", "latest", *flags)
+    assert list(USERS.run(there)) == [{"id": 1, "n": None}]
+
+
+def test_rescue_bypasses_the_write_hook_of_a_table_that_it_creates(source, there, conn, server):
+    r.db_create("shop").run(conn)
+    since = vaults.moment(conn)
+    for query in (SHOP.table_create("users"), USERS.insert({"id": 1}), USERS.set_write_hook(hook)):
+        query.run(conn)
+    flags = ("--into", f"rethinkdb://127.0.0.1:{source.port}", "-c", f"127.0.0.1:{server.port}")
+    restore("--since", since, "--to", "latest", *flags)
+    USERS.insert({"id": 2}).run(there)
+    assert USERS.order_by("id").run(there) == [{"id": 1}, {"id": 2, "hooked": True}]

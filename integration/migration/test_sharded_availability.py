@@ -8,7 +8,7 @@ from rethinkdb import r
 
 from integration.kit.replication import rewinddb
 from integration.kit.rethinkdb_process import RethinkDB
-from integration.kit.vaults import add_vault, done
+from integration.kit.vaults import add_vault, done, moment, shipped
 from integration.kit.waiting import wait_until
 
 TABLE = r.db("test").table("t")
@@ -42,15 +42,18 @@ def run_during_outage(servers, *command):
         return TABLE.order_by("id").run(there)
 
 
-def test_restore_waits_for_the_table(servers, start, tmp_path):
+@pytest.mark.parametrize("is_rescue", [False, True])
+def test_restore_waits_for_the_table(servers, start, tmp_path, is_rescue):
     vault = (tmp_path / "vault").as_uri()
     with start(data_dir=tmp_path / "data").connect() as conn:
         r.table_create("t").run(conn)
-        TABLE.insert(ROWS).run(conn)
         add_vault(conn, vault)
         done(conn)
+        since = ("--since", moment(conn)) if is_rescue else ()
+        TABLE.insert(ROWS).run(conn)
+        shipped(conn)
     flags = ("--to", "latest", "--vault", vault, "--into", f"rethinkdb://127.0.0.1:{servers[0].port}")
-    assert run_during_outage(servers, "restore", *flags) == ROWS
+    assert run_during_outage(servers, "restore", *flags, *since) == ROWS
 
 
 def test_import_waits_for_the_table(servers, tmp_path):

@@ -18,7 +18,8 @@ import msgspec
 
 from rewinddb.backup.vaults.planning.proved_states import Verdict, require_proved
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
-from rewinddb.dump.driver_client import ConnectionParams, DriverSession, r, server_version
+from rewinddb.dump.driver_client import ConnectionParams, DriverSession, is_rewinddb, r
+from rewinddb.dump.schema import wait_for_table
 from rewinddb.migration.restore_into.conditional_writes import ConditionalWriter, Replacement, rows_by_key
 from rewinddb.migration.restore_into.remote_table import RemoteTable
 from rewinddb.migration.restore_into.restore import RemoteRestore, TablePlan
@@ -62,6 +63,7 @@ class TableRescue:
     counts: TablePlan
     earlier: RowSource
     exists: bool
+    has_hook: bool
     erased: list[KeyDigests]
     verdicts: list[Verdict]
     keys: list[bytes] | None
@@ -70,7 +72,7 @@ class TableRescue:
 
 
 def read_erasure_list(session: DriverSession) -> list[Erasure]:
-    if "RewindDB" not in server_version(session)[0]:
+    if not is_rewinddb(session):
         return []
     query = r.db(SYSTEM_DATABASE).table(ERASURE_LIST.name)
     return msgspec.convert(session.run("read the erasure list", query), list[Erasure])
@@ -114,11 +116,11 @@ class Rescue:
         if not is_dry and (new := [one for one in rescues if one.counts.is_new]):
             creator = RemoteRestore(self._target, [], None)
             try:
-                creator.create_tables([one.counts for one in new], warn)
+                created = creator.create_tables([one.counts for one in new], warn)
             finally:
                 creator.close()
             for one in new:
-                one.exists = True
+                one.exists, one.has_hook = True, created[one.counts.past.name].has_hook
         for one in rescues:
             self._rescue(one, is_dry)
         return rescues
@@ -127,7 +129,7 @@ class Rescue:
         self._session.close()
 
     def _match(self, warn: Callable[[str], None]) -> Iterator[TableRescue]:
-        listed = r.db(SYSTEM_DATABASE).table("table_config").pluck("id", "db", "name", "primary_key")
+        listed = r.db(SYSTEM_DATABASE).table("table_config").pluck("id", "db", "name", "primary_key", "write_hook")
         configs = {TableName(one["db"], one["name"]): one for one in self._session.run("list tables", listed)}
         names = {config["id"]: name for name, config in configs.items()} if self._follows_renames else {}
         erasures, dropped = read_erasure_list(self._session), list(self._earlier)
@@ -151,11 +153,14 @@ class Rescue:
                     f"{name} has the primary key `{config['primary_key']}` there, and not `{later.primary_key}`.",
                     "Leave it out with -i, or rescue it under another name with --as.",
                 )
+            if config is not None:
+                wait_for_table(self._session, name, "ready_for_reads")
             uuids = {later.uuid, (earlier or later).uuid, config and config["id"]}
             yield TableRescue(
                 TablePlan(later, name, is_new=config is None and earlier is None),
                 NoRows() if earlier is None else earlier.side,
                 exists=config is not None,
+                has_hook=bool(config and config.get("write_hook")),
                 erased=[one.keys for one in erasures if any(uuid in uuids for _, uuid in one.tables)],
                 verdicts=[one.verdict for one in (earlier, later) if one is not None and one.verdict is not None],
                 keys=self._changed_keys(later.name) if earlier is not None and earlier.uuid == later.uuid else None,
@@ -200,7 +205,5 @@ class Rescue:
         """Replaces each row that is still the earlier version, and returns the keys of those that it has replaced."""
         name, primary_key = table.counts.name, table.counts.past.primary_key
         old, new = (rows_by_key(side.rows(keys), primary_key) for side in (table.earlier, table.counts.past.side))
-        hook = r.db(name.database).table(name.table).get_write_hook()
-        has_hook = self._session.run(f"write hook of {name}", hook.ne(None))
-        writer = ConditionalWriter(self._session, name, primary_key, has_hook)
+        writer = ConditionalWriter(self._session, name, primary_key, table.has_hook)
         return writer.replace(Replacement(key, old.get(key), new.get(key)) for key in keys)
