@@ -9,7 +9,7 @@ import re
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from rewinddb.dump.exports import encode_rows
@@ -40,10 +40,14 @@ texts = st.text(alphabet=st.characters(exclude_categories=["Cs"], exclude_charac
 @given(
     st.lists(st.fixed_dictionaries({"a": texts, "b": texts}), max_size=5), st.integers(1, 9), st.sampled_from(",;\t|")
 )
+@example([{"a": "", "b": "b"}], 1, ",")
 def test_strings_round_trip(rows: list[dict[str, str]], chunk: int, delimiter: str) -> None:
     data = exported(rows, "csv", ["a", "b"], delimiter)
     expected = [{key: value for key, value in row.items() if value} for row in rows if any(row.values())]
-    assert rows_of(data, chunk, delimiter=delimiter) == expected
+    assert rows_of(data, chunk, delimiter=delimiter, is_exported=True) == expected
+    # Without the export's .info file, the header and the quoting can be ambiguous unless they are stated.
+    if ("a", "b") not in [(row["a"].strip(), row["b"].strip()) for row in rows]:  # a repeated header is skipped
+        assert rows_of(data, chunk, delimiter=delimiter, header=["a", "b"], quoting="csv") == expected
 
 
 def test_each_row_is_read_once() -> None:
