@@ -185,8 +185,16 @@ class Cluster:
 
     def goes_back(self) -> list[int]:
         """The entries whose corrected timestamp is before that of their predecessor."""
-        times = self.right_times()
-        return [at + 1 for at in range(1, len(times)) if times[at] < times[at - 1] - TOLERANCE // MS]
+        return _out_of_order(self.right_times())
+
+    def unrecorded_steps(self) -> list[int]:
+        """The entries whose own timestamp is before that of their predecessor, without a recorded step."""
+        recorded = {step.last_index + 1 for step in parse_steps(self.catalog.documents(CLOCK_STEPS).values())}
+        return [index for index in _out_of_order([time_ms for _, time_ms in self.times]) if index not in recorded]
+
+
+def _out_of_order(times: list[int]) -> list[int]:
+    return [at + 1 for at in range(1, len(times)) if times[at] < times[at - 1] - TOLERANCE // MS]
 
 
 def happen(cluster: Cluster, rng: Random) -> None:

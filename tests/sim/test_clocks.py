@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 
+from rewinddb.backup.vaults.planning.clock_jumps import AmbiguousTime, last_entry_at
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
 from rewinddb.model.log_clock import AGREED_S, UNAGREED_S
@@ -95,9 +96,7 @@ def test_paused_leader_adopts_cluster_time():
     assert abs(cluster.wrong_s) < 0.1 and cluster.goes_back() == []
 
 
-@pytest.mark.sampled
-@pytest.mark.parametrize("seed", range(60))
-def test_random_clock_faults(seed):
+def run_random_faults(seed):
     """Log time decreases only at recorded steps, jumps expire nothing, and the clock converges to true time."""
     rng = Random(seed)
     cluster = Cluster(rng.choice([1, 2, 3, 5]))
@@ -108,7 +107,37 @@ def test_random_clock_faults(seed):
         member.apart_s = 0.0
     cluster.run(UNAGREED_S + 10)
     assert abs(cluster.wrong_s) < 2.1
-    assert cluster.goes_back() == []
+    assert cluster.unrecorded_steps() == []
+    return cluster
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("seed", range(60))
+def test_random_clock_faults(seed):
+    run_random_faults(seed)
+
+
+@pytest.mark.slow
+def test_corrected_times_are_rarely_out_of_order():
+    """The steps alone cannot tell a pause from a wrong clock, so some series of faults mislead the correction."""
+    assert sum(bool(run_random_faults(seed).goes_back()) for seed in range(200)) <= 2
+
+
+@pytest.mark.parametrize("history", [1398, 1849, 5013463857])
+def test_restore_finds_an_entry_whose_corrected_time_is_out_of_order(history):
+    cluster = run_random_faults(history)
+    [log_index] = cluster.goes_back()
+    true_ms, _ = cluster.times[log_index - 1]
+    found = last_entry_at(cluster.right_times(), true_ms, lambda at: at + 1)
+    assert abs(cluster.times[found][0] - true_ms) <= 1000
+
+
+def test_restore_refuses_a_time_that_the_correction_leaves_ambiguous():
+    cluster = run_random_faults(1798)
+    [log_index] = cluster.goes_back()
+    true_ms, _ = cluster.times[log_index - 10]
+    with pytest.raises(AmbiguousTime):
+        last_entry_at(cluster.right_times(), true_ms, lambda at: at + 1)
 
 
 def test_ambiguous_time_is_rejected_until_resolved():
