@@ -49,14 +49,25 @@ class TableLoadPlan:
 
 
 def wait_for_table(session: DriverSession, name: TableName, readiness: Readiness) -> None:
-    """Raises ToolFailed after a timeout. RethinkDB already lists a table while it is still creating it."""
+    """Waits for an existing table, since RethinkDB already lists one while it is still creating it.
+
+    A timeout is no error: the caller may need only the available shards, and its queries fail on any other.
+    """
+    try:
+        _require_ready(session, name, readiness)
+    except ToolFailed as error:
+        if "Timed out while waiting for tables" not in str(error):
+            raise
+
+
+def _require_ready(session: DriverSession, name: TableName, readiness: Readiness) -> None:
     table = r.db(name.database).table(name.table)
     session.run(f"wait for {name} to be available", table.wait(wait_for=readiness, timeout=_READY_TIMEOUT_S))
 
 
 def wait_for_new_table(session: DriverSession, name: TableName) -> None:
     """RethinkDB may still be placing its replicas. In RewindDB every member is a replica, and one may be down."""
-    wait_for_table(session, name, "ready_for_writes" if is_rewinddb(session) else "all_replicas_ready")
+    _require_ready(session, name, "ready_for_writes" if is_rewinddb(session) else "all_replicas_ready")
 
 
 def prepare_tables(

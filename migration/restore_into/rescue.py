@@ -153,8 +153,6 @@ class Rescue:
                     f"{name} has the primary key `{config['primary_key']}` there, and not `{later.primary_key}`.",
                     "Leave it out with -i, or rescue it under another name with --as.",
                 )
-            if config is not None:
-                wait_for_table(self._session, name, "ready_for_reads")
             uuids = {later.uuid, (earlier or later).uuid, config and config["id"]}
             yield TableRescue(
                 TablePlan(later, name, is_new=config is None and earlier is None),
@@ -172,10 +170,14 @@ class Rescue:
         later = table.counts.past.side
         destination = RemoteTable(self._session, table.counts.name, table.counts.past.primary_key)
         refused: list[bytes] = []
+        must_wait = table.exists
         compared = ([*one.deleted, *one.changed, *one.inserted] for one in diff_ranges(later, table.earlier))
         for differing in compared if table.keys is None else [table.keys]:
             keys = [key for key in differing if not any(key in erased for erased in table.erased)]
             table.skipped += len(differing) - len(keys)
+            if keys and must_wait:
+                wait_for_table(self._session, table.counts.name, "ready_for_reads")
+                must_wait = False
             refused += self._apply(table, destination, keys, is_dry)
         while refused:  # a row may need a unique key that a later one has given up
             before, refused = refused, self._apply(table, destination, refused, is_dry)

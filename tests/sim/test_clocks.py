@@ -119,7 +119,7 @@ def test_random_clock_faults(seed):
 
 @pytest.mark.slow
 def test_corrected_times_are_rarely_out_of_order():
-    """The steps alone cannot tell a pause from a wrong clock, so some series of faults mislead the correction."""
+    """A pause and a wrong clock cause the same clock step, so some series of faults are corrected wrongly."""
     assert sum(bool(run_random_faults(seed).goes_back()) for seed in range(200)) <= 2
 
 
