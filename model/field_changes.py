@@ -80,6 +80,30 @@ def combine_changes(one: FieldChange | None, other: FieldChange) -> FieldChange:
     return REPLACED if both.kind == FieldChangeKind.REPLACED or len(both.items) > MAX_ITEMS else both
 
 
+def value_at(value: Any, path: Path) -> Any:
+    """The field at a path of `changes_between`, or MISSING."""
+    for name in path:
+        if value.__class__ is list:
+            value = value[int(name)] if name.isdecimal() and int(name) < len(value) else MISSING
+        else:
+            value = value.get(name, MISSING) if is_plain_object(value) else MISSING
+    return value
+
+
+def with_value(base: Any, path: Path, value: Any) -> Any:
+    """A copy of `base` with a field set, or removed by MISSING. Parents are created as needed, and stay when empty."""
+    if not path:
+        return value
+    name, old = path[0], value_at(base, path[:1])
+    new = with_value(old, path[1:], value)
+    if new is old:
+        return base
+    if base.__class__ is list and is_plain_object(old) and is_plain_object(new):
+        return [new if str(at) == name else item for at, item in enumerate(base)]
+    fields = {**(base if is_plain_object(base) else {}), name: new}
+    return {key: field for key, field in fields.items() if field is not MISSING}
+
+
 def holds_old_value(before: Any, after: Any, now: Any) -> bool:
     """Whether everything that the write changed is as it was before."""
     if is_same(before, after) or is_same(before, now):

@@ -34,6 +34,8 @@ from rewinddb.model.field_changes import (
     is_same,
     merge_array,
     subtract_delta,
+    value_at,
+    with_value,
 )
 from rewinddb.model.field_selection import ALL_FIELDS, FieldSelection, reverted_paths
 
@@ -281,17 +283,21 @@ class _RowUndo:
         self._undos = [run for run in reversed(history.runs) if run.reverts]
         self._selective_undos = {run.first for run in self._undos if run.reverts[0].is_selective}
         self._run = history.runs[0]  # the one that is being reverted
+        self._before: Any = MISSING  # the row before that run
+        self._selected: Any = MISSING  # the row after that run, with the selected fields of `_before`
         self._selected_paths: list[Path] = []  # what `fields` selects of that run's changes
         self._later = _LaterWrites()  # other than undos
         self._later_undos = _LaterWrites()  # those that count as later writes for this run
         self._conflicts: dict[Path, FieldConflict] = {}
         self._reverted: list[Reverted] = []
         self._reverted_paths: set[Path] = set()
+        self._overwritten = _LaterWrites()  # by this undo, at the positions of the runs that it reverted
         self._units: dict[str, UnitState] = {}
         self._reverted_undos: list[Reverted] = []  # those of `_reverted` that concern the write of an undo
         self._held: dict[Path, list[Reverted]] = {}  # fields that already held their old value
         self._counted: set[Path] = set()  # those of them that later writes changed from number to number
         self._in_effect: dict[Path, dict[int, int]] = {}  # caches `_reverted_at`, by path and first position
+        self._undo_changes: dict[int, list[Path]] = {}  # the fields that an undo changed, by its position
         self._oldest_reverted: dict[tuple[int, Path], int] = {}  # by the position of an undo, and path
 
     def run(self) -> UndoResult:
@@ -303,7 +309,7 @@ class _RowUndo:
                 for path, change in run.changed.items():
                     if not self._reverted_at(run, path):
                         self._later.add(path, change, run.last)
-        if self._fields.ignore and any(run.is_target and run.after is None for run in self._history.runs):
+        if self._fields.ignore and any(run.is_target and None in (run.before, run.after) for run in self._history.runs):
             row = self._fields.merge(_loaded(self._history.row), row)  # a row that exists again keeps ignored fields
         text = None if row is MISSING else d.dumps(row)
         counters = [".".join(path) for path in self._held if path in self._counted and path not in self._conflicts]
@@ -313,14 +319,14 @@ class _RowUndo:
         self._run = run
         before, after = _loaded(run.before), _loaded(run.after)
         parts = self._reverted_parts(before, after) if self._selective_undos else []
-        if parts:
-            after = FieldSelection([".".join(path) for path, _ in parts]).merge(after, before)
+        for path, _ in parts:
+            after = with_value(after, path, value_at(before, path))
         self._later_undos = self._undos_that_count(parts)
+        self._before = self._selected = before
         if not self._fields.is_everything:
-            selected = self._fields.merge(after, before)
-            self._selected_paths = list(reverted_paths(before, after, selected))
-            before = selected
-        return self._value(self._still_to_revert(before, after, ()), after, row, ())
+            self._selected = self._fields.merge(after, before)
+            self._selected_paths = list(reverted_paths(before, after, self._selected))
+        return self._value(self._still_to_revert(self._selected, after, ()), after, row, ())
 
     def _note(self, state: UnitState) -> None:
         if unit := self._run.unit:
@@ -332,17 +338,38 @@ class _RowUndo:
         """The position of the newest undo that reverted this field of the run and was not undone itself; else 0."""
         if not self._undos:
             return 0
-        positions = self._in_effect.get(path)
-        if positions is None:
-            self._in_effect[path] = positions = {}
-            for position, reverts in (
-                (LATEST, self._reverted_undos),
-                *((one.first, one.reverts) for one in self._undos),
-            ):
-                for one in () if position in positions else reverts:
-                    for reverted in self._runs_of(one) if _is_prefix(one.path, path) else ():
+        if path not in self._in_effect:
+            self._in_effect[path] = self._undos_in_effect(path)
+        return self._in_effect[path].get(run.first, 0)
+
+    def _undos_in_effect(self, path: Path) -> dict[int, int]:
+        """`_reverted_at` for all runs, by their first position."""
+        positions: dict[int, int] = {}
+        undone_fields: dict[int, set[Path]] = {undo.first: set() for undo in self._undos}
+        for position, reverts in ((LATEST, self._reverted_undos), *((one.first, one.reverts) for one in self._undos)):
+            fields = undone_fields.get(position)
+            if position in positions or (fields and self._is_undone_by_fields(position, path, fields)):
+                continue
+            for one in reverts:
+                if _is_prefix(one.path, path):
+                    for reverted in self._runs_of(one):
                         positions.setdefault(reverted.first, position)
-        return positions.get(run.first, 0)
+                elif one.first in undone_fields:
+                    undone_fields[one.first].add(one.path)
+        return positions
+
+    def _is_undone_by_fields(self, position: int, path: Path, fields: set[Path]) -> bool:
+        """Whether `fields` cover what an undo changed at `path`, or all that it changed if that is nothing.
+
+        An undo that overwrote a whole object has one record for it, but is itself reverted field by field.
+        """
+        if position not in self._undo_changes:
+            undo = next(one for one in self._undos if one.first == position)
+            changes = undo.changed or dict(changes_between(_loaded(undo.before), _loaded(undo.after), ()))
+            self._undo_changes[position] = [one for one in changes if changes[one].kind != FieldChangeKind.EDITED]
+        changed = self._undo_changes[position]
+        within = [one for one in changed if _overlap(one, path)]
+        return not any(fields.isdisjoint(_prefixes(one)) for one in within or changed)
 
     def _runs_of(self, writes: Reverted) -> list[WriteRun]:
         runs = self._history.runs
@@ -361,7 +388,7 @@ class _RowUndo:
             for one in undo.reverts
             if one.first <= run.first <= one.last
             for parent in whole.intersection(_prefixes(one.path[:-1]))
-            if self._reverted_at(run, one.path) > self._reverted_at(run, parent)
+            if self._still_reverted_at(one.path) > self._reverted_at(run, parent)
         ]
 
     def _undos_that_count(self, parts: Sequence[tuple[Path, int]]) -> _LaterWrites:
@@ -407,9 +434,13 @@ class _RowUndo:
         undone = [one for one in self._run.reverts if _overlap(one.path, path)]
         if undone and all(map(self._is_targeted, undone)):
             return True
-        position = self._reverted_at(self._run, path)
         changed = self._later.last_replaced(path) if self._is_counter(path) else self._later.last_changed(path)
-        return position > changed
+        return self._still_reverted_at(path) > changed
+
+    def _still_reverted_at(self, path: Path) -> int:
+        """`_reverted_at` for the current run, but 0 if the field was just overwritten with a value from before that."""
+        position = self._reverted_at(self._run, path)
+        return 0 if 0 < self._overwritten.last_changed(path) < position else position
 
     def _is_targeted(self, writes: Reverted) -> bool:
         return writes.first >= self._history.runs[0].first and all(run.is_target for run in self._runs_of(writes))
@@ -433,7 +464,10 @@ class _RowUndo:
             if path and before is MISSING and is_plain_object(after) and is_plain_object(now):
                 if now and not after:  # nothing is left of an empty object that others have filled
                     self._reverted += self._records(path)
-                return self._object({}, after, now, path) or self._revert(path, MISSING)
+                rest = self._object({}, after, now, path)
+                if rest and not self._fields.is_everything:  # it counts as reverted once an older value replaces it
+                    self._held.setdefault(path, []).extend(self._records(path))
+                return rest or self._revert(path, MISSING)
             if self._is_counter(path) and (number := subtract_delta(before, after, now)) is not None:
                 return self._revert(path, number)
             if (change is None or change.kind == FieldChangeKind.EDITED) and have_same_positions(before, after, now):
@@ -459,12 +493,23 @@ class _RowUndo:
         if EVERYTHING in self._overwrite or any(".".join(one) in self._overwrite for one in _prefixes(path) if one):
             value = self._fields.merge(now, before, path)
             if is_same(value, old) or not is_same(value, now):
-                return self._revert(path, value)
+                return self._overwrite_field(after, now, path)
         self._note(UnitState.CONFLICT)
+        before = value_at(self._before, path)
         self._conflicts[path] = self._conflicts.get(path, FieldConflict(path, before, after, now))._replace(
             before=before
         )
         return now
+
+    def _overwrite_field(self, after: Any, now: Any, path: Path) -> Any:
+        """Replaces a whole value, so the fields within it that earlier undos reverted need their old values too."""
+        self._overwritten.add(path, REPLACED, self._run.last)
+        before = self._still_to_revert(value_at(self._selected, path), after, path)
+        value = self._fields.merge(now, before, path)
+        if self._fields.divides(path) and not holds_old_value(before, after, value):
+            others = [one for one in self._selected_paths if not _is_prefix(path, one)]
+            self._selected_paths = [*others, *reverted_paths(before, now, value, path)]
+        return self._revert(path, value)
 
     def _is_selection_untouched(self, after: Any, now: Any, path: Path) -> bool:
         """Whether only fields that are not selected were changed in an object or row that the run created."""

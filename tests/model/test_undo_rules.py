@@ -311,6 +311,35 @@ def test_an_undo_of_an_older_write_is_a_later_write():
     assert log.undo(2) == ["a"] and log.row == {"a": 1}
 
 
+def test_overwrite_of_more_queries_does_not_bring_back_a_reverted_value():
+    log = log_of("a", 1, 2, 3)
+    log.undo(1, overwrite=["a"])
+    assert log.undo(1, 2, overwrite=["a"]) == [] and log.row == {"a": 1}
+
+
+def test_repeated_overwrite_of_a_row_does_not_bring_back_a_reverted_field():
+    log = RowLog({"a": 1, "b": 1}, {"a": 2, "b": 2}, None)
+    log.undo(1, overwrite="*")
+    log.write({"a": 1, "b": 3})
+    assert log.undo(1, overwrite="*") == [] and log.row == {"a": 1, "b": 1}
+
+
+def test_overwritten_object_can_be_overwritten_again_after_an_undo_of_the_undo():
+    log = log_of("a", {"x": 1}, None, {"x": 2})
+    log.undo(1, overwrite=["a"])
+    log.write({"a": {"x": 1}, "b": 1})
+    assert log.undo(3) == [] and log.row == {"a": {"x": 2}, "b": 1}
+    assert log.undo(1, overwrite=["a"]) == [] and log.row == {"a": {"x": 1}, "b": 1}
+
+
+def test_delta_reverts_a_counter_that_an_undo_of_an_undo_left_alone():
+    log = RowLog({"a": 1, "n": 10}, {"a": 2, "n": 11})
+    log.undo(1)
+    log.write({"a": 1, "n": 11})
+    assert log.plan(2).counters == ["n"] and log.undo(2) == []
+    assert log.undo(2, delta=["n"]) == [] and log.row == {"a": 2, "n": 12}
+
+
 def test_the_cost_of_a_repeated_undo_grows_with_the_number_of_writes():
     def calls(writes):
         log, targets = log_of("n", *range(2 * writes + 1)), range(1, 2 * writes, 2)
