@@ -463,7 +463,7 @@ class _RowUndo:
                 return (path and self._object({}, after, now, path)) or self._revert(path, before)
             if path and before is MISSING and is_plain_object(after) and is_plain_object(now):
                 if now and not after:  # nothing is left of an empty object that others have filled
-                    self._reverted += self._records(path)
+                    self._record_unchanged(path)
                 rest = self._object({}, after, now, path)
                 if rest and not self._fields.is_everything:  # it counts as reverted once an older value replaces it
                     self._held.setdefault(path, []).extend(self._records(path))
@@ -483,7 +483,7 @@ class _RowUndo:
         if holds_old_value(old, after, now) and not self._run.unit:
             self._held.setdefault(path, []).extend(self._records(path))
             if path and not self._reverted_paths.isdisjoint(_prefixes(path[:-1])):
-                self._reverted += self._records(path)  # or a repeated undo would find the whole parent in conflict
+                self._record_unchanged(path)
             if is_same(old, now):
                 self._conflicts.pop(path, None)
             later = self._later.changed.get(path)
@@ -544,6 +544,14 @@ class _RowUndo:
             self._reverted_undos += reverted
             self._in_effect.clear()
         return value
+
+    def _record_unchanged(self, path: Path) -> None:
+        """Records a field that needs no change, so that a repeated undo does not overwrite its whole parent.
+
+        Only an undo that overwrites does so, because the record makes it a later write for the queries in between.
+        """
+        if self._overwrite:
+            self._reverted += self._records(path)
 
     def _records(self, path: Path) -> list[Reverted]:
         """Names only the selected parts of a field, so that another undo can revert the rest."""

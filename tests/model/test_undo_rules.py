@@ -364,3 +364,9 @@ def test_repeated_overwrite_keeps_an_object_that_the_first_undo_restored(created
     log = RowLog({"a": {"x": 1}}, {"a": {"y": created}}, {"a": {"y": {"y": 2}}}, {})
     for _ in range(2):
         assert log.undo(1, 3, overwrite=["a"]) == [] and log.row == {"a": {"x": 1, "y": {"y": 2}}}
+
+
+@pytest.mark.parametrize("values", [({}, {"x": 1}, {"y": 1}, None), (MISSING, {}, {"y": 1}, MISSING)])
+def test_undo_that_changed_nothing_of_an_older_write_is_no_conflict_for_a_newer_one(values):
+    log = RowLog(*({} if value is MISSING else {"a": value} for value in values))
+    assert log.undo(1, 3) == log.undo(2) == [] and log.row == {"a": values[1]}
