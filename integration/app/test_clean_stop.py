@@ -11,7 +11,7 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.kit.clusters import Cluster
-from integration.kit.vaults import add_vault, done, restored_rows
+from integration.kit.vaults import add_vault, done, remount, restored_rows
 from integration.kit.waiting import wait_until
 
 ELECTION_MS = 5000  # a busy machine must not depose the leader, which may lose soft writes
@@ -93,6 +93,6 @@ def test_missing_range_is_logged_and_archived_by_following_the_advice(start, tmp
         assert server.stop() == 0
     [warning] = WARNING.findall(server.output)
     assert re.search(r"vault main may lack the log entries \d+ to \d+\..* start the server", warning)
-    (tmp_path / "unmounted").rename(tmp_path / "vault")
+    remount(tmp_path / "unmounted", tmp_path / "vault")
     assert start("--no-http").stop() == 0
     assert not missing(acknowledged, tmp_path)

@@ -15,7 +15,7 @@ from integration import DEADLINE_S
 from integration.kit.cli import run_cli
 from integration.kit.standbys import Standby
 from integration.kit.stores import BUCKET, s3  # noqa: F401  (a fixture)
-from integration.kit.vaults import SYSTEM, add_vault, done, restored_rows, shipped, vault
+from integration.kit.vaults import SYSTEM, add_vault, done, remount, restored_rows, shipped, vault
 from integration.kit.waiting import wait_until
 from rewinddb.app.standby.files import StandbyFiles
 
@@ -182,7 +182,7 @@ def test_promotion_without_the_vault_is_claimed_later_without_discarding_its_pre
     primary.kill()
     away = (tmp_path / "vault").rename(tmp_path / "away")
     _, conn = promote(standby, "--without-vault")
-    away.rename(tmp_path / "vault")
+    remount(away, tmp_path / "vault")
     on(standby.process, "promote")
     assert STATE["claim"].run(conn) == 2
     assert_read_only(start("--readers", "0").connect())
@@ -243,7 +243,7 @@ def test_diverged_writes_are_rescued_where_the_successor_has_not_changed_the_row
     SYSTEM.table("erasures").insert({"table": "test.t", "key": "same"}).run(conn)
     wait_until(lambda: SYSTEM.table("erasure_list").count().run(conn), "the erasure")
     primary.kill()
-    away.rename(directory)
+    remount(away, directory)
 
     fork, conn = promote(standby)
     put(conn, "new", "theirs", "both", "erased")

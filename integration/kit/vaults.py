@@ -1,8 +1,10 @@
 """Helpers for tests of backups on real servers."""
 
+import errno
 import os
 import subprocess
 import sys
+import tempfile
 from contextlib import contextmanager
 
 from rethinkdb import r
@@ -17,6 +19,18 @@ SYSTEM = r.db("rethinkdb")
 def moment(conn):
     """Returns the server's time as text."""
     return r.now().to_iso8601().run(conn)
+
+
+def remount(volume, mount_point):
+    """Moves a vault back. Like a mount, it hides what writes in flight have left at the mount point."""
+    while True:
+        try:
+            volume.rename(mount_point)
+            return
+        except OSError as error:
+            if error.errno != errno.ENOTEMPTY:
+                raise
+        mount_point.rename(tempfile.mkdtemp(prefix="hidden-", dir=mount_point.parent))
 
 
 def add_vault(conn, url, name="main", **fields):

@@ -14,6 +14,7 @@ from integration.app.failover.recovery import bootstrapped_rows, manifests, take
 from integration.app.failover.site import TABLE, Site, outcome
 from integration.kit.aging import SYSTEM, VAULT, VAULT_NAME
 from integration.kit.cli import run_cli
+from integration.kit.vaults import remount
 from integration.kit.waiting import wait_until
 from rewinddb.app.standby.files import StandbyFiles
 
@@ -99,9 +100,7 @@ class Drill:
         code, result = self.current.execute("demote")
         assert code == 1 and f"vault remove {VAULT_NAME}" in result["error"], result
         self._write(self.current)
-        if self.vault.exists():  # a write that was in flight has reached the mount point
-            shutil.rmtree(self.vault)
-        away.rename(self.vault)
+        remount(away, self.vault)
 
     def add_stray_files(self):
         family = self.current.run(SYSTEM.table("succession")[0]["family"])

@@ -1,6 +1,7 @@
 """Test steps for docs/standby.md."""
 
 # %% Set up a standby: start
+from integration.kit.vaults import remount
 
 
 def cluster_id(machine):
@@ -36,7 +37,7 @@ guide.wait_until_succeeds("rewinddb standby status --data-dir data", "c")
 Path("srv/backups").rename("srv/unmounted")  # the last writes before the crash do not reach the vault
 r.table("orders").insert([{"id": 1, "paid": False}, {"id": 2}], conflict="replace").run(connect("a"))
 guide.machine("a").server.kill()
-Path("srv/unmounted").rename("srv/backups")
+remount(Path("srv/unmounted"), Path("srv/backups"))
 
 # %% Failover: after block 1
 assert r.table("orders").update({"shipped": True}).run(connect("c"))["replaced"] == 1
