@@ -48,7 +48,7 @@ guide.sh("rewinddb serve --data-dir data-2", "a")
 wait_until(lambda: "stopped" in guide.sh("rewinddb vault list", "a"), "the last archived segment")
 assert is_refused("a")
 fork = r.db("rethinkdb").table("succession")[0].run(connect("c"))
-guide.replace("9a61d0e4", fork["predecessor"][:8])
+guide.replace("9a61d0e4", cluster_id("a")[:8])
 guide.replace("index:31", f"index:{fork['fork_index']}")
 guide.replace("rethinkdb://admin@c:28015", guide.machine("c").url)
 
