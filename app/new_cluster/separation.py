@@ -20,6 +20,7 @@ from typing import Final
 
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, parse_backup
 from rewinddb.backup.service.succession.first_backup import FIRST_BACKUP
+from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.planning.lineage import ID_DIGITS
 from rewinddb.backup.vaults.planning.successors import cluster_location
 from rewinddb.consensus.confchange import state_after
@@ -170,13 +171,19 @@ def _entries(store: LogStore, after: int) -> Iterator[Entry]:
 
 
 def separation_effects(
-    catalog: Catalog, cluster_id: str, log_index: int, now_ms: int, predecessor: str = "", keeps_source: bool = False
+    catalog: Catalog,
+    cluster_id: str,
+    log_index: int,
+    now_ms: int,
+    predecessor: str = "",
+    keeps_source: bool = False,
+    claimed_url: str = "",
 ) -> list[Effect]:
     """Returns the effects of the new cluster's first entry. They can be repeated after a crash.
 
     `predecessor` is the ID of the lost cluster that this one succeeds. Its open alerts are resolved at their targets.
     Without one, the directory is a copy, in which row expiry is paused. Live replication ends, unless the new cluster
-    `keeps_source`.
+    `keeps_source`. `claimed_url` is a location that already has the new cluster's label.
     """
     effects = delete_foreign_members(catalog, cluster_id)
     if not predecessor:
@@ -197,8 +204,10 @@ def separation_effects(
     for key, vault in vaults.items():
         url = cluster_location(vault.url, cluster_id, predecessor)
         if url != vault.url:
+            # With this cluster's client options, a remote URL may lead to another store than with the standby's.
+            claimed = url == claimed_url and local_directory(url) is not None
             moved = replace(
-                vault, url=url, claimed=False, label=None, missing=None, since_index=log_index, noted_index=log_index
+                vault, url=url, claimed=claimed, label=None, missing=None, since_index=log_index, noted_index=log_index
             )
             if vault.added_s > now_ms / 1000:  # by the old cluster's clock; listings before that time would not count
                 moved = replace(moved, added=Timestamp.at(now_ms))
@@ -218,6 +227,7 @@ def successor_effects(
     now_ms: int,
     is_lossless: bool = False,
     keeps_source: bool = False,
+    claimed_url: str = "",
 ) -> list[Effect]:
     """Returns the first effects of a cluster that replaces another. Vaults, schedules and alerts stay active.
 
@@ -227,7 +237,7 @@ def successor_effects(
     dropped = [effect for database in scratch_databases(catalog) for effect in drop_effects(database)]
     paused = [] if is_lossless else pause_effects(catalog.tables.values())
     separated = separation_effects(
-        catalog, successor.cluster_id, log_index, now_ms, successor.predecessor, keeps_source
+        catalog, successor.cluster_id, log_index, now_ms, successor.predecessor, keeps_source, claimed_url
     )
     stretches = inheriting_effects(catalog, successor.predecessor, successor.cluster_id, log_index)
     return [*paused, *dropped, *separated, *stretches, successor.put(catalog)]

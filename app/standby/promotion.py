@@ -245,13 +245,12 @@ class Promoter:
             adopt_vault(catalog, watch.access, watch.label, warnings.append)
             keeps_source = number is not None and promotion.is_latest
             warnings += _replication_warnings(catalog, keeps_source)
+            claimed_url = "" if promotion.obstacle else claim.write_label(self._now_ms(), self.say)
             effects = successor_effects(
-                catalog, successor, position.log_index, self._now_ms(), promotion.is_lossless, keeps_source
+                catalog, successor, position.log_index, self._now_ms(), promotion.is_lossless, keeps_source, claimed_url
             )
             create_log(directory.log, position.log_index, position.raft_term, effects, self._now_ms())
             sync_path(staging)
-        if not promotion.obstacle:
-            claim.write_label(self._now_ms(), self.say)
         warnings = [one.removeprefix("Warning: ") for one in warnings]
         warnings += [] if promotion.is_lossless else paused_notices(catalog)
         done = replace(promotion, log_index=position.log_index, time_ms=position.time_ms, warnings=warnings)

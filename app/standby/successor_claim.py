@@ -55,14 +55,19 @@ class SuccessorClaim:
                 return number
         return None
 
-    def write_label(self, now_ms: int, say: Callable[[str], None]) -> None:
-        """Creates the successor's location, so that restores and other standbys find the fork at once."""
+    def write_label(self, now_ms: int, say: Callable[[str], None]) -> str:
+        """Creates the successor's location, so that restores and other standbys find the fork at once.
+
+        Returns its URL, or "" if that failed.
+        """
         successor = self._successor
         location = cluster_location(self._base, successor.cluster_id, self._predecessor)
         try:
             self._open(self._accesses[0], location).claim(successor.cluster_id, now_ms, successor.ancestry)
         except RewindError as error:
             say(f"Other standbys will not find the new cluster until it archives: {error.message}")
+            return ""
+        return location
 
     def _open(self, access: VaultAccess, url: str, is_own: bool = True) -> WritableVault:
         """Only the client options may be the cluster's. The standby's key is known to read the vault."""

@@ -17,6 +17,7 @@ from integration.kit.standbys import Standby
 from integration.kit.stores import BUCKET, s3  # noqa: F401  (a fixture)
 from integration.kit.vaults import SYSTEM, add_vault, done, remount, restored_rows, shipped, vault
 from integration.kit.waiting import wait_until
+from rewinddb.app.server_process import ServerProcess
 from rewinddb.app.standby.files import StandbyFiles
 
 TABLE = r.table("t")
@@ -188,7 +189,9 @@ def test_promotion_without_the_vault_is_claimed_later_without_discarding_its_pre
     assert_read_only(start("--readers", "0").connect())
 
 
-def test_first_backup_is_repeated_until_it_succeeds(start, follow, tmp_path, url):
+@pytest.fixture
+def keyless_successor(start, follow, tmp_path, url):
+    """A promoted standby that cannot use its vault until the file `own key` is renamed to `key`."""
     key, own_key, config = tmp_path / "key", tmp_path / "own key", tmp_path / "standby.yaml"
     run_cli("vault", "key", key)
     config.write_text(f"bootstrap: {{key_file: {own_key}}}")
@@ -198,11 +201,47 @@ def test_first_backup_is_repeated_until_it_succeeds(start, follow, tmp_path, url
         done(conn)
     primary.kill()
     key.rename(own_key)
-    _, conn = promote(follow("standby", "--config", str(config)))
+    standby = follow("standby", "--config", str(config))
+    promote(standby)
+    return standby
+
+
+def test_first_backup_is_repeated_until_it_succeeds(keyless_successor, tmp_path):
+    conn = keyless_successor.connect()
     states = SYSTEM.table("backups")["state"]
     wait_until(lambda: states.contains("failed").run(conn), "the first attempt")
-    own_key.rename(key)
+    (tmp_path / "own key").rename(tmp_path / "key")
     wait_until(lambda: states.contains("successful").run(conn), "a later attempt")
+
+
+def test_successor_does_not_take_an_empty_mount_point_for_a_new_vault(keyless_successor, tmp_path):
+    conn, directory = keyless_successor.connect(), tmp_path / "vault"
+    away = directory.rename(tmp_path / "away")
+    directory.mkdir()
+    (tmp_path / "own key").rename(tmp_path / "key")
+    assert "mounted" in run_cli("backup", "-c", f"127.0.0.1:{keyless_successor.process.port}", expect=1).stderr
+    assert not list(directory.rglob("vault.json"))
+    remount(away, directory)
+    shipped(conn)
+    done(conn)
+
+
+def test_writes_are_rescued_from_a_successor_that_archived_nothing(keyless_successor, follow, tmp_path, url):
+    """The next promotion names the cluster before it as the predecessor."""
+    conn, flags = keyless_successor.connect(), ("--config", str(tmp_path / "standby.yaml"))
+    r.table_create("t").run(conn)
+    put(conn, "lost", "row")
+    lost = STATE["id"].run(conn)
+    keyless_successor.process.kill()
+    (tmp_path / "key").hardlink_to(tmp_path / "own key")
+    fork, conn = promote(standby := follow("next", *flags))
+    assert fork["predecessor"] != lost and not fork["lossless"]
+    with ServerProcess(keyless_successor.directory) as old:
+        wait_until(lambda: vault(old.connect())["state"] == "stopped", "the last entries")
+    source = ("--vault", f"{url}/cluster={lost[:8]}", "--vault-key", tmp_path / "key")
+    into = f"rethinkdb://admin@127.0.0.1:{standby.process.port}"
+    run_cli("restore", *source, "--to", "latest", "--since", f"index:{fork['log_index']}", "--into", into)
+    assert list(TABLE.run(conn)) == [{"id": "row", "by": "lost"}]
 
 
 def test_nothing_but_a_valid_claim_fences(primary, start, tmp_path, url):
