@@ -311,13 +311,13 @@ def test_an_undo_of_an_older_write_is_a_later_write():
     assert log.undo(2) == ["a"] and log.row == {"a": 1}
 
 
-def test_overwrite_of_more_queries_does_not_bring_back_a_reverted_value():
+def test_overwrite_of_more_queries_does_not_reapply_a_reverted_value():
     log = log_of("a", 1, 2, 3)
     log.undo(1, overwrite=["a"])
     assert log.undo(1, 2, overwrite=["a"]) == [] and log.row == {"a": 1}
 
 
-def test_repeated_overwrite_of_a_row_does_not_bring_back_a_reverted_field():
+def test_repeated_overwrite_of_a_row_does_not_reapply_a_reverted_field():
     log = RowLog({"a": 1, "b": 1}, {"a": 2, "b": 2}, None)
     log.undo(1, overwrite="*")
     log.write({"a": 1, "b": 3})
