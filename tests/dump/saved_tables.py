@@ -8,6 +8,7 @@ first row has only words and years, and a JSON record whose only field is a list
 import csv
 import io
 import json
+import re
 from dataclasses import dataclass
 
 WESTERN = ("windows-1252", "windows-1252", "cp850", "mac-roman", "iso-8859-15")
@@ -49,17 +50,33 @@ class SavedTable:
     rows: list
     is_plain: bool
     """It has a header or is JSON, is in Unicode, and leaves no doubt about its quotes."""
+    encoding: str
+    layout: dict
+    """The import options that describe a delimited file."""
+
+    def ambiguities(self):
+        """Maps the note about each known other reading of the file to the options that avoid it."""
+        text, found = self.data.decode(self.encoding), {}
+        words = set(re.findall(r"[^\x00-\x7f]+", text))
+        if self.encoding in ("cp850", "cp857") and words == {"¥"}:
+            found["is read as windows-1252"] = {"encoding": self.encoding}  # ¾ in Windows-1252
+        if not self.encoding.startswith("utf") and len(words) == 1 and "\n" not in text:
+            found["is read as mac-roman"] = {"encoding": self.encoding}
+        has_commas = all("," in line for line in text.splitlines() if line)
+        if self.layout.get("delimiter", ",") != "," and '"' in text and has_commas:
+            found["is read with the delimiter ','"] = self.layout
+        return found
 
 
 def saved_table(rng):
     words, encodings = rng.choice(list(SCRIPTS.items()))
     count = rng.choice([1, 1, 2, 3, 8, 30, 120])
     save = _as_json if rng.random() < 0.25 else _as_delimited
-    name, text, rows, is_plain = save(rng, words.split(), count)
+    name, text, rows, is_plain, layout = save(rng, words.split(), count)
     encoding = rng.choice(["utf-8", "utf-8", "utf-8-sig", "utf-16", *encodings[:1], *encodings[-2:], *encodings[2:3]])
     if text.encode(encoding, "replace").decode(encoding) != text or (encoding == "shift_jis" and "¥" in text):
         encoding = "utf-8"
-    return SavedTable(name, text.encode(encoding), rows, is_plain and encoding.startswith("utf"))
+    return SavedTable(name, text.encode(encoding), rows, is_plain and encoding.startswith("utf"), encoding, layout)
 
 
 def _column(rng, words, count, is_text):
@@ -109,7 +126,9 @@ def _as_delimited(rng, words, count):
     is_tsv = delimiter == "\t" and (len(names) == 1 or rng.random() < 0.7)
     if len(names) == 1 and not is_tsv and delimiter != ",":
         return _as_delimited(rng, words, count)  # a single column shows no delimiter
-    return "t.tsv" if is_tsv else "t.csv", text, rows, has_header and len(names) > 1 and not (is_raw and '"' in text)
+    is_plain = has_header and len(names) > 1 and not (is_raw and '"' in text)
+    layout = {"delimiter": delimiter, "header": names, "has_header": has_header, "quoting": "none" if is_raw else "csv"}
+    return "t.tsv" if is_tsv else "t.csv", text, rows, is_plain, layout
 
 
 def _as_json(rng, words, count):
@@ -127,6 +146,6 @@ def _as_json(rng, words, count):
     form = rng.choice(["array", "lines", "lines", "wrapped"])
     if form == "lines":
         text = "".join(json.dumps(row, **options) + "\n" for row in rows)
-        return rng.choice(["t.jsonl", "t.ndjson", "t.json"]), text, rows, True
+        return rng.choice(["t.jsonl", "t.ndjson", "t.json"]), text, rows, True, {}
     document = rows if form == "array" else {"data": rows}
-    return "t.json", json.dumps(document, indent=rng.choice([None, 2]), **options), rows, True
+    return "t.json", json.dumps(document, indent=rng.choice([None, 2]), **options), rows, True, {}

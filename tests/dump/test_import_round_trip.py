@@ -1,11 +1,14 @@
-"""A file that is imported without options gives the values that were saved, or is refused."""
+"""A file that is imported without options gives the values that were saved, or is refused.
+
+The exceptions are in `SavedTable.ambiguities`. For these, a note must name the reading, and options must correct it.
+"""
 
 from collections import Counter
 from random import Random
 
 import orjson
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from rewinddb.dump.driver_client import ConnectionParams
@@ -20,25 +23,36 @@ from tests.example_counts import examples
 TABLES_PER_EXAMPLE = 10
 
 
-def is_imported(table, directory):
+def is_imported(table, directory, **given_options):
     """Returns False if the table is refused, and fails if it is misread."""
     path = directory / table.name
     path.write_bytes(table.data)
-    options = ImportOptions(target=ConnectionParams(), file=path)
+    options = ImportOptions(target=ConnectionParams(), file=path, **given_options)
     file = describe_file(path, TableName("test", "t"), None)
+    notes = []
     try:
-        batches = list(read_rows(options, file, None, lambda size: None, lambda note: None))
+        batches = list(read_rows(options, file, None, lambda size: None, notes.append))
     except UnfitArchive as refusal:
         assert refusal.hint, table
+        assert not given_options, table
         return False
-    assert [orjson.loads(row) for batch in batches for row in batch] == table.rows, table
+    rows = [orjson.loads(row) for batch in batches for row in batch]
+    if rows != table.rows and not given_options:
+        for note, remedy in table.ambiguities().items():
+            if note in " ".join(notes):
+                return is_imported(table, directory, **remedy)
+    assert rows == table.rows, table
     return True
 
 
 @pytest.mark.slow
 @settings(max_examples=examples(100))
 @given(st.integers(0, 1 << 64))
-def test_values_are_never_misread(tmp_path_factory, rng_seed):
+@example(2152226710)  # ¥ in cp850
+@example(1706)  # one Greek word, with the line endings of a Mac
+@example(977)  # semicolons, a comma in every line, and a field of two lines
+@example(2510)  # tabs, a comma in every line, and an unclosed quote
+def test_only_known_ambiguities_are_misread(tmp_path_factory, rng_seed):
     rng = Random(rng_seed)
     for _ in range(TABLES_PER_EXAMPLE):
         is_imported(saved_table(rng), tmp_path_factory.getbasetemp())
