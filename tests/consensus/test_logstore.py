@@ -85,6 +85,7 @@ STEPS = st.sampled_from(["reopen", "let go", "release", "restart"])
     0,
 )  # fmt: skip
 @example([(0, 2, 0, 0), (0, 4, 0, 96), (0, 5, 0, 107), (1, 1, 0, 0), (2, 6, 0, 0), "release", "reopen"], 0)
+@example([(0, 1, 0, 36), *[(8, 6, 1, size) for size in (59, 87, 55, 24, 8, 6)], (5, 1, 0, 0), "release", "reopen"], 0)
 def test_matches_reference_storage(steps, cache_bytes):
     """Covers appends, conflicting entries, releases and snapshots, with any cache contents."""
     opened, raft_term = Opened(LossyDisk(), cache_bytes=cache_bytes), 1
@@ -98,7 +99,7 @@ def test_matches_reference_storage(steps, cache_bytes):
             back = range(opened.store.first_index(), gone + 1)
             if back:
                 gone, log = back[0] - 1, [written[index] for index in back] + log
-                gone_term = written[gone].raft_term
+                gone_term = written[gone].raft_term if gone else 0
         elif step == "let go":
             store.release_cache(gone + len(log) * 2 // 3)
         elif step == "release":
