@@ -37,9 +37,9 @@ def test_old_failover_test_is_an_issue_that_one_command_settles(tmp_path):
             SYSTEM.table("vaults").update({"pause": False}).run(conn)
 
         for member in members:
-            if member is members[-1] and cluster.leader() is not member:
-                assert "older version" in on(members[0].process, "demote", expect=1)["error"]
             assert member.process.stop() == 0
+            if member is members[-1]:  # only now is the leader sure to have the new version
+                assert "older version" in on(cluster.leader().process, "demote", expect=1)["error"]
             member.start(command=COMMAND)
             cluster.wait_for_voters(3)
             put(member.connect(), "production", member.name)

@@ -127,7 +127,7 @@ def test_acknowledged_writes_survive_kill_9(start, rng, rounds):
             assert not writer.is_alive()
         server = start(*flags)
         check(server.connect(), writers, known, counts)
-        if rng.random() < 0.5:
+        if run_number % 2 == 0:
             server.kill()  # again, possibly during recovery
         else:
             assert server.stop() == 0, server.output
