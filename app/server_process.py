@@ -138,6 +138,8 @@ class ServerProcess:
             self._changed.wait_for(
                 lambda: self.port or self._is_standby or self._has_output_ended or not self.is_running, deadline_s
             )
+        if not self.is_running:
+            self._reader.join(5)  # the ready line may still be in the pipe
         if not self.port and not self._is_standby:
             self.kill()
             self._reader.join(5)
