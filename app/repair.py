@@ -200,7 +200,9 @@ class _Repair:
                 yield f"the checkpoint {one.name}", partial(self._from_checkpoint, one)
         if log.first_index == 1:
             yield "the server's log", partial(self._from_checkpoint, EMPTY_STATE)
-        for access in self._own_vaults() if vault is None else [vault]:
+        if not (vaults := self._own_vaults() if vault is None else [vault]):
+            self._warn("No vault was tried, because no readable file of the data directory names one.")
+        for access in vaults:
             yield f"the vault {access.url}", partial(self._from_vault, access)
 
     def _own_vaults(self) -> list[VaultAccess]:

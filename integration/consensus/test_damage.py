@@ -251,6 +251,32 @@ def test_check_rewrites_the_identity_and_repair_continues_a_truncated_log(tmp_pa
         assert "was damaged" not in member.process.output
 
 
+def test_check_rewrites_the_record_from_which_repair_learns_the_vaults(tmp_path):
+    with running_servers(tmp_path, 1, has_vault=True) as servers:
+        [member] = servers.members
+        servers.verify(expect=0)
+        assert "was damaged" not in member.process.output
+        record = (path := member.folder / "damage.json").read_bytes()
+        for damaged in (record[:20], record.replace(b"file:", b"fild:")):
+            path.write_bytes(damaged)
+            servers.verify(expect=0)
+            assert path.read_bytes() == record
+        path.unlink()
+        (obstacle := member.folder / "damage.json.new").mkdir()
+        assert "damage.json" in servers.verify(expect=1).stderr
+        obstacle.rmdir()
+        servers.verify(expect=0)
+        member.process.stop()
+        for manifest in member.folder.rglob("MANIFEST-*"):
+            manifest.unlink()
+        away = path.rename(tmp_path / "moved")
+        assert "No vault was tried" in run_cli("repair", "--data-dir", member.folder, expect=1).stderr
+        away.rename(path)
+        assert "from the vault" in run_cli("repair", "--data-dir", member.folder).stdout
+        member.start()
+        servers.wait_until_sound()
+
+
 def test_repair_of_both_old_log_and_rows(tmp_path):
     with running_servers(tmp_path, 1, has_vault=True) as servers:
         [member] = servers.members

@@ -149,6 +149,8 @@ class StorageHealth:
             log.warning("identity.json was damaged, and has been written again")
         if self.damage is None and self._directory.restore_rows_name():
             log.warning("rows.current was damaged, and has been written again")
+        if self._is_saved and self._record.restore(self._directory):
+            log.warning("damage.json was damaged, and has been written again")
         if result.history and self.damage is None and not self._retiring.is_running:
             for damage in result.history:
                 self._note(damage, is_open=False)

@@ -52,6 +52,14 @@ class DamageRecord(msgspec.Struct, kw_only=True):
         write_atomically(directory.path / DAMAGE_FILE, msgspec.json.encode(self), mode=0o600)
         sync_path(directory.path)
 
+    def restore(self, directory: DataDirectory) -> bool:
+        """Rewrites the file if it is damaged or lost, and returns whether it was. Raises OSError."""
+        with suppress(OSError):
+            if self.read(directory) == self:
+                return False
+        self.write(directory)
+        return True
+
     def damage_of(self, directory: DataDirectory) -> Finding | None:
         """Returns the finding if it concerns the current rows."""
         finding = self.finding
