@@ -126,7 +126,7 @@ checkpoints:
   keep_ms: 604_800_000
 
 writes:
-  # The default for new tables. hard: a write is on disk before it is acknowledged. soft: it is synced shortly
+  # The default for new tables. hard: a write is on disk before it is acknowledged. soft: a sole voter syncs it shortly
   # afterwards.
   durability: hard
   # false: write hooks do not run.

@@ -175,6 +175,14 @@ class Node:
         core = self.core
         return self._is_open and self.can_serve and not core.transferee and core.id in core.tracker.progress
 
+    @property
+    def commits_alone(self) -> bool:
+        """Whether this leader is the only voter, so that nothing but its own crash can lose an entry."""
+        core = self.core
+        return not core.others or (
+            core.pending_conf_index <= self.applied_index and len(core.tracker.membership.all_voters) == 1
+        )
+
     def can_read(self, log_index: int = 0) -> bool:
         """Whether the applied state includes all writes acknowledged with hard durability, and entry `log_index`.
         Inlines `can_serve` and `core.has_lease`, because every read calls it.

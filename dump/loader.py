@@ -3,7 +3,7 @@
 One thread submits batches to a bounded queue. A retry neither duplicates a row nor hides a key conflict.
 
 Invariant: a row counts as written only when the server has acknowledged it with hard durability. Soft writes and a
-final `sync` would not do: a failover can lose them without closing the connection, and `sync` then succeeds.
+final `sync` would not do: a server's crash can lose them without closing the connection, and `sync` then succeeds.
 """
 
 from __future__ import annotations

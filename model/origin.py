@@ -35,6 +35,7 @@ from typing import Any, Final, NamedTuple
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind
 from rewinddb.model.effect_types import DeleteSystem, RawEffect
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.uncommitted import UncommittedEntries
 
 WINDOW_ENTRIES: Final = 4096
 WINDOW_BYTES: Final = 8 << 20
@@ -196,7 +197,7 @@ class WritingQuery:
     position, so those with the same client and text may share one object.
     """
 
-    __slots__ = ("client", "entry", "is_atomic", "marks", "position", "scope", "text")
+    __slots__ = ("client", "entry", "is_atomic", "marks", "position", "scope", "text", "uncommitted")
 
     def __init__(self, user: str, address: str, text: str) -> None:
         self.client = (user, address)
@@ -204,6 +205,7 @@ class WritingQuery:
         self.entry = 0
         self.position = 0
         self.is_atomic = False
+        self.uncommitted: UncommittedEntries | None = None
         self.scope: object = None  # the definitions for which `marks` (for zero and one new row) is valid
         self.marks: tuple[Mark, Mark] = (UNKNOWN_MARK, UNKNOWN_MARK)
 

@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, packed_contents
+from rewinddb.model.origin import WritingQuery
 from rewinddb.server.data.commit import CommitGate
 from rewinddb.server.data.constraints import EnforcedConstraints
 
@@ -18,12 +19,17 @@ def batch_of(data, effects, query=None, new=0):
     return batch
 
 
+def _default_query(durability):
+    """A soft write needs a query. Others have none, so that their effects get no origin mark."""
+    return WritingQuery("admin", "", "") if durability == "soft" else None
+
+
 def commit(data, effects, durability, query=None, new=0):
-    batch_of(data, effects, query, new).commit(durability)
+    batch_of(data, effects, query or _default_query(durability), new).commit(durability)
 
 
 def promise(data, effects, durability):
-    return batch_of(data, effects).promise(durability)
+    return batch_of(data, effects, _default_query(durability)).promise(durability)
 
 
 def commit_later(data, effects, query=None):

@@ -41,7 +41,7 @@ NO_ADDRESS: Final = ("127.0.0.1", 0)
 class ImmediateLog:
     """The `ReplicatedLog` port: an entry is applied as soon as it is proposed."""
 
-    can_serve = accepts_proposals = True
+    can_serve = accepts_proposals = commits_alone = True
 
     def __init__(self, machine: Machine, pending: PendingWrites) -> None:
         self._machine = machine

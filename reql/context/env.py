@@ -423,7 +423,7 @@ class Env:
         """Builds a response. On every exit but a response with a cursor, the query ends and releases what it owns."""
         response = None
         try:
-            response = build(*arguments)
+            response = build(*arguments) if self.query is None else self._build_committed(build, arguments)
             response.rows_read, response.index_used = self.rows_read, self.index_used
             return response
         except BaseException:
@@ -433,6 +433,18 @@ class Env:
         finally:
             if self.resources is not None and (response is None or response.cursor is None):
                 self.release()
+
+    def _build_committed(self, build: Callable[..., Response], arguments: Sequence[Any]) -> Response:
+        """Holds back a result or an error until the soft writes before it are committed."""
+        try:
+            response = build(*arguments)
+        except ReqlError:
+            if self.query.uncommitted is not None:
+                self.fibers.wait_for(self.query.uncommitted.when_applied)
+            raise
+        if self.query.uncommitted is not None:
+            self.fibers.wait_for(self.query.uncommitted.when_applied)
+        return response
 
     def release(self) -> None:
         """Closes what the query owns. A cursor calls it when it is closed."""

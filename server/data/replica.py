@@ -24,6 +24,7 @@ from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError, 
 from rewinddb.model.lineage import with_lineage_effects
 from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, OriginReader, WritingQuery, catalog_mark
 from rewinddb.model.table_definition import lifted_warnings
+from rewinddb.model.uncommitted import UncommittedEntries
 from rewinddb.reql.context.commit import Subscribe
 from rewinddb.reql.context.env import CatalogChange, Data, RetainedLog
 from rewinddb.reql.context.forwarding_data import ForwardingData
@@ -340,7 +341,15 @@ class Replica:
 
         A hard write is awaited until it is on disk and applied, and shares an entry with others of the same reactor
         iteration if it has a single row. A query's last soft write is awaited if changefeeds must get it first.
+
+        With several voters, an election can lose an uncommitted entry. A soft write then differs from a hard one only
+        in that its query continues at once: the response waits for `query.uncommitted`.
         """
+        if durability == "soft" and not self._log.commits_alone and query.uncommitted is None:
+            if is_last:
+                durability = "hard"
+            else:
+                query.uncommitted = UncommittedEntries()
         may_batch = len(effects) == 1 and durability == "hard" and effects[0][0] in SingleRowEffect.kinds
         if self.read_only.reasons:
             self.read_only.check(effects, self._fibers.current)
@@ -352,6 +361,9 @@ class Replica:
             self.newest_soft = position
             if self.on_soft_write is not None:
                 self.on_soft_write(position[0])
+            if query.uncommitted is not None:
+                self._log.when_applied(*position, query.uncommitted.add())
+                return None
             if not (is_last and self.followed and any(effect[1] in self.followed for effect in effects)):
                 return None
         return partial(self._log.when_applied, *position)

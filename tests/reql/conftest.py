@@ -43,6 +43,7 @@ class InstantLog:
 
     can_serve = True
     accepts_proposals = True
+    commits_alone = True
     has_lease = True
 
     def can_read(self, log_index: int = 0) -> bool:

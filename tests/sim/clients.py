@@ -113,12 +113,12 @@ class Client:
         self.send(operation, key, self._work_later)
 
     def _write_soft(self, leader: SimServer) -> None:
-        """Makes a soft write, and reads it on every follower as soon as it is acknowledged."""
+        """Proposes a soft write without waiting for it, and at once reads it on every follower."""
         value = self._simulation.new_value()
         if not leader.node.can_serve and TABLE not in leader.machine.catalog.tables:
             return  # just elected, and still applying its log; the evaluator would hold the query
         try:
-            commit_kit.promise(leader.replica, [(Kind.PUT_ROW, TABLE, SOFT_KEY, b"%d" % value)], "soft")
+            commit_kit.commit(leader.replica, [(Kind.PUT_ROW, TABLE, SOFT_KEY, b"%d" % value)], "soft")
         except RewindError:
             return
         for server in leader.others():

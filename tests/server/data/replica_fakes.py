@@ -14,7 +14,7 @@ class SlowLog:
         self.catalog = catalog
         self.fibers = fibers
         self.applied_index = 0
-        self.can_serve = self.has_lease = self.accepts_proposals = True
+        self.can_serve = self.has_lease = self.accepts_proposals = self.commits_alone = True
         self.entries = []
         self.waiting = []
         self.reads = []

@@ -1,0 +1,64 @@
+"""A leader that is cut off or replaced answers only with what a quorum has, and keeps nothing of its lost term."""
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+from rethinkdb import errors, r
+
+from integration.kit.clusters import Cluster
+from integration.kit.waiting import wait_until
+
+T = r.table("t")
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with closing(Cluster(tmp_path, "--readers", "0", election_timeout_ms=1500)) as cluster:
+        with cluster.grow(3).leader().connect() as conn:
+            r.table_create("t").run(conn)
+        yield cluster
+
+
+def outcome(query, conn, **options):
+    """Returns a query's result or error."""
+    try:
+        return query.run(conn, **options)
+    except errors.ReqlRuntimeError as error:
+        return error
+
+
+def wait_for_successor(cluster, old):
+    """Returns the member that has replaced a leader which is cut off."""
+    others = {member.id: member for member in cluster.members if member is not old}
+    with next(iter(others.values())).connect() as conn:
+
+        def successors():
+            rows = cluster.rows(conn, "outdated")
+            return [others[row["id"]] for row in rows if row["is_leader"] and row["id"] in others]
+
+        return wait_until(successors, "an election")[0]
+
+
+def test_cut_off_leader_acknowledges_no_soft_write(cluster):
+    def rows(kind, count):
+        return r.range(count).map(lambda n: {"id": [kind, n], "kind": kind, "note": None})
+
+    writes = {  # the query, and the rows that it inserts
+        "one row": (T.insert({"kind": "one row"}), 1),
+        "batches": (T.insert(rows("batches", 2500)), 2500),
+        "loop": (rows("loop", 20).for_each(lambda row: T.insert(row)), 20),
+        "nested": (T.insert({"kind": "nested"})["inserted"], 1),
+        "error": (T.insert({"kind": "error"}).do(lambda _: r.error("after the write")), 1),
+    }
+    leader = cluster.leader()
+    connections = {kind: leader.connect() for kind in writes}
+    cluster.isolate(leader)
+    with ThreadPoolExecutor(len(writes)) as pool:
+        sent = {kind: pool.submit(outcome, writes[kind][0], connections[kind], durability="soft") for kind in writes}
+        successor = wait_for_successor(cluster, leader)
+        cluster.heal()
+    acknowledged = [kind for kind in writes if not isinstance(sent[kind].result(), errors.ReqlAvailabilityError)]
+    with successor.connect() as conn:
+        stored = T.group("kind").count().run(conn)
+    assert {kind: stored.get(kind) for kind in acknowledged} == {kind: writes[kind][1] for kind in acknowledged}
