@@ -14,7 +14,14 @@ from rewinddb.model.errors import ReqlError
 from rewinddb.reql.context.permissions import SYSTEM_DB
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.query_parser import parse_query
-from rewinddb.reql.syntax.traits import ADMINISTERS, NEEDS_LEADER, NEEDS_MAIN_PROCESS, READS_NO_ROWS, WRITES_ROWS
+from rewinddb.reql.syntax.traits import (
+    ADMINISTERS,
+    MAY_WAIT_FOREVER,
+    NEEDS_LEADER,
+    NEEDS_MAIN_PROCESS,
+    READS_NO_ROWS,
+    WRITES_ROWS,
+)
 from rewinddb.reql.terms import has_trait
 from rewinddb.reql.terms.live import is_live
 
@@ -64,7 +71,7 @@ def rewrite_for_any_member(body: bytes) -> bytes | None:
     kind, root, *options = parse_query(body)
     metadata_only: list[Any] = []  # table arguments of terms that read no rows
     for term in iter_terms(root):
-        arguments = term[1] if len(term) > 1 and term[1].__class__ is list else []
+        arguments = _arguments(term)
         if has_trait(term[0], READS_NO_ROWS):  # row count estimates may be stale
             metadata_only += arguments[:1]
             continue
@@ -103,11 +110,13 @@ def iter_terms(raw: Any) -> Iterator[list[Any]]:
                     stack += part.values()
 
 
-def accepts_outdated(body: bytes, maybe_yield: Callable[[], object] = lambda: None) -> bool:
-    """Whether every table of a query has the read mode "outdated", and the query writes to no user table.
+def accepts_outdated(
+    body: bytes, maybe_yield: Callable[[], object] = lambda: None, is_local: Callable[[str], bool] = lambda name: False
+) -> bool:
+    """Whether a member may answer from its own state: every table has the read mode "outdated", and nothing changes.
 
-    Without tables, the global option decides. A mode that has to be computed counts as not outdated. Writes to system
-    tables are accepted because some of them, such as `branches`, belong to each server.
+    Without tables, the global option decides. A mode that has to be computed counts as not outdated. The only writes
+    that qualify are those to the system tables for which `is_local` holds, such as `branches`.
     """
     if OUTDATED.encode() not in body:  # avoids parsing nearly all queries
         return False
@@ -116,19 +125,47 @@ def accepts_outdated(body: bytes, maybe_yield: Callable[[], object] = lambda: No
     except ReqlError:
         return False
     defaults = _options(rest)
-    has_table = has_user_table = writes = False
+    tables: list[list[Any]] = []
+    written: list[list[Any] | None] = []
     for count, term in enumerate(iter_terms(root), 1):
         if count % TERMS_PER_YIELD == 0:
             maybe_yield()
-        writes = writes or has_trait(term[0], WRITES_ROWS)
         if term[0] == Term.TABLE:
-            options = defaults | _options(term[1:])
-            if options.get("read_mode") != OUTDATED:
+            if (defaults | _options(term[1:])).get("read_mode") != OUTDATED:
                 return False
-            arguments = term[1] if len(term) > 1 and term[1].__class__ is list else []
-            has_table = True
-            has_user_table |= (arguments[0] if len(arguments) > 1 else options.get("db")) != _SYSTEM_DB_TERM
-    return not (writes and has_user_table) if has_table else defaults.get("read_mode") == OUTDATED
+            tables.append(term)
+        elif has_trait(term[0], WRITES_ROWS):
+            written.append(_source_table(term))
+        elif has_trait(term[0], ADMINISTERS) and not has_trait(term[0], READS_NO_ROWS | MAY_WAIT_FOREVER):
+            return False
+    if not written:
+        return bool(tables) or defaults.get("read_mode") == OUTDATED
+    targets = tables if None in written else list(filter(None, written))
+    return (
+        bool(tables)
+        and all(_system_table_name(table, defaults) for table in tables)
+        and all(is_local(_system_table_name(table, defaults)) for table in targets)
+    )
+
+
+def _source_table(term: Any) -> list[Any] | None:
+    """The `table` term with which a chain of methods begins, or None if it begins with another term."""
+    while term.__class__ is list and term:
+        if term[0] == Term.TABLE:
+            return list(term)
+        term = None if term[0] == Term.BRANCH else next(iter(_arguments(term)), None)
+    return None
+
+
+def _system_table_name(table: list[Any], defaults: dict[str, Any]) -> str:
+    """The name in a `table` term, or "" unless it is the literal name of a system table."""
+    arguments = _arguments(table)
+    database = arguments[0] if len(arguments) > 1 else (defaults | _options(table[1:])).get("db")
+    return arguments[-1] if database == _SYSTEM_DB_TERM and arguments and isinstance(arguments[-1], str) else ""
+
+
+def _arguments(term: list[Any]) -> list[Any]:
+    return term[1] if len(term) > 1 and term[1].__class__ is list else []
 
 
 def _options(parts: list[Any]) -> dict[str, Any]:

@@ -46,6 +46,10 @@ class PendingWrites:
 
     def __init__(self, store: Store) -> None:
         self._store = store
+        self.drop()
+
+    def drop(self) -> None:
+        """Starts afresh after a loss of leadership. All other state is defined here, so none of it can survive."""
         self.batched: dict[RowId, bytes | None] = {}
         self._rows: dict[RowId, tuple[int, bytes | None]] = {}  # (the last log index that changed it, the row)
         self._packed: dict[int, list[tuple[int, list[RowId], bytes]]] = {}  # table_id -> (log_index, names, rows)
@@ -184,16 +188,6 @@ class PendingWrites:
                 self._packed[table_id] = left
             else:
                 del self._packed[table_id]
-
-    def drop(self) -> None:
-        """Discards everything after a loss of leadership."""
-        self.batched.clear()
-        self._rows.clear()
-        self._packed.clear()
-        self.dropped.clear()
-        self._catalog_effects.clear()
-        self._batches.clear()
-        self._catalog = None
 
     @property
     def catalog(self) -> Catalog:

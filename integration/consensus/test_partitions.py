@@ -7,6 +7,7 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.kit.clusters import Cluster
+from integration.kit.every_query import ask_every_query
 from integration.kit.waiting import wait_until
 
 T = r.table("t")
@@ -62,3 +63,36 @@ def test_cut_off_leader_acknowledges_no_soft_write(cluster):
     with successor.connect() as conn:
         stored = T.group("kind").count().run(conn)
     assert {kind: stored.get(kind) for kind in acknowledged} == {kind: writes[kind][1] for kind in acknowledged}
+
+
+def test_replaced_leader_does_not_answer_from_its_catalog(cluster):
+    leader, system = cluster.leader(), r.db("rethinkdb")
+    with leader.connect() as conn:
+        system.table("users").insert([{"id": "guest", "password": "p"}, {"id": "former", "password": "p"}]).run(conn)
+        r.expr([T.grant("guest", {"read": False}), T.grant("former", {"read": True})]).run(conn)
+    queries = [T.grant("guest", {"read": False}), r.table_list(), r.table("new").count(), T.index_list(), T.get(1)]
+    connections = [*(leader.connect() for _ in queries[:-1]), leader.connect(user="former", password="p")]
+    leader.pause()
+    cluster.isolate(leader)
+    with wait_for_successor(cluster, leader).connect() as conn, ThreadPoolExecutor(len(queries)) as pool:
+        r.expr([T.grant("guest", {"read": True}), T.grant("former", {"read": False})]).run(conn)
+        r.expr([r.table_create("new"), T.index_create("kind"), T.insert({"id": 1})]).run(conn)
+        answers = pool.map(outcome, queries, connections)
+        leader.resume()
+        leader.connect().close()  # it has read the queries by now
+        cluster.heal()
+        revocation, *lookups, secret = answers
+    assert revocation["permissions_changes"] == [{"old_val": {"read": True}, "new_val": {"read": False}}]
+    assert lookups == [["new", "t"], 0, ["kind"]]
+    assert isinstance(secret, errors.ReqlPermissionError)
+
+
+def test_reelected_leader_answers_every_kind_of_query(cluster):
+    leader = cluster.leader()
+    with leader.connect() as conn:
+        cluster.isolate(leader)
+        r.range(200).for_each(lambda n: T.insert({"id": n})).run(conn, durability="soft", noreply=True)
+        wait_for_successor(cluster, leader)
+        cluster.heal()
+    cluster.make_leader(leader)
+    ask_every_query(leader, T)

@@ -49,6 +49,7 @@ class LinkProxies:
 
     def __init__(self):
         self.cut = set()
+        self.server_tls = self.client_tls = None  # the members' own certificate lets a proxy read a TLS handshake
         self._connections = {}  # (source, target): the writers of both ends
         self._loop = asyncio.new_event_loop()
         self._servers = []
@@ -60,7 +61,7 @@ class LinkProxies:
 
         async def begin():
             server = await asyncio.start_server(
-                lambda reader, writer: self._forward(port, reader, writer), "127.0.0.1", 0
+                lambda reader, writer: self._forward(port, reader, writer), "127.0.0.1", 0, ssl=self.server_tls
             )
             self._servers.append(server)
             return server.sockets[0].getsockname()[1]
@@ -110,7 +111,7 @@ class LinkProxies:
                 hello = msgspec.msgpack.decode(payload)
                 pair = (hello[5], hello[6])
                 first += head + payload
-            back, forth = await asyncio.open_connection("127.0.0.1", port)
+            back, forth = await asyncio.open_connection("127.0.0.1", port, ssl=self.client_tls)
             forth.write(first)
             self._connections[pair] = (writer, forth)
             await asyncio.gather(self._pump(reader, forth, pair), self._pump(back, writer, pair and pair[::-1]))
@@ -228,8 +229,8 @@ class Member:
     def is_up(self):
         return self.process is not None and self.process.is_running and not self.is_paused
 
-    def connect(self, timeout_s=60):
-        return r.connect(host="127.0.0.1", port=self.driver_port, timeout=timeout_s)
+    def connect(self, timeout_s=60, **login):
+        return r.connect(host="127.0.0.1", port=self.driver_port, timeout=timeout_s, **(self.cluster.login | login))
 
     def first_indexes(self, directory="log"):
         """The first log index of each WAL segment, in order."""
@@ -289,6 +290,7 @@ class Cluster:
     ):
         self.election_timeout_ms = election_timeout_ms
         self.folder = folder
+        self.login = {}  # the arguments of `r.connect` that every member needs
         self.flags = flags
         self.disk_megabytes = disk_megabytes
         self.is_proxied = is_proxied
@@ -365,6 +367,15 @@ class Cluster:
     def followers(self):
         leader = self.leader()
         return [member for member in self.members if member is not leader and member.is_up]
+
+    def make_leader(self, member):
+        """Transfers leadership, like `rewinddb member transfer`."""
+        row = r.db("rethinkdb").table("members").get(member.id)
+        with member.connect() as conn:
+            wait_until(
+                lambda: row["is_leader"].run(conn) or row.update({"is_leader": True}).run(conn) is None,
+                f"{member.name} as the leader",
+            )
 
     def isolate(self, member):
         """Partitions a member from all others."""

@@ -224,6 +224,9 @@ class SystemTables(Protocol):
 
     def names(self) -> list[str]: ...
 
+    def is_local(self, name: str) -> bool:
+        """Whether a table's rows belong to single servers, so that writes to it bypass the log."""
+
     def table_config_row(self, env: Env, table: CatalogTable) -> dict[str, Any]:
         """The row of `table_config` for a stored table, identified by names."""
 

@@ -412,10 +412,8 @@ class RowWriter:
                 batch.commit(self._durability)
                 env.read_prepared = False  # a soft commit may not be applied yet
                 env.fibers.maybe_yield()  # a soft commit may not have waited
-        elif self._durability == "hard" or not env.data.can_read(0):  # without the lease, the rows may be stale
-            env.data.confirm()
         else:
-            env.prepare_read()
+            env.data.confirm()
 
 
 def write_hook(env: Env, source: StoredTable) -> Func | None:

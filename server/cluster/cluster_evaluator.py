@@ -1,18 +1,22 @@
-"""Wraps the query evaluator and rejects queries that this member may not run.
+"""Admits queries to a member's evaluator, and rejects those that it may not run.
 
-Names and rows are resolved at once only on the leader or for outdated reads, because a follower may not know a table
-yet. `on_follower` gets the other queries. A query that has already written is never retried.
+Invariant: a query looks up names, permissions and rows only once this member is known to be current, unless it is an
+outdated read. A leader knows that from its lease, or else from a quorum. `on_follower` applies the same rule to the
+other members. A query that has already written is never retried.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
 
 from rewinddb.consensus.core import Role
+from rewinddb.consensus.messages import UNLIMITED
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import NotLeader, ReqlOpIndeterminateError
 from rewinddb.proxy.forward import RETRY_INTERVAL_S
 from rewinddb.proxy.query_analysis import CHANGES_MARKER, accepts_outdated, rewrite_for_any_member
+from rewinddb.reql.context.noreply_order import NoreplyOrder, connection_of
 from rewinddb.reql.context.responses import DeferredResponse, Evaluator, QueryContext, Response
 from rewinddb.server.data.replica import Replica
 
@@ -20,10 +24,19 @@ _LEADER: Final = Role.LEADER
 
 
 class ClusterEvaluator:
-    """Implements the Evaluator port. Raises NotLeader only if the query has had no effect."""
+    """Implements the Evaluator port. Raises NotLeader only if the query has had no effect.
+
+    `is_local` says whether a system table belongs to each server, so that a write to it needs no leader.
+    """
 
     def __init__(
-        self, evaluator: Evaluator, on_follower: Evaluator, leads: Node, replica: Replica, fibers: Any
+        self,
+        evaluator: Evaluator,
+        on_follower: Evaluator,
+        leads: Node,
+        replica: Replica,
+        fibers: Any,
+        is_local: Callable[[str], bool],
     ) -> None:
         self._start = evaluator.start
         self._start_on_follower = on_follower.start
@@ -34,19 +47,28 @@ class ClusterEvaluator:
         self._writers = replica.writers
         self._holds = replica.holds
         self._fibers = fibers
+        self._is_local = is_local
+        self._confirm_leadership = replica.confirm_leadership
+        self._order = NoreplyOrder()  # of the queries that wait for their admission
+        self._waiting = self._order.queues
         fibers.on_task_end = replica.writers.discard
 
     def try_inline(self, body: bytes, context: QueryContext) -> bytes | DeferredResponse | None:
-        if self._core.role is _LEADER:
+        if self._core.lease_until >= UNLIMITED:  # a sole voter cannot be replaced
             return self._try_inline(body, context)
-        return self._try_inline_on_follower(body, context)
+        if self._core.role is not _LEADER:
+            return self._try_inline_on_follower(body, context)
+        if not self._leads.can_read() or (self._waiting and connection_of(context) in self._waiting):
+            return None
+        return self._try_inline(body, context)
 
     def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
-        if not self._leads.can_serve:
-            if not accepts_outdated(body, self._fibers.maybe_yield):
+        if self._waiting or not self._leads.can_read():
+            if accepts_outdated(body, self._fibers.maybe_yield, self._is_local):
+                if self._leads.is_paused and not self._leads.can_serve and rewrite_for_any_member(body) is None:
+                    raise NotLeader("this member's rows are damaged")
+            elif not (self._leads.can_serve and self._wait_for_quorum(context)):
                 return self._start_on_follower(body, context)
-            if self._leads.is_paused and rewrite_for_any_member(body) is None:
-                raise NotLeader("this member's rows are damaged")
         fiber = self._fibers.current
         self._writers.discard(fiber)  # an internal task may have written before it runs a query
         try:
@@ -63,3 +85,19 @@ class ClusterEvaluator:
         finally:
             self._writers.discard(fiber)  # the fiber may go on to wait for a changefeed
         return self._start_on_follower(body, context)  # a feed is current even in "outdated" mode
+
+    def _wait_for_quorum(self, context: QueryContext) -> bool:
+        """Returns whether this member is confirmed as the leader. No query overtakes an earlier `noreply` one."""
+        connection = connection_of(context)
+        turn = self._order.enter(connection) if context.noreply or connection in self._waiting else None
+        try:
+            if not self._leads.can_read():
+                self._confirm_leadership()
+            if turn is not None:
+                self._order.wait(turn, self._fibers)
+        except NotLeader:
+            return False
+        finally:
+            if turn is not None:
+                self._order.leave(turn)
+        return self._leads.can_serve

@@ -224,7 +224,7 @@ class ClusterService:
         self._node = node
         node.follower_reads.newest_soft = lambda: replica.newest_soft
         on_follower = FollowerEvaluator(world, self._machine.store, node.follower_reads, feeds, fibers)
-        local_evaluator = ClusterEvaluator(evaluator, on_follower, node, replica, fibers)
+        local_evaluator = ClusterEvaluator(evaluator, on_follower, node, replica, fibers, world.system.is_local)
         identity = self._directory.identity
         channel = LinkChannel(self.links)
         self._forwarder = forwarder = Forwarder(

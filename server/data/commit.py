@@ -59,7 +59,6 @@ class CommitGate:
     ) -> None:
         self._catalog = rows.catalog
         self._pending = pending
-        self._dropped = pending.dropped
         self._fibers = fibers
         self._transactions = transactions
         self._reserved = transactions.reserved_tables
@@ -96,7 +95,7 @@ class CommitGate:
 
     def _row_check(self, table_id: int) -> RowCheck | None:
         table = self._catalog.tables.get(table_id)
-        if table is None or table_id in self._dropped:
+        if table is None or table_id in self._pending.dropped:
             raise TableDropped(TABLE_DROPPED)
         if self._is_unconstrained(table.options) and table_id not in self._changing:
             return None
@@ -138,7 +137,7 @@ class CommitGate:
                 break
             self._transactions.wait_until_writable(min(tables & self._reserved))
             has_waited = True
-        if any(table_id not in self._catalog.tables or table_id in self._dropped for table_id in tables):
+        if any(table_id not in self._catalog.tables or table_id in self._pending.dropped for table_id in tables):
             raise TableDropped(TABLE_DROPPED)
         self._open = None
         return effects

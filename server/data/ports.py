@@ -79,7 +79,7 @@ class PendingRows(Protocol):
 
     @property
     def dropped(self) -> Container[int]:
-        """The tables whose drop is not applied yet. It is always the same object."""
+        """The tables whose drop is not applied yet."""
 
     @property
     def catalog(self) -> Catalog: ...

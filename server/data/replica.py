@@ -10,10 +10,10 @@ Runs on the reactor thread, inside fibers.
 from __future__ import annotations
 
 import logging
-from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import count
+from operator import attrgetter
 from typing import Any, Final, TypeVar
 
 from rewinddb.model.catalog import Catalog
@@ -34,11 +34,13 @@ from rewinddb.server.data.attempt import DEFAULT_LIMITS, AtomicLimits
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.commit import CommitGate, PreviewBatch, refuse_row_effects
 from rewinddb.server.data.constraints import EnforcedConstraints
+from rewinddb.server.data.leadership import NOTHING_PROPOSED, Leadership
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows, ReplicatedLog, RetainedEntries, SnapshotRows
 from rewinddb.server.data.schemas import Schemas
 from rewinddb.server.data.transactions import Transactions, attempt_seconds
 from rewinddb.server.data.unique import UniqueIndexes
 from rewinddb.server.data.unique_builds import UniqueBuilds
+from rewinddb.server.data.write_batch import MAX_BATCH_BYTES, MAX_BATCH_ROWS, WriteBatch
 from rewinddb.server.data.write_holds import WriteHold, changes_only
 
 log = logging.getLogger("rewinddb.server")
@@ -49,13 +51,7 @@ MAX_SOFT_UNAPPLIED_BYTES: Final = 32 << 20  # with more unapplied bytes, a soft 
 
 GROWING_EFFECTS: Final = (PUT_ROW, PUT_ROWS, Kind.CREATE_INDEX)
 
-NOTHING_PROPOSED: Final = (0, 0)
-
 NORMAL_ENTRY: Final = 0  # consensus.messages.EntryKind.NORMAL
-
-MAX_BATCH_ROWS: Final = 64  # limited because an entry is applied without yielding
-MAX_BATCH_BYTES: Final = 256 << 10
-EFFECT_BYTES: Final = 64  # the size of an effect, excluding its row
 
 
 class WriteRestrictions:
@@ -105,49 +101,10 @@ class SnapshotReadData(ForwardingData):
         self.can_read = lambda log_index: True
 
 
-class WriteBatch:
-    """The single-row writes of one reactor iteration, which share a log entry, and the callbacks that wait for it.
-
-    A batched write has no log index yet. Either all writes of a batch are proposed, or all fail with the same error.
-    The fixed cost of an entry (Raft core, WAL record, apply) is as large as a single-row write's share of the disk
-    time, and a few more rows add nothing to it.
-    """
-
-    __slots__ = ("_size", "_subscribe", "_waiting", "continuing_queries", "effects", "writers")
-
-    def __init__(self) -> None:
-        self.effects: list[Effect] = []
-        self.continuing_queries: list[
-            tuple[WritingQuery, int]
-        ] = []  # queries that may write more, with their effect's position
-        self.writers: list[Any] = []  # fibers whose first write this is
-        self._size = 0
-        self._waiting: list[DoneCallback] = []
-        self._subscribe: Subscribe | None = None  # set when the batch is closed
-
-    def add(self, effect: RawEffect, row: bytes | None) -> bool:
-        """Adds a write that leaves its row as `row`. Returns whether the batch is now full."""
-        effects = self.effects
-        effects.append(effect)
-        self._size += EFFECT_BYTES if row is None else EFFECT_BYTES + len(row)
-        return self._size >= MAX_BATCH_BYTES or len(effects) >= MAX_BATCH_ROWS
-
-    def wait(self, done: DoneCallback) -> None:
-        """Calls `done()` once the writes are applied, or with their error."""
-        if self._subscribe is None:
-            self._waiting.append(done)
-        else:
-            self._subscribe(done)
-
-    def close(self, subscribe: Subscribe) -> None:
-        """Closes the batch after it was proposed or rejected, and passes all waiters to `subscribe`."""
-        self._subscribe = subscribe
-        for done in self._waiting:
-            subscribe(done)
-
-
 class Replica:
     """Implements the evaluator's `Data` interface on this server's log and applied state."""
+
+    newest_soft = property(attrgetter("_leadership.newest_soft"))  # not a method, since every read calls it
 
     def __init__(
         self,
@@ -185,13 +142,7 @@ class Replica:
         self._now_ms = now_ms
         self._on_proposed = on_proposed
         self.past = past
-        self.newest_soft = NOTHING_PROPOSED  # the newest acknowledged soft write: (log_index, raft_term)
-        self._newest = NOTHING_PROPOSED
-        self._leadership_losses = 0
-        self._unapplied: deque[tuple[int, bytes]] = deque()  # (log_index, payload) of pending proposals
-        self._unapplied_bytes = 0
-        self._batch: WriteBatch | None = None  # the open batch; see _add_to_batch
-        self._shared: deque[int] = deque()  # entries that are not applied yet and hold writes of several queries
+        self._leadership = Leadership()
         self._marks = OriginMarks()
         self.catalog_lock = CatalogLock(fibers)
         self.on_catalog_changed = on_catalog_changed
@@ -264,7 +215,7 @@ class Replica:
     def unapplied_entries(self) -> list[tuple[int, bytes]]:
         """(log index, payload) of all writes that `get_pending` shows and that are not applied yet."""
         self._close_batch()
-        return list(self._unapplied)
+        return list(self._leadership.unapplied)
 
     def is_altered(self, table_id: int) -> bool:
         """Whether a change of the table's definition is in the log but not applied yet."""
@@ -314,16 +265,29 @@ class Replica:
         """
         if read_mode == "outdated":
             return self._log.can_serve
-        self._await_leadership(read_mode)
+        if read_mode == "majority" or not self._log.can_read():
+            self.confirm_leadership()
         return True
 
-    def _await_leadership(self, read_mode: str) -> None:
-        """Waits until the applied state has every acknowledged hard write."""
-        if read_mode != "majority" and self._log.can_read():
-            return
+    def confirm_leadership(self) -> None:
+        """Waits until a quorum has confirmed this leader, and every earlier hard write is applied.
+
+        Raises NotLeader as soon as the term ends. A successor could supply the read index, but that would not cover
+        what the query has already looked up.
+        """
         if not self._log.can_serve:
             raise _not_leader_error()
-        self._fibers.wait_for(self._log.read_index)
+        unconfirmed = self._leadership.unconfirmed
+
+        def begin(done: DoneCallback) -> None:
+            def answered(error: Exception | None) -> None:
+                del unconfirmed[done]
+                done(error)
+
+            unconfirmed[done] = None
+            self._log.read_index(answered)
+
+        self._fibers.wait_for(begin)
 
     def previewing(self, table_id: int) -> PreviewBatch:
         """Returns the batch of a dry run. Raises what `writing` and its commit would."""
@@ -357,8 +321,8 @@ class Replica:
         if may_batch and is_open and self._log.accepts_proposals:  # otherwise `_propose` rejects it right away
             return self._add_to_batch(effects[0], query, new, not is_last)
         position = self._propose(effects, query, new, not is_last)
-        if durability == "soft" and self._unapplied_bytes < MAX_SOFT_UNAPPLIED_BYTES:
-            self.newest_soft = position
+        if durability == "soft" and self._leadership.unapplied_bytes < MAX_SOFT_UNAPPLIED_BYTES:
+            self._leadership.newest_soft = position
             if self.on_soft_write is not None:
                 self.on_soft_write(position[0])
             if query.uncommitted is not None:
@@ -372,21 +336,18 @@ class Replica:
         return partial(self._log.when_applied, *self._propose(effects, query, unpacked=unpacked))
 
     def confirm(self) -> None:
-        """Waits until the rows that were read are committed and known to be current. Otherwise raises NotLeader.
-
-        A deposed leader gets its read index from its successor. That covers later reads, but not those already made.
-        """
-        losses = self._leadership_losses
+        """Waits until the rows that were read are committed and known to be current. Otherwise raises NotLeader."""
+        leadership = self._leadership
         self._close_batch()
-        if self._newest[0] > self._log.applied_index:
+        if self._leadership.newest[0] > self._log.applied_index:
             try:
-                self._wait_until_applied(self._newest)
+                self._wait_until_applied(self._leadership.newest)
             except LeadershipLost as error:
                 if self._fibers.current in self.writers:
                     raise
                 raise NotLeader(error.message, error.hint) from None
         self.prepare_read("single")
-        if self._leadership_losses != losses:
+        if self._leadership is not leadership:
             raise _not_leader_error()
 
     def prepare_attempt(self) -> None:
@@ -461,37 +422,36 @@ class Replica:
     def sync(self, table_id: int) -> None:
         """Waits until all proposals are on disk and applied. All tables share one log, so `table_id` is ignored."""
         self._close_batch()
-        if self._newest[0] > self._log.applied_index:
-            self._wait_until_applied(self._newest)
+        if self._leadership.newest[0] > self._log.applied_index:
+            self._wait_until_applied(self._leadership.newest)
 
     def settle(self, applied_index: int) -> None:
         """Drops the applied writes from the pending state. Call before their waiters are notified."""
-        waiting = self._unapplied
+        leadership = self._leadership
+        waiting, shared = leadership.unapplied, leadership.shared
         while waiting and waiting[0][0] <= applied_index:
-            self._unapplied_bytes -= len(waiting.popleft()[1])
-        while self._shared and self._shared[0] <= applied_index:
-            self._shared.popleft()
+            leadership.unapplied_bytes -= len(waiting.popleft()[1])
+        while shared and shared[0] <= applied_index:
+            shared.popleft()
         self._pending.settle(applied_index)
 
     def is_shared(self, log_index: int) -> bool:
         """Whether the entry that is being applied holds writes of several queries."""
         if self._log.can_serve or self.past is None:
-            return log_index in self._shared
+            return log_index in self._leadership.shared
         [(_, payload)] = self.read_log(log_index, log_index, 0)  # another leader has proposed it
         effects = decode_stored(payload).effects if len(payload) < 4 * MAX_BATCH_BYTES else []
         return 1 < len(effects) <= MAX_BATCH_ROWS and len(OriginReader().read(log_index, effects)) == len(effects)
 
     def drop(self) -> None:
-        """Discards the pending writes, which may never be applied. Call when leadership is lost."""
-        self._leadership_losses += 1
-        self._unapplied.clear()
-        self._unapplied_bytes = 0
-        self._shared.clear()
+        """Discards the term's state and its pending writes. Call when leadership is lost."""
+        lost, self._leadership = self._leadership, Leadership()
         self._pending.drop()
         self._constraints.forget()
-        batch, self._batch = self._batch, None
-        if batch is not None:
-            self._refuse(batch, _not_leader_error())
+        if lost.batch is not None:
+            self._refuse(lost.batch, _not_leader_error())
+        for done in list(lost.unconfirmed):
+            done(_not_leader_error())
         self.transactions.leadership_lost()
 
     def _propose(
@@ -544,10 +504,10 @@ class Replica:
         """Adds a hard single-row write to the batch, which is proposed next iteration or before any other entry."""
         if self._attempts:
             self.transactions.before_write((effect,))
-        batch = self._batch
+        batch = self._leadership.batch
         is_first = batch is None
         if batch is None:
-            self._batch = batch = WriteBatch()
+            self._leadership.batch = batch = WriteBatch()
         writer = self._fibers.current
         if writer is not None and writer not in self.writers:
             self.writers.add(writer)
@@ -571,14 +531,14 @@ class Replica:
 
     def _close_batch(self) -> None:
         """Proposes the open batch, if any. Raises its error if it is rejected, since the caller has seen its rows."""
-        if self._batch is not None:
+        if self._leadership.batch is not None:
             error = self._propose_batch()
             if error is not None:
                 raise error
 
     def _propose_batch(self) -> Exception | None:
         """Proposes the open batch. If it is rejected, passes the error to all its waiters and returns it."""
-        batch, self._batch = self._batch, None
+        batch, self._leadership.batch = self._leadership.batch, None
         if batch is None:
             return None
         self._pending.batched.clear()
@@ -592,7 +552,7 @@ class Replica:
         for query, at in batch.continuing_queries:
             query.began(position[0], at)
         if len(batch.effects) > 1:
-            self._shared.append(position[0])
+            self._leadership.shared.append(position[0])
         batch.close(partial(self._log.when_applied, *position))
         return None
 
@@ -605,13 +565,14 @@ class Replica:
     ) -> tuple[int, int]:
         time_ms = self._now_ms()
         payload = encode(effects, time_ms)
-        self._newest = position = self._log.propose(payload)
-        log_index, size = position[0], len(payload)
+        leadership = self._leadership
+        leadership.newest = position = self._log.propose(payload)
+        log_index = position[0]
         self._pending.stage(log_index, effects)
         if are_rows and self._on_proposed is not None:  # catalog effects hold documents that others could mutate
             self._on_proposed(log_index, payload, (time_ms, effects if unpacked is None else unpacked))
-        self._unapplied.append((log_index, payload))
-        self._unapplied_bytes += size
+        leadership.unapplied.append((log_index, payload))
+        leadership.unapplied_bytes += len(payload)
         return position
 
     def _wait_until_applied(self, position: tuple[int, int]) -> None:
@@ -623,8 +584,8 @@ class Replica:
         try:
             self._wait_until_applied(soft if up_to is None else (up_to, soft[1]))
         except LeadershipLost:
-            if self.newest_soft == soft:  # lost with the old leadership, as soft writes may be
-                self.newest_soft = NOTHING_PROPOSED
+            if self.newest_soft == soft:  # the wait was given up within the term, as on a full disk
+                self._leadership.newest_soft = NOTHING_PROPOSED
 
 
 def _not_leader_error() -> NotLeader:

@@ -94,6 +94,9 @@ class SystemTables:
         """All table names, including unlisted ones."""
         return sorted(self._tables)
 
+    def is_local(self, name: str) -> bool:
+        return name in self._tables and not self._tables[name].changes_catalog
+
     def has(self, name: str) -> bool:
         """Whether there is such a table, listed or not."""
         return name in self._tables

@@ -102,10 +102,19 @@ def test_malformed_query_raises():
         (OUTDATED.union(r.table("other")), {}, False),
         (r.table("t", read_mode="single").count(), STALE, False),
         (PLAIN.insert({}), STALE, False),
+        (PLAIN.sync(), STALE, False),
+        (PLAIN.grant("guest", {"read": False}), STALE, False),
+        (r.table_create("t"), STALE, False),
+        (r.db("test").config().update({"name": "test"}), STALE, False),
+        (SYSTEM.table("users").filter({"id": "guest"}).delete(), STALE, False),
+        (r.branch(SYSTEM.table("branches").is_empty(), SYSTEM.table("users"), None).delete(), STALE, False),
+        (SYSTEM.table("branches").get(SYSTEM.table("users").nth(0)["id"]).delete(), STALE, True),
+        (PLAIN.get_write_hook(), STALE, True),
+        (PLAIN.index_wait(), STALE, True),
     ],
 )
 def test_only_the_read_mode_option_accepts_outdated_data(query, options, expected):
-    assert accepts_outdated(ReQLEncoder().encode([1, query, options]).encode()) is expected
+    assert accepts_outdated(ReQLEncoder().encode([1, query, options]).encode(), is_local="branches".__eq__) is expected
 
 
 def test_malformed_query_does_not_accept_outdated_data():

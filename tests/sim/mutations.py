@@ -15,7 +15,8 @@ from rewinddb.consensus.node import Node
 from rewinddb.consensus.raftlog import RaftLog
 from rewinddb.consensus.state import RaftState, Role
 from rewinddb.consensus.tracker import Tracker
-from rewinddb.server.data.replica import Replica, WriteBatch
+from rewinddb.server.data.replica import Replica
+from rewinddb.server.data.write_batch import WriteBatch
 from rewinddb.storage.pending_writes import PendingWrites
 from rewinddb.wal import reader as log_reader
 from rewinddb.wal.record import DecodedSegment

@@ -1,10 +1,17 @@
 """Queries on a server that is not the leader, or steps down while they run."""
 
-import pytest
+from types import SimpleNamespace
 
+import pytest
+from twisted.internet.task import Clock
+
+from rewinddb.consensus.core import Role
 from rewinddb.model.errors import NotLeader, ReqlOpIndeterminateError
+from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.context.responses import QueryContext
 from rewinddb.server.cluster.cluster_evaluator import ClusterEvaluator
+from rewinddb.server.data.replica import Replica
+from tests.server.data.replica_fakes import FakePendingWrites, NoRows, SlowLog
 
 
 class CountingEvaluator:
@@ -35,6 +42,12 @@ class FakeServer:
         self.writers = set()
         self.holds = []
 
+    def can_read(self):
+        return self.can_serve
+
+    def confirm_leadership(self):
+        raise AssertionError("it has the lease")
+
     def maybe_yield(self):
         pass
 
@@ -52,7 +65,7 @@ class Forwarding:
 @pytest.fixture
 def wrapped():
     server, evaluator = FakeServer(), CountingEvaluator()
-    return ClusterEvaluator(evaluator, Forwarding(), server, server, server), server, evaluator
+    return ClusterEvaluator(evaluator, Forwarding(), server, server, server, lambda name: False), server, evaluator
 
 
 CONTEXT = QueryContext("admin", ("", 0), 0, None)
@@ -93,3 +106,47 @@ def test_writes_of_an_earlier_query_in_the_fiber_are_ignored(wrapped):
     evaluator.during = lose
     with pytest.raises(NotLeader):
         wrapped.start(b"", CONTEXT)
+
+
+class LeaderWithoutLease:
+    """A real replica and real fibers, on a log whose quorum answers when the test says so."""
+
+    def __init__(self):
+        self.clock, rows = Clock(), NoRows()
+        self.pool = FiberPool(self.clock, self.clock.seconds)
+        self.log = log = SlowLog(rows.catalog, self.pool)
+        log.has_lease, log.is_paused, log.core = False, False, SimpleNamespace(lease_until=0, role=Role.LEADER)
+        self.replica = Replica(log, rows, FakePendingWrites(), self.pool, lambda: 0, require_feature=str)
+        inner = SimpleNamespace(start=lambda body, context: body, try_inline=lambda body, context: body)
+        self.evaluator = ClusterEvaluator(inner, Forwarding(), log, self.replica, self.pool, lambda name: False)
+        self.outcomes = []
+
+    def send(self, body):
+        assert self.evaluator.try_inline(body, CONTEXT) is None
+        self.pool.run(
+            lambda _: self.evaluator.start(body, QueryContext("admin", ("", 0), 0, None, noreply=body == b"first")),
+            SimpleNamespace(),
+            lambda _, result, error: self.outcomes.append(result or type(error.__cause__)),
+        )
+        self.clock.advance(0)
+
+
+def test_queries_wait_for_a_quorum_and_for_earlier_noreply_queries():
+    leader = LeaderWithoutLease()
+    leader.send(b"first")
+    leader.log.has_lease = True
+    leader.send(b"second")
+    assert leader.outcomes == []
+    leader.log.reads.pop()(None)
+    leader.clock.advance(0)
+    assert leader.outcomes == [b"first", b"second"]
+    assert leader.evaluator.try_inline(b"third", CONTEXT) == b"third"
+
+
+def test_waiting_query_is_forwarded_as_soon_as_the_term_ends():
+    leader = LeaderWithoutLease()
+    leader.send(b"query")
+    leader.log.can_serve = False
+    leader.replica.drop()
+    leader.clock.advance(0)
+    assert leader.outcomes == [NotLeader]

@@ -347,3 +347,12 @@ def test_only_the_exempt_fiber_may_write():
         read_only.check([effect], "keeper")
         read_only.exempt_fiber = None
     read_only.check([(PUT_ROW, 8, b"k", b"{}"), (int(Kind.PUT_SYSTEM), "users", "uuid", {})], None)
+
+
+def test_later_term_does_not_wait_for_the_entries_of_a_lost_one(world):
+    log, _, replica = world
+    assert Run(commit, replica, ROW, "soft").ended
+    replica.drop()
+    log.entries.clear()
+    for query in (Run(replica.prepare_read, "single"), Run(replica.confirm), Run(replica.sync, 1)):
+        assert (query.ended, query.result) == (True, None)

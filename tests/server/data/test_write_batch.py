@@ -4,7 +4,7 @@ import pytest
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode
 from rewinddb.model.errors import NotLeader, Overloaded
-from rewinddb.server.data.replica import MAX_BATCH_BYTES, MAX_BATCH_ROWS
+from rewinddb.server.data.write_batch import MAX_BATCH_BYTES, MAX_BATCH_ROWS
 from tests.commit_kit import commit, commit_later, promise
 from tests.server.data.replica_fakes import ROW, Run, create, make_fake_replica
 
