@@ -6,6 +6,7 @@
     resumable  feeds with `positions`               routing  which feeds a change concerns
     live       the feed of a live query             sharing  which feeds have the same output
     ranking    the steps of order_by.limit feeds
+    cache_budget  limits what feeds cache for each other
     resume     replay of missed changes, from `table_log` and `old_rows`
 
 Apart from sending it, the cost of a change grows neither with the number of identical feeds nor with the number of

@@ -1,7 +1,7 @@
 """Changefeed buffers: a linked list of changes for each selection of rows (a channel), with each feed's position.
 
 Invariant: a change is stored once, however many feeds have yet to read it, and only while one of them may still read
-it. Its serialized form is computed for the first reader and cached for the others.
+it. Its serialized form is computed for the first reader and cached for the others, within `cache_budget`.
 
     channel ─► link ─► link ─► link       each feed refers to the last link that it has read,
                 ▲               ▲         so a link lives as long as a feed is behind it
@@ -19,10 +19,12 @@ from typing import Any, Final, Protocol
 from rewinddb.model.errors import ReqlError
 from rewinddb.reql.context.responses import IsBusy, WakeCallback
 from rewinddb.reql.feeds.backlog import Backlog
+from rewinddb.reql.feeds.cache_budget import FEED_OUTPUT
 from rewinddb.reql.feeds.shared_change import SharedChange
 
 MAX_QUEUED_BYTES: Final = 256 << 20  # row bytes buffered for one feed; exceeding it counts as an overflow
-CHECKS_PER_QUEUE: Final = 4  # how often the sizes of a channel's queues are checked per MAX_QUEUED_BYTES
+CHECKS_PER_QUEUE: Final = 32  # how often the sizes of a channel's queues are checked per MAX_QUEUED_BYTES
+CONDENSES_PER_QUEUE: Final = 4  # how often a queue is passed through its backlog per MAX_QUEUED_BYTES
 MAX_UNEXAMINED: Final = 400_000  # changes beyond its queue size that may wait for a feed's backlog
 UNLIMITED: Final = 1 << 62
 
@@ -43,15 +45,19 @@ class ChangeLink:
         self.count = count
         self.size = size
         self.next: ChangeLink | None = None
-        self.output: dict[Any, list[Any]] | None = None
+        self.output: dict[Hashable, list[bytes]] | None = None
 
-    def cached(self, key: Hashable) -> list[Any] | None:
+    def cached(self, key: Hashable) -> list[bytes] | None:
         return None if self.output is None else self.output.get(key)
 
-    def cache(self, key: Hashable, output: list[Any]) -> None:
+    def cache(self, key: Hashable, output: list[bytes]) -> None:
+        FEED_OUTPUT.charge(self, sum(map(len, output)))
         if self.output is None:
             self.output = {}
         self.output[key] = output
+
+    def clear_cache(self) -> None:
+        self.output = None
 
 
 class FeedGroup:
@@ -300,7 +306,7 @@ class Subscription:
         count, size = self.tail.count - self.at.count, self.tail.size - self.at.size
         if count > self.limit + MAX_UNEXAMINED or size > MAX_QUEUED_BYTES:  # writes are faster than condensing
             self.drop_queue()
-        elif self.is_overflowed or size >= MAX_QUEUED_BYTES // CHECKS_PER_QUEUE:
+        elif self.is_overflowed or size >= MAX_QUEUED_BYTES // CONDENSES_PER_QUEUE:
             self._hub.condense(self)
 
     def condense_step(self) -> bool:

@@ -1,6 +1,6 @@
 """Changefeeds on `order_by(...).limit(n)`. All feeds of one query share a ranking, which newcomers join.
 
-Whichever feed reads first brings the ranking up to date, and leaves the resulting elements on the channel's links for
+Whichever feed reads first brings the ranking up to date, and leaves the resulting elements with the ranking for
 the others. It may yield or be interrupted meanwhile, so it works on a copy, which counts only if no other feed was
 faster.
 
@@ -23,15 +23,26 @@ MAX_STEPS: Final = 1000  # for more changes at once, only the net result is repo
 
 
 class SharedRanking:
-    """The first rows after `count` changes of a channel. It does not keep their `link` alive, nor so all later ones."""
+    """The first rows after `count` changes of a channel. It does not keep their `link` alive, nor so all later ones.
 
-    __slots__ = ("count", "link", "prefix")
+    Attributes:
+        steps: The elements that recent links gave, oldest first, while a feed has yet to read them.
+    """
+
+    __slots__ = ("count", "link", "prefix", "steps")
 
     def __init__(self, prefix: OrderPrefix, link: ChangeLink) -> None:
+        self.steps: weakref.WeakKeyDictionary[ChangeLink, Rows] = weakref.WeakKeyDictionary()
         self.move(prefix, link)
 
     def move(self, prefix: OrderPrefix, link: ChangeLink) -> None:
         self.prefix, self.count, self.link = prefix, link.count, weakref.ref(link)
+
+    def add_step(self, link: ChangeLink, elements: Rows) -> None:
+        """Records a link's elements, and drops those of links so old that their readers get the net result."""
+        self.steps[link] = elements
+        while link.count - (oldest := next(iter(self.steps))).count > MAX_STEPS:
+            del self.steps[oldest]
 
 
 class LimitFeed(SharingFeed):
@@ -97,11 +108,11 @@ class LimitFeed(SharingFeed):
         if feed.dropped_count:  # it has overflowed meanwhile
             return [], None
         is_behind = self._has_overflowed or ranking.count - feed.at.count > MAX_STEPS
-        links = [link for link in self._take_links() if link.cached(ranking)]
+        links = [link for link in self._take_links() if link in ranking.steps]
         before, self._prefix, self._has_overflowed = self._prefix, ranking.prefix, False
         if is_behind or (len(links) > 1 and self.options.squash_s is not None):
             return PrefixUpdate(before, self._order, self.options).replace(self._prefix), None
-        elements = [element for link in links for element in link.cached(ranking) or ()]
+        elements = [element for link in links for element in ranking.steps[link]]
         return elements, links[0] if len(links) == 1 else None
 
     def _take_links(self) -> list[ChangeLink]:
@@ -125,7 +136,7 @@ class LimitFeed(SharingFeed):
             if ranking.count == count:
                 ranking.move(update.prefix, tail)
                 if elements:
-                    links.pop().cache(ranking, elements)
+                    ranking.add_step(links.pop(), elements)
                 for link in links:
                     link.cache(self._group, [])
 

@@ -138,8 +138,8 @@ def test_backlog_is_bounded_in_bytes():
     idle_feed = harness.hub.subscribe(TABLE, 100_000)
     for _ in range(20):
         harness.change(b"a", new=bytes(MAX_QUEUED_BYTES // 8))
-        assert idle_feed.tail.size - idle_feed.at.size <= MAX_QUEUED_BYTES * 1.5
-    assert idle_feed.take_skipped() == 20
+        assert idle_feed.tail.size - idle_feed.at.size <= MAX_QUEUED_BYTES
+    assert (idle_feed.take_skipped(), idle_feed.queued_count) == (18, 2)
 
 
 @pytest.mark.slow

@@ -24,7 +24,7 @@ from tests.reql.conftest import SmallWorld
 
 T = r.table("t")
 CONTINUE, STOP = b"[2]", b"[3]"
-CALLS_PER_ROUND, CALLS_PER_READER = 26, 17
+CALLS_PER_ROUND, CALLS_PER_READER = 27, 17
 
 
 class FeedWorld(SmallWorld):
