@@ -30,6 +30,7 @@ from rethinkdb.net import SocketWrapper
 from rethinkdb.ql2_pb2 import VersionDummy
 
 from rewinddb.dump.invalid_text import InvalidText
+from rewinddb.keepalive import enable_keepalive
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.exact_bytes import compact_copy
 
@@ -63,7 +64,12 @@ class ConnectionParams:
     tls_cert: str | None = None
 
     def connect(self) -> Any:
-        """Opens a connection with the official driver. Raises ToolFailed."""
+        """Opens a connection with the official driver, which fails if the server's host vanishes. Raises ToolFailed."""
+        connection = self._log_in()
+        enable_keepalive(get_socket(connection))
+        return connection
+
+    def _log_in(self) -> Any:
         tls = {"ca_certs": self.tls_cert} if self.tls_cert else None
         if not self.user.isascii():
             raise ToolFailed(
@@ -189,17 +195,6 @@ class DriverSession:
         if self._connection is not None:
             connection, self._connection = self._connection, None
             connection.close(noreply_wait=False)
-
-
-def enable_keepalive(connection: Any) -> None:
-    """Enables TCP keepalive, so that a dead connection fails within about 30 seconds.
-
-    The driver has no option for this, and a connection that only receives would never notice.
-    """
-    sock = get_socket(connection)
-    for option, value in (("TCP_KEEPIDLE", 10), ("TCP_KEEPINTVL", 5), ("TCP_KEEPCNT", 4)):
-        if hasattr(socket, option):
-            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
 
 
 def abort_connection(connection: Any) -> None:

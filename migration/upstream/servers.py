@@ -8,6 +8,7 @@ import ssl
 from collections.abc import Callable
 from typing import Final, TypeVar
 
+from rewinddb.keepalive import enable_keepalive
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.digits import parse_port
 from rewinddb.model.errors import BadSetting, RewindError
@@ -85,7 +86,9 @@ class UpstreamServers:
             host, port = address
             try:
                 async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                    _, protocol = await loop.create_connection(make, host, port, ssl=self._tls)
+                    transport, protocol = await loop.create_connection(make, host, port, ssl=self._tls)
+                if not transport.is_closing():
+                    enable_keepalive(transport.get_extra_info("socket"))
             except (OSError, TimeoutError) as error:
                 if address not in self._failed_s:
                     log.warning("cannot connect to the upstream server %s:%d: %s", host, port, error)

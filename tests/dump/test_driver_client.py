@@ -21,7 +21,6 @@ from rewinddb.dump.driver_client import (
     DriverSession,
     ServerUnreachable,
     abort_connection,
-    enable_keepalive,
     get_socket,
     r,
     read_rows,
@@ -307,7 +306,6 @@ def test_cursor_can_be_abandoned_after_its_connection_is_lost(server):
 @in_thread
 def test_keepalive_and_abort(server):
     connection = ConnectionParams("127.0.0.1", server.port).connect()
-    enable_keepalive(connection)
     wire = get_socket(connection)
     assert wire.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
     expected = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 4}

@@ -16,7 +16,7 @@ from typing import Any
 import orjson
 from rethinkdb.errors import ReqlError
 
-from rewinddb.dump.driver_client import BUSY_CONNECT_TIMEOUT_S, HANDSHAKE_MAGIC, ConnectionParams, enable_keepalive, r
+from rewinddb.dump.driver_client import BUSY_CONNECT_TIMEOUT_S, HANDSHAKE_MAGIC, ConnectionParams, r
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE
 
@@ -37,7 +37,6 @@ class VerifiedTarget(ConnectionParams):
         except ToolFailed as error:  # also a refused password, which is what an empty server answers
             raise SourceUnavailable(error.message) from error
         try:
-            enable_keepalive(connection)
             ids = {*_ids_in("server_config").union(_ids_in("db_config")).run(connection)}
             _check(self.known_ids, ids, f"{self.host}:{self.port}")
         except (ReqlError, SourceUnavailable) as error:

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from rethinkdb.errors import ReqlError, ReqlPermissionError
 
-from rewinddb.dump.driver_client import ConnectionParams, abort_connection, enable_keepalive, r
+from rewinddb.dump.driver_client import ConnectionParams, abort_connection, r
 from rewinddb.dump.invalid_text import InvalidText
 from rewinddb.migration.replication.worker.event_repair import EventRepair
 from rewinddb.migration.replication.worker.feed_channel import FeedChannel, FeedWaker
@@ -123,7 +123,6 @@ class SourceFeed:
         try:
             self._connection = connection = self._target.connect()
             try:
-                enable_keepalive(connection)
                 if self._stopped.is_set():  # while it waited for the slot or the connection
                     return
                 repair = EventRepair(self.table, self._outbox.send)

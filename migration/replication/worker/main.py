@@ -16,7 +16,7 @@ from typing import Any, Final, NoReturn
 from msgspec.structs import replace
 from rethinkdb.errors import ReqlDriverError, ReqlError, ReqlPermissionError
 
-from rewinddb.dump.driver_client import enable_keepalive, r
+from rewinddb.dump.driver_client import r
 from rewinddb.migration.cutover.worker.messages import RunRequest
 from rewinddb.migration.cutover.worker.request_handler import SourceRequestHandler
 from rewinddb.migration.replication.worker import messages
@@ -69,7 +69,6 @@ class _ReplicationWorker:
         )
         self._requests = SourceRequestHandler(target, pipe.send, lambda: target.sent.ports)
         connection = target.connect()
-        enable_keepalive(connection)
         if not server_ids(connection).isdisjoint(request.local_servers):
             raise ToolFailed(
                 "The source is this server, or another member of its cluster.",

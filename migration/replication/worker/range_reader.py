@@ -15,7 +15,7 @@ from contextlib import closing, suppress
 from itertools import count
 from typing import Any, Final
 
-from rewinddb.dump.driver_client import RAW_FORMATS, enable_keepalive, r, read_rows
+from rewinddb.dump.driver_client import RAW_FORMATS, r, read_rows
 from rewinddb.dump.invalid_text import InvalidText
 from rewinddb.migration.digest_queries import digest_query, rows_between, rows_with_keys
 from rewinddb.migration.replication.worker.event_repair import EventRepair
@@ -143,7 +143,7 @@ class RangeReader:
                 continue  # the server is notified separately that this feed has ended
             try:
                 if self._connection is None or not self._connection.is_open():
-                    self._connection = self._connect()
+                    self._connection = self._target.connect()
                 if isinstance(read.request, FindRangeEnd):
                     rows, last = self._find_range_end(read.request, feed)
                     self._outbox.send(RangeEnd(read.table, read.feed, read.is_comparison, rows, last))
@@ -216,11 +216,6 @@ class RangeReader:
 
     def _side(self) -> Any:
         if self._side_connection is None or not self._side_connection.is_open():
-            self._side_connection = self._connect()
+            self._side_connection = self._target.connect()
             self._probe()  # the first response is slower than later ones
         return self._side_connection
-
-    def _connect(self) -> Any:
-        connection = self._target.connect()
-        enable_keepalive(connection)
-        return connection

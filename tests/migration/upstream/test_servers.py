@@ -3,6 +3,7 @@
 import asyncio
 import socket
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 
@@ -28,6 +29,20 @@ def test_round_robin_with_failed_server_last():
     assert [servers.in_order() for _ in range(2)] == [[up, down]] * 2
     now[0] += FAILURE_PENALTY_S
     assert [servers.in_order()[0] for _ in range(2)] == [up, down]
+
+
+def test_connection_probes_a_silent_server():
+    class Kept(asyncio.Protocol):
+        def connection_made(self, transport):
+            self.transport = transport
+
+    async def options(address):
+        with closing((await UpstreamServers((address,)).connect(Kept)).transport) as transport:
+            get = transport.get_extra_info("socket").getsockopt
+            return bool(get(socket.SOL_SOCKET, socket.SO_KEEPALIVE)), get(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+        assert pool.submit(asyncio.run, options(listener.getsockname())).result() == (True, 5)
 
 
 def test_address_forms():

@@ -40,7 +40,6 @@ class Harness(Events):
         self.peer.make_table("t", [{"key": key} for key in keys], primary_key="key")
         self.may_continue, self.failure, self.now_s = threading.Event(), None, 0.0
         self.may_continue.set()
-        monkeypatch.setattr(range_reader, "enable_keepalive", lambda connection: None)
         monkeypatch.setattr(range_reader, "read_rows", self._initial_values)
         monkeypatch.setattr(range_reader, "monotonic_seconds", lambda: self.now_s)
         monkeypatch.setattr(range_reader, "time", SimpleNamespace(sleep=self._sleep))
