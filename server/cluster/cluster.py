@@ -543,11 +543,12 @@ class Cluster:
             self._found_no_successor_s = now
             log.warning("this member should step down (%s), but no other member can be the leader", reason)
 
-    def prepare_pause(self) -> bool:
-        """Returns whether this member can pause without causing an election. If not, it steps down."""
+    def prepare_pause(self, is_urgent: bool) -> bool:
+        """Returns whether this member can pause without causing an election. If urgent, a leader steps down."""
         if not self._node.is_leader or self.is_sole_voter:
             return True
-        self.step_down("it has to collect its garbage")
+        if is_urgent:
+            self.step_down("it is near its memory limit, and has to collect its garbage")
         return False
 
     def _successor(self, candidates: Collection[int] | None = None) -> int | None:

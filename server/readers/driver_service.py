@@ -107,7 +107,7 @@ class DriverService:
         feed_target: Callable[[], SendConnection | None] | None = None,
         auth_servers: AuthServers = NO_AUTH_SERVERS,
         forwarders: Callable[[], Iterable[Forwarder]] = tuple,
-        prepare_pause: Callable[[], bool] = lambda: True,
+        prepare_pause: Callable[[bool], bool] = lambda is_urgent: True,
     ) -> None:
         self._site = server_info
         self._feeds = feeds
@@ -138,7 +138,9 @@ class DriverService:
             self.clients.users.cancel_overdue_queries,
             self.clients.logins.tick,
             self.slices.update,
-            lambda: COLLECTOR.tick(len(self.clients.connections) + feeds.open_count, prepare_pause),
+            lambda: COLLECTOR.tick(
+                len(self.clients.connections) + feeds.open_count, memory.used_bytes() / memory.max_bytes, prepare_pause
+            ),
             HeapTrimmer(memory.used_bytes).tick,
             self._free_large_queries,
         )

@@ -4,7 +4,8 @@ A collection stops all threads, and a long one costs a leader its office. So the
 which exempts them from later ones. Reference counting still frees them, and connections and feeds leave no cycles.
 
 A frozen cycle that dies is a leak. The whole heap is therefore collected while it is small, or once it has doubled
-without more clients. A leader transfers its leadership before the latter.
+without more clients. Queued changes double it too, so the leader of a cluster postpones the latter until it is a
+follower. Only near its memory limit does it transfer its leadership for that.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ FEW_CLIENTS: Final = 500
 SMALL_HEAP: Final = 400_000  # objects, including those from startup
 DOUBLED_TICKS: Final = 60  # for which the heap must stay doubled, since a large query doubles it too
 MAX_TRANSFER_TICKS: Final = 30
+URGENT_MEMORY_SHARE: Final = 0.9  # of the memory limit
 
 
 class GarbageCollector:
@@ -32,7 +34,7 @@ class GarbageCollector:
         self._new_clients = 0  # since the last step
         self._clients = 0
         self._usual_clients = self._usual_blocks = 0  # when the heap was last collected, or had more clients than ever
-        self._doubled_ticks = 0
+        self._doubled_ticks = self._urgent_ticks = 0
 
     def start(self) -> None:
         """Call when the process begins to serve. The objects from its startup live as long as it does."""
@@ -64,8 +66,13 @@ class GarbageCollector:
         gc.freeze()
         self._has_frozen = True
 
-    def tick(self, clients: int, prepare_pause: Callable[[], bool]) -> None:
-        """Call every second. `prepare_pause` returns whether a long pause does no harm, and otherwise works on that."""
+    def tick(self, clients: int, memory_share: float, prepare_pause: Callable[[bool], bool]) -> None:
+        """Collects what is due. Call every second.
+
+        Args:
+            memory_share: The part of its memory limit that the process uses.
+            prepare_pause: Returns whether a long pause does no harm. If called with True, it works towards that.
+        """
         self._clients = clients
         self.step()
         if not self._has_frozen:
@@ -74,8 +81,13 @@ class GarbageCollector:
         if clients > max(self._usual_clients, FEW_CLIENTS) * 1.1:
             self._usual_clients, self._usual_blocks = clients, max(blocks, self._usual_blocks)
         self._doubled_ticks = self._doubled_ticks + 1 if blocks >= 2 * self._usual_blocks else 0
-        overdue_ticks = self._doubled_ticks - DOUBLED_TICKS
-        if overdue_ticks >= 0 and (overdue_ticks >= MAX_TRANSFER_TICKS or self._is_small() or prepare_pause()):
+        if self._doubled_ticks < DOUBLED_TICKS:
+            self._urgent_ticks = 0
+            return
+        is_urgent = memory_share >= URGENT_MEMORY_SHARE
+        self._urgent_ticks = self._urgent_ticks + 1 if is_urgent else 0
+        is_brief = self._doubled_ticks == DOUBLED_TICKS and self._is_small()
+        if is_brief or self._urgent_ticks > MAX_TRANSFER_TICKS or prepare_pause(is_urgent):
             self._collect_all()
 
     def on_idle(self) -> None:

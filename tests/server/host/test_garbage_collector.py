@@ -7,7 +7,13 @@ import weakref
 import pytest
 
 from rewinddb import garbage_collector
-from rewinddb.garbage_collector import CLIENTS_PER_STEP, DOUBLED_TICKS, MAX_UNFROZEN, GarbageCollector
+from rewinddb.garbage_collector import (
+    CLIENTS_PER_STEP,
+    DOUBLED_TICKS,
+    MAX_TRANSFER_TICKS,
+    MAX_UNFROZEN,
+    GarbageCollector,
+)
 
 
 class Cycle:
@@ -28,7 +34,7 @@ def idle_process_collects_everything_only_with_few_clients(collector, monkeypatc
     garbage = frozen_garbage(collector)
     for clients in (10_000, 10):
         assert garbage() is not None
-        collector.tick(clients, lambda: True)
+        collector.tick(clients, 0.1, lambda is_urgent: True)
         collector.on_idle()
     assert garbage() is None
 
@@ -38,15 +44,34 @@ def doubled_heap_is_collected_after_stepping_down(collector, monkeypatch):
     for factor, clients, may_pause in ((1, 10_000, True), (3, 30_000, True), (7, 30_000, False)):
         monkeypatch.setattr(sys, "getallocatedblocks", (factor * blocks).__int__)
         for _ in range(DOUBLED_TICKS + 1):
-            collector.tick(clients, may_pause.__bool__)
+            collector.tick(clients, 0.1, lambda is_urgent, may_pause=may_pause: may_pause)
         assert garbage() is not None
-    collector.tick(30_000, lambda: True)
+    collector.tick(30_000, 0.1, lambda is_urgent: True)
+    assert garbage() is None
+
+
+def leader_pauses_only_near_its_memory_limit(collector, monkeypatch):
+    monkeypatch.setattr(garbage_collector, "SMALL_HEAP", 0)
+    garbage, urgencies = frozen_garbage(collector), []
+    monkeypatch.setattr(sys, "getallocatedblocks", (3 * sys.getallocatedblocks()).__int__)
+    for _ in range(5 * DOUBLED_TICKS):
+        collector.tick(10, 0.8, urgencies.append)
+    assert set(urgencies) == {False}
+    for _ in range(MAX_TRANSFER_TICKS):
+        collector.tick(10, 0.95, urgencies.append)
+    assert urgencies[-1] and garbage() is not None
+    collector.tick(10, 0.95, urgencies.append)
     assert garbage() is None
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "case", [idle_process_collects_everything_only_with_few_clients, doubled_heap_is_collected_after_stepping_down]
+    "case",
+    [
+        idle_process_collects_everything_only_with_few_clients,
+        doubled_heap_is_collected_after_stepping_down,
+        leader_pauses_only_near_its_memory_limit,
+    ],
 )
 def test_frozen_garbage_is_freed(case, monkeypatch):
     thresholds, collector = gc.get_threshold(), GarbageCollector()
