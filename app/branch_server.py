@@ -15,7 +15,6 @@ from contextlib import suppress
 from functools import partial
 from multiprocessing import current_process
 from multiprocessing.connection import Connection
-from multiprocessing.reduction import recv_handle
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -145,8 +144,10 @@ class ParentChannel:
         elif command == process.CALL:
             ensureDeferred(self._answer(*value))
         elif command == process.RELAY:
-            self._channel.poll(None)  # the socket follows in a second message, and the channel is non-blocking
-            self._serve_relay(socket.socket(fileno=recv_handle(self._channel)), value)
+            if (end := process.receive_socket(self._channel)) is None:
+                log.error("lost a connection of the console: the server has ended, or too many files are open")
+            else:
+                self._serve_relay(end, value)
 
     def _serve_relay(self, end: socket.socket, address: tuple[str, int]) -> None:
         assembly = self._daemon.assembly

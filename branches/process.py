@@ -8,15 +8,14 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from importlib import import_module
 from itertools import count
 from multiprocessing import get_context
 from multiprocessing.connection import Connection
 from multiprocessing.forkserver import ensure_running
-from multiprocessing.reduction import send_handle
 from pathlib import Path
 from typing import Any, Final
 
@@ -44,6 +43,29 @@ PURGE: Final = "purge"  # removes the bytes of erased rows
 HAS_ENDED: Final = "The process of the branch has ended."
 
 _forks: Final = get_context("forkserver")
+
+
+def send_socket(channel: Connection, passed: socket.socket) -> None:
+    """Passes a socket over a channel. `multiprocessing` would wait for an acknowledgement on some systems."""
+    with _socket_of(channel) as carrier:
+        socket.send_fds(carrier, [b"\0"], [passed.fileno()])
+
+
+def receive_socket(channel: Connection) -> socket.socket | None:
+    """Waits for the socket of `send_socket`. Returns None if the sender has ended, or too many files are open."""
+    channel.poll(None)  # the channel is non-blocking
+    with _socket_of(channel) as carrier:
+        _, descriptors, _, _ = socket.recv_fds(carrier, 1, 1)
+    return socket.socket(fileno=descriptors[0]) if descriptors else None
+
+
+@contextmanager
+def _socket_of(channel: Connection) -> Iterator[socket.socket]:
+    carrier = socket.socket(fileno=channel.fileno())
+    try:
+        yield carrier
+    finally:
+        carrier.detach()
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +166,7 @@ class BranchProcess:
         def send(started: Any) -> Any:
             with end, suppress(OSError):  # if the process has ended, the other end of the pair closes
                 self._channel.send((RELAY, address))
-                send_handle(self._channel, end.fileno(), self.pid)
+                send_socket(self._channel, end)
             return started
 
         self._starting.addCallback(send)
