@@ -93,8 +93,10 @@ class ConfirmedData(ReadOnlyData):
 class _NoSystemTables:
     """Forwards a query that turns out to read a system table, because it computes the name of its database."""
 
-    def source(self, *arguments: Any) -> NoReturn:
+    def source(self, *arguments: Any, **options: Any) -> NoReturn:
         raise _leader_required()
+
+    names = table_config_row = planned_config_row = table_status_row = servers = is_complete = has_leader = source
 
 
 class FollowerEvaluator(ReqlEvaluator):
@@ -103,7 +105,7 @@ class FollowerEvaluator(ReqlEvaluator):
     def __init__(
         self, world: World, rows: LiveRows, reads: FollowerReads, feeds: FollowerFeeds, fibers: FiberWaiter
     ) -> None:
-        confirmed: Any = copy(world)
+        confirmed = copy(world)
         confirmed.data = ConfirmedData(world.data, rows, reads, fibers)
         confirmed.system = _NoSystemTables()
         super().__init__(confirmed)

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Sequence
 from typing import Any, Final, NoReturn
 
-from rewinddb.reql.context.env import RetainedLog
+from rewinddb.reql.context.env import HeldData, RetainedLog
 from rewinddb.server.data.ports import LiveRows, SnapshotRows
 
 
@@ -48,6 +49,21 @@ class ReadOnlyData(ABC):
 
     @property
     def retained(self) -> RetainedLog:
+        self.reject()
+
+    def get_pending(self, table_id: int, key: bytes) -> bytes | None:
+        self.reject()
+
+    def get_pending_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
+        self.reject()
+
+    def confirm(self) -> None:
+        self.reject()
+
+    def sync(self, table_id: int) -> None:
+        self.reject()
+
+    def hold(self) -> HeldData:
         self.reject()
 
     writing = write_row = change_catalog = require_feature = run_atomically = reject

@@ -6,7 +6,7 @@ deleting the row releases it. A view pins memory and files, so their number is l
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from copy import copy
 from typing import Any, Final, ParamSpec, TypeVar
 
@@ -39,8 +39,6 @@ class ViewData(ReadOnlyData):
             self.scan_index_chunk = _calling(used, rows.scan_index_chunk)
             self.scan_index_rows = _calling(used, rows.scan_index_rows)
         self._rows = rows
-        self.get_pending = rows.get
-        self.get_pending_many = rows.get_many
         self.index_ready = rows.index_ready
         self.close = rows.close
 
@@ -62,6 +60,12 @@ class ViewData(ReadOnlyData):
     def log_first_index(self) -> int:
         """The entry after the snapshot, since a view has no log."""
         return self._rows.applied_index + 1
+
+    def get_pending(self, table_id: int, key: bytes) -> bytes | None:
+        return self._rows.get(table_id, key)
+
+    def get_pending_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
+        return self._rows.get_many(table_id, keys)
 
     def confirm(self) -> None:
         """Does nothing: a snapshot has no pending writes."""

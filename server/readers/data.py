@@ -135,8 +135,6 @@ class ReaderData(ReadOnlyData):
     def unsupported_error(self) -> NotLeader:
         return forward_to_server()
 
-    get_pending = get_pending_many = confirm = hold = sync = ReadOnlyData.reject
-
 
 class ServerOnlyComponent:
     """A placeholder for a server component that readers lack. Using it forwards the query to the server."""
