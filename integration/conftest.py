@@ -14,13 +14,15 @@ from integration import DEADLINE_S
 from integration.kit.aging import OLD_ROWS, OLD_TABLE, AgingCluster
 from integration.kit.clusters import branch_port_flags
 from integration.kit.console import browser, page, people  # noqa: F401  (fixtures
+from integration.kit.deployed import stand_in
+from integration.kit.deployed.deployment import Deployment
 from integration.kit.forking.servers import ForkedServers
 from integration.kit.readers import BY_READERS
 from integration.kit.replication import impatient, source, there  # noqa: F401  (fixtures
 from integration.kit.server_watch import pytest_runtest_teardown, watch_servers  # noqa: F401  (a hook and a fixture
 from integration.kit.upstream import behind, front  # noqa: F401  (fixtures
 from integration.suites import is_extended, is_left_to_upgrades, missing_requirement, needs_real_starts
-from rewinddb.app.server_process import COMMAND, ServerProcess
+from rewinddb.app.server_process import COMMAND
 
 FORKED_SERVERS = pytest.StashKey[ForkedServers]()
 
@@ -76,6 +78,7 @@ def pytest_configure(config):
 def pytest_addoption(parser, pluginmanager):
     pluginmanager.import_plugin("tests.cpu_report")
     pluginmanager.import_plugin("tests.assert_coverage")
+    pluginmanager.register(stand_in)
     pluginmanager.import_plugin("integration.kit.recovery_plugin")
     parser.addoption("--rounds", type=int, default=20, help="how often the crash tests kill the server")
     parser.addoption("--cluster-seconds", type=int, default=60, help="duration of fault injection in the cluster test")
@@ -109,18 +112,25 @@ def rounds(request):
 
 
 @pytest.fixture
-def start(tmp_path):
+def start(request, tmp_path):
     """Starts servers; what is still running at the end of the test is killed."""
-    servers = []
+    ends = []
 
     def start(*flags, data_dir=tmp_path / "data", **options):
-        server = ServerProcess(data_dir, *flags, **options)
-        servers.append(server)
+        server, end = stand_in.start_server(request, data_dir, *flags, **options)
+        ends.append(end)
         return server
 
     yield start
-    for server in servers:
-        server.kill()
+    for end in ends:
+        end()
+
+
+@pytest.fixture
+def deployment(tmp_path):
+    """Three members behind a balancer, with TLS, a password and an encrypted vault."""
+    with closing(Deployment(tmp_path / "deployment")) as deployment:
+        yield deployment.deploy()
 
 
 @pytest.fixture
@@ -146,27 +156,30 @@ def from_vaults(tmp_path):
 @pytest.fixture(scope="module")
 def shared_servers():
     """Holds the server that a file's tests share. Jobs and history survive a reset, so no other file gets it."""
-    held = []
+    held = {}  # each server, and the function that ends it
     yield held
-    for server in held:
-        server.kill()
+    for end in held.values():
+        end()
 
 
 @pytest.fixture
-def server(shared_servers, tmp_path_factory):
+def server(request, shared_servers, tmp_path_factory):
     """The shared server, without its tables and users: for tests that neither stop it nor read its data directory."""
-    if not shared_servers or not shared_servers[-1].is_running:
+    server = next(reversed(shared_servers), None)
+    if server is None or not server.is_running:
         folder = tmp_path_factory.mktemp("lasting")
-        shared_servers.append(ServerProcess(folder / "data", *branch_port_flags(folder)))
-        return shared_servers[-1]
-    with shared_servers[-1].connect() as conn:
+        flags = () if request.config.getoption("--deployed") else branch_port_flags(folder)
+        server, end = stand_in.start_server(request, folder / "data", *flags)
+        shared_servers[server] = end
+        return server
+    with server.connect() as conn:
         system = r.db("rethinkdb")
         system.table("sources").delete().run(conn)
         r.db_list().set_difference(["rethinkdb"]).for_each(lambda name: r.db_drop(name)).run(conn)
         system.table("users").filter(r.row["id"] != "admin").delete().run(conn)
         system.table("permissions").filter(r.row["user"] != "admin").delete().run(conn)
         r.db_create("test").run(conn)
-    return shared_servers[-1]
+    return server
 
 
 @pytest.fixture

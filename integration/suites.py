@@ -137,22 +137,22 @@ REQUIREMENTS = (
 """(what is needed, whether this machine has it, the tests that need it)"""
 
 
-def _matches(item, patterns):
+def matches(item, patterns):
     return any(fnmatchcase(f"{item.path.name}::{item.name}", pattern) for pattern in patterns)
 
 
 def is_extended(item):
-    return _matches(item, EXTENDED) and not _matches(item, PROMISES)
+    return matches(item, EXTENDED) and not matches(item, PROMISES)
 
 
 def is_left_to_upgrades(item):
-    return _matches(item, ("test_released_data.py*",)) and not _matches(item, PROMISES)
+    return matches(item, ("test_released_data.py*",)) and not matches(item, PROMISES)
 
 
 def needs_real_starts(item):
-    return _matches(item, REAL_STARTS)
+    return matches(item, REAL_STARTS)
 
 
 def missing_requirement(item):
     """What a test needs and this machine lacks, or None."""
-    return next((what for what, is_met, tests in REQUIREMENTS if _matches(item, tests) and not is_met()), None)
+    return next((what for what, is_met, tests in REQUIREMENTS if matches(item, tests) and not is_met()), None)

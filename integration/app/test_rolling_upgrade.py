@@ -29,15 +29,6 @@ def previous(request):
     return [OTHER_BUILD] if OTHER_BUILD else Release(request.param).install()
 
 
-def transfer_leadership(cluster, member):
-    def is_leader():
-        with member.connect() as conn:
-            SYSTEM.table("members").get(member.id).update({"is_leader": True}).run(conn)
-        return cluster.leader() is member
-
-    wait_until(is_leader, f"the transfer of leadership to {member.name}")
-
-
 def accepts_atomic_queries(member):
     with member.connect() as conn:
         try:
@@ -57,7 +48,8 @@ def has_alerts(conn):
     return True
 
 
-def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous):
+def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous, request):
+    is_early = request.node.callspec.params["previous"] in RELEASES[: RELEASES.index("96a89f8f")]
     with closing(Cluster(tmp_path, is_proxied=False, commands=[previous])) as cluster:
         cluster.grow(3)
         with cluster.leader().connect() as conn:
@@ -68,7 +60,7 @@ def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous):
                 target = TARGETS.get("t").run(conn)
                 assert target
         had_atomic_queries = accepts_atomic_queries(cluster.leader())
-        history, stop_clients = run_clients(4, cluster.members, rng.random())
+        history, stop_clients = run_clients(4, cluster.members, rng.random(), has_only_hard_rows=is_early)
 
         def wait_for_load():
             goal = history.done + OPERATIONS_PER_STEP
@@ -83,7 +75,7 @@ def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous):
                 member.start(command=COMMAND)
                 cluster.wait_for_voters(3)
                 for leader in (member, last):  # in a mixed cluster, each version leads the other
-                    transfer_leadership(cluster, leader)
+                    cluster.make_leader(leader)
                     wait_for_load()
                     if had_atomic_queries:
                         assert accepts_atomic_queries(member)

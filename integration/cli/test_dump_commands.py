@@ -4,7 +4,6 @@ import base64
 import gzip
 import io
 import json
-import os
 import signal
 import socket
 import subprocess
@@ -18,7 +17,7 @@ from pathlib import Path
 import pytest
 from rethinkdb import r
 
-from integration import DEADLINE_S, ROOT
+from integration import DEADLINE_S
 from integration.kit.cli import run_cli
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
@@ -457,7 +456,6 @@ def test_server_crash_during_dump(server, conn, tmp_path):
     process = subprocess.Popen(
         [sys.executable, "-m", "rewinddb", "dump", "-c", f"127.0.0.1:{server.port}", "-f", "a.tar.gz"],
         cwd=tmp_path,
-        env={**os.environ, "PYTHONPATH": str(ROOT)},
         stderr=subprocess.PIPE,
         stdout=subprocess.PIPE,
     )
@@ -529,7 +527,6 @@ def test_interrupted_dump_leaves_nothing(server, conn, orders, tmp_path):
     process = subprocess.Popen(
         [sys.executable, "-m", "rewinddb", "dump", "-c", f"127.0.0.1:{server.port}", "-f", "-"],
         cwd=tmp_path,
-        env={**os.environ, "PYTHONPATH": str(ROOT)},
         stderr=subprocess.PIPE,
         stdout=subprocess.PIPE,
     )

@@ -3,7 +3,6 @@
 import gzip
 import io
 import json
-import os
 import signal
 import subprocess
 import sys
@@ -12,7 +11,7 @@ import tarfile
 import pytest
 from rethinkdb import r
 
-from integration import DEADLINE_S, ROOT
+from integration import DEADLINE_S
 from integration.cli.test_dump_commands import command
 from integration.kit.clusters import free_port
 from integration.kit.waiting import wait_until
@@ -128,7 +127,6 @@ def loading(server, folder, *arguments):
     process = subprocess.Popen(
         [sys.executable, "-m", "rewinddb", *arguments, "-c", f"127.0.0.1:{server.port}"],
         cwd=folder,
-        env={**os.environ, "PYTHONPATH": str(ROOT)},
         stderr=subprocess.PIPE,
     )
     with server.connect() as conn:

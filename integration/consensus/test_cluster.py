@@ -14,6 +14,8 @@ from integration import DEADLINE_S
 from integration.kit.cli import run_cli
 from integration.kit.cluster_clients import TABLES, prepare, run_clients
 from integration.kit.clusters import LONG_ELECTION_MS, Cluster, Faults
+from integration.kit.deployed.deployment import SecureCluster
+from integration.kit.every_query import ask_every_leader, lose_entries
 from integration.kit.faults.small_disk import is_supported
 from integration.kit.readers import BY_READERS
 from integration.kit.waiting import wait_until
@@ -26,8 +28,8 @@ def cluster_of(tmp_path):
     """Creates clusters. Prints their output and stops them afterwards."""
     made = []
 
-    def make(count, *flags, election_timeout_ms=LONG_ELECTION_MS, **options):
-        cluster = Cluster(tmp_path, *flags, election_timeout_ms=election_timeout_ms, **options)
+    def make(count, *flags, election_timeout_ms=LONG_ELECTION_MS, kind=Cluster, **options):
+        cluster = kind(tmp_path, *flags, election_timeout_ms=election_timeout_ms, **options)
         made.append(cluster)
         return cluster.grow(count)
 
@@ -44,12 +46,13 @@ storage: {flush_interval_ms: 500, cache_bytes: 67_108_864}
 
 
 @pytest.mark.timeout(4000)
-def test_histories_are_linearizable_under_faults(cluster_of, rng, request, tmp_path):
+def test_histories_are_linearizable_under_faults(cluster_of, rng, run_seed, request, tmp_path):
+    """Even seeds have TLS on both ports."""
     seconds = request.config.getoption("--cluster-seconds")
     count = request.config.getoption("--cluster-members")
-    disks = {"disk_megabytes": 100 * is_supported()}
+    options = {"disk_megabytes": 100 * is_supported(), "kind": Cluster if run_seed % 2 else SecureCluster}
     cluster = cluster_of(
-        count, *settings(tmp_path, OWN_DISKS), **disks, commands=(COMMAND, BY_READERS), election_timeout_ms=None
+        count, *settings(tmp_path, OWN_DISKS), **options, commands=(COMMAND, BY_READERS), election_timeout_ms=None
     )
     with cluster.leader().connect() as conn:
         prepare(conn)
@@ -64,6 +67,10 @@ def test_histories_are_linearizable_under_faults(cluster_of, rng, request, tmp_p
         )
     end()
     cluster.heal()
+    with cluster.leader().connect() as conn:
+        r.table_create("doomed").run(conn)
+    lose_entries(cluster, r.table("doomed"))
+    ask_every_leader(cluster, r.table("rows"))
     with cluster.leader().connect() as conn:
         history.check(conn)
     print(history, faults)  # noqa: T201

@@ -1,13 +1,16 @@
 """A leader that is cut off or replaced answers only with what a quorum has, and keeps nothing of its lost term."""
 
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 from rethinkdb import errors, r
 
 from integration.kit.clusters import Cluster
-from integration.kit.every_query import ask_every_query
+from integration.kit.every_query import ask_every_query, lose_entries
 from integration.kit.waiting import wait_until
 
 T = r.table("t")
@@ -29,18 +32,6 @@ def outcome(query, conn, **options):
         return error
 
 
-def wait_for_successor(cluster, old):
-    """Returns the member that has replaced a leader which is cut off."""
-    others = {member.id: member for member in cluster.members if member is not old}
-    with next(iter(others.values())).connect() as conn:
-
-        def successors():
-            rows = cluster.rows(conn, "outdated")
-            return [others[row["id"]] for row in rows if row["is_leader"] and row["id"] in others]
-
-        return wait_until(successors, "an election")[0]
-
-
 def test_cut_off_leader_acknowledges_no_soft_write(cluster):
     def rows(kind, count):
         return r.range(count).map(lambda n: {"id": [kind, n], "kind": kind, "note": None})
@@ -57,7 +48,7 @@ def test_cut_off_leader_acknowledges_no_soft_write(cluster):
     cluster.isolate(leader)
     with ThreadPoolExecutor(len(writes)) as pool:
         sent = {kind: pool.submit(outcome, writes[kind][0], connections[kind], durability="soft") for kind in writes}
-        successor = wait_for_successor(cluster, leader)
+        successor = cluster.successor_of(leader)
         cluster.heal()
     acknowledged = [kind for kind in writes if not isinstance(sent[kind].result(), errors.ReqlAvailabilityError)]
     with successor.connect() as conn:
@@ -74,7 +65,7 @@ def test_replaced_leader_does_not_answer_from_its_catalog(cluster):
     connections = [*(leader.connect() for _ in queries[:-1]), leader.connect(user="former", password="p")]
     leader.pause()
     cluster.isolate(leader)
-    with wait_for_successor(cluster, leader).connect() as conn, ThreadPoolExecutor(len(queries)) as pool:
+    with cluster.successor_of(leader).connect() as conn, ThreadPoolExecutor(len(queries)) as pool:
         r.expr([T.grant("guest", {"read": True}), T.grant("former", {"read": False})]).run(conn)
         r.expr([r.table_create("new"), T.index_create("kind"), T.insert({"id": 1})]).run(conn)
         answers = pool.map(outcome, queries, connections)
@@ -88,11 +79,26 @@ def test_replaced_leader_does_not_answer_from_its_catalog(cluster):
 
 
 def test_reelected_leader_answers_every_kind_of_query(cluster):
-    leader = cluster.leader()
-    with leader.connect() as conn:
-        cluster.isolate(leader)
-        r.range(200).for_each(lambda n: T.insert({"id": n})).run(conn, durability="soft", noreply=True)
-        wait_for_successor(cluster, leader)
-        cluster.heal()
+    leader = lose_entries(cluster, T)
     cluster.make_leader(leader)
     ask_every_query(leader, T)
+
+
+def test_rethinkdb_restore_delivers_every_row_or_fails(cluster, tmp_path):
+    """RethinkDB's tool writes softly, and ends with `sync`."""
+    leader, rows = cluster.leader(), 20_000
+
+    def tool(name, *arguments):
+        program = Path(sys.executable).with_name(f"rethinkdb-{name}")
+        return subprocess.Popen([program, "-c", f"127.0.0.1:{leader.driver_port}", *arguments], cwd=tmp_path)
+
+    with cluster.followers()[0].connect() as conn:
+        T.insert(r.range(rows).map(lambda n: {"id": n, "note": None})).run(conn)
+        assert tool("dump", "-q", "-f", "dump.tar.gz").wait() == 0
+        r.table_drop("t").run(conn)
+        restore = tool("restore", "-q", "--clients", "2", "dump.tar.gz")
+        wait_until(lambda: T.count().run(conn), "the first rows", pause_s=0.001)
+        cluster.isolate(leader)
+        cluster.successor_of(leader)
+        cluster.heal()
+        assert restore.wait() != 0 or T.count().run(conn) == rows

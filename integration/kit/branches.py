@@ -16,4 +16,5 @@ def make(conn, name, **request):
 
 
 def enter(row, **options):
+    options.setdefault("password", row.get("password"))
     return r.connect(host="127.0.0.1", port=row["port"], timeout=DEADLINE_S, **options)

@@ -24,6 +24,10 @@ INDETERMINATE_ERRORS = (
     EOFError,
 )
 DB = r.db("test")
+SYSTEM = r.db("rethinkdb")
+RENAMED = "renamed_"
+"""With a number, the name of a table that is renamed all the time. That number is a register."""
+PERMISSIONS = ("read", "write", "config")
 
 
 TABLES = ("registers", "counters", "sets", "rows")
@@ -33,6 +37,7 @@ def prepare(conn):
     for name in TABLES:
         DB.table_create(name).run(conn)
         DB.table(name).wait().run(conn)
+    DB.table_create(f"{RENAMED}0").run(conn)
 
 
 def bits(members):
@@ -40,13 +45,24 @@ def bits(members):
     return sum(1 << member for member in members)
 
 
-START = {"registers": None, "counters": 0, "sets": 0}
+START = {"registers": None, "counters": 0, "sets": 0, "grants": None, "names": 0}
 READS = {
     "registers": lambda row: row and row["v"],
     "counters": lambda row: row["n"] if row else 0,
     "sets": lambda row: bits(row["members"]) if row else 0,
+    "grants": lambda given: given and bits(n for n, name in enumerate(PERMISSIONS) if given[name]),
+    "names": lambda name: int(name.removeprefix(RENAMED)),
 }
-"""By table: extracts the value of an object from its row."""
+"""By kind of object: extracts its value from the result of `lookup`."""
+
+
+def lookup(kind, key):
+    """The query that reads an object."""
+    if kind == "grants":
+        return SYSTEM.table("permissions").filter({"user": key}).nth(0)["permissions"].default(None)
+    if kind == "names":
+        return DB.table_list().filter(lambda name: name.match(RENAMED)).nth(0)
+    return DB.table(kind).get(key)
 
 
 class History:
@@ -69,7 +85,7 @@ class History:
         assert not self.problems, self.problems[:3]
         for (table, key), history in self.histories.items():
             now = time.monotonic()
-            held = READS[table](DB.table(table, read_mode="majority").get(key).run(conn))
+            held = READS[table](lookup(table, key).run(conn, read_mode="majority"))
             last = Operation(Act.READ, now, returned=now + 1, result=held, client="the end")
             verdict = check([*history, last], START[table])
             assert verdict.is_linearizable, f"{table} {key}: {verdict}"
@@ -84,7 +100,7 @@ class History:
 class Client(threading.Thread):
     """One client with its own RNG. It connects to a random server after each failure."""
 
-    def __init__(self, number, members, history, seed):
+    def __init__(self, number, members, history, seed, soft_share):
         super().__init__(name=f"client {number}", daemon=True)
         self.number = number
         self.members = members
@@ -92,6 +108,8 @@ class Client(threading.Thread):
         self.rng = random.Random(f"{seed} {number}")
         self.ended = threading.Event()
         self.conn = None
+        self.soft_share = soft_share
+        self.last_added = None
         # Shared by half of the clients: a few objects per table, replaced once their histories are long.
         self.generations = {table: [0, 0, 0] for table in START}
 
@@ -100,7 +118,7 @@ class Client(threading.Thread):
             try:
                 if self.conn is None:
                     member = self.rng.choice(self.members)
-                    self.conn = r.connect(host="127.0.0.1", port=member.driver_port, timeout=5)
+                    self.conn = member.connect(timeout_s=5)
                 self.step()
                 if self.rng.random() < 0.01:
                     self.close()
@@ -121,12 +139,15 @@ class Client(threading.Thread):
                 return
 
     def step(self):
-        self.rng.choices((self.register, self.count, self.collect, self.add), (6, 2, 2, 1))[0]()
+        steps = self.register, self.count, self.collect, self.add, self.add_again, self.sync
+        self.rng.choices(steps, (6, 2, 2, 1, 0.5, 0.2))[0]()
 
-    def run_query(self, query):
+    def run_query(self, query, **options):
         """Returns (result, outcome). The outcome is True for success, False for no effect, None if unknown."""
+        if self.rng.random() < self.soft_share:
+            options["durability"] = "soft"
         try:
-            answer = query.run(self.conn)
+            answer = query.run(self.conn, **options)
         except errors.ReqlOpFailedError:
             with self.history.lock:
                 self.history.failed += 1
@@ -186,10 +207,10 @@ class Client(threading.Thread):
         query = DB.table(table).get(key).replace(changed, return_changes="always")
         self._do(table, key, act, query, lambda answer: READS[table](answer["changes"][0]["new_val"]), value)
 
-    def _do(self, table, key, act, query, result_of, value=None, expected=None):
+    def _do(self, table, key, act, query, result_of, value=None, expected=None, **options):
         """Runs an operation and records it, unless it certainly had no effect."""
         operation = Operation(act, time.monotonic(), value=value, expected=expected, client=self.name)
-        answer, outcome = self.run_query(query)
+        answer, outcome = self.run_query(query, **options)
         if outcome is False or (outcome is None and act is Act.READ):
             return
         if outcome:
@@ -220,14 +241,72 @@ class Client(threading.Thread):
         with self.history.lock:
             if outcome:
                 self.history.added.add(name)
+                self.last_added = name
             elif outcome is False:
                 self.history.not_added.add(name)
 
+    def add_again(self):
+        """A write that must change nothing, since its row was acknowledged."""
+        if self.last_added is not None:
+            answer, outcome = self.run_query(DB.table("rows").insert({"id": self.last_added}, conflict="update"))
+            assert not outcome or answer["unchanged"] == 1, f"acknowledged and lost: {self.last_added}"
 
-def run_clients(number, members, seed):
-    """Starts clients. Returns their history and a function that stops them."""
+    def sync(self):
+        answer, outcome = self.run_query(DB.table("rows").sync())
+        assert not outcome or answer == {"synced": 1}
+
+
+class Administrator(Client):
+    """Changes and reads the catalog through one member.
+
+    It rests between its steps, so that it is not yet waiting for its member when that is replaced as the leader.
+    """
+
+    def step(self):
+        self.ended.wait(self.rng.choice((0, 0.05, 0.3, 2)))
+        self.rng.choice((self.grant, self.rename, self.list_grants, self.list_tables))()
+
+    def grant(self):
+        """Few values, so that many grants change nothing."""
+        user, value = self._key("grants"), self.rng.choice((1, 3, 7))
+        permissions = {name: bool(value >> n & 1) for n, name in enumerate(PERMISSIONS)}
+        created = SYSTEM.table("users").insert({"id": user, "password": False})
+        self._do("grants", user, Act.WRITE, created.do(lambda _: DB.grant(user, permissions)), lambda _: None, value)
+
+    def rename(self):
+        value = next(self.history.values)
+        renamed = (
+            SYSTEM.table("table_config").filter(r.row["name"].match(RENAMED)).update({"name": f"{RENAMED}{value}"})
+        )
+        operation = Operation(Act.WRITE, time.monotonic(), value=value, client=self.name)
+        count, outcome = self.run_query(renamed["replaced"])
+        if count:  # otherwise the result has an error, as on a full disk
+            operation.returned = time.monotonic()
+        if outcome is not False:
+            with self.history.lock:
+                self.history.histories["names", RENAMED].append(operation)
+
+    def list_grants(self):
+        self._read("grants", self._key("grants"))
+
+    def list_tables(self):
+        self._read("names", RENAMED)
+
+    def _read(self, table, key):
+        """Without a read mode, a member that has no leader would answer from its own catalog."""
+        mode = self.rng.choice(("single", "majority"))
+        self._do(table, key, Act.READ, lookup(table, key), READS[table], read_mode=mode)
+
+
+def run_clients(number, members, seed, has_only_hard_rows=False):
+    """Starts clients. Returns their history and a function that stops them.
+
+    `has_only_hard_rows` leaves out soft writes and the catalog, for which early releases guarantee less.
+    """
     history = History()
-    clients = [Client(n, members, history, seed) for n in range(number)]
+    clients = [Client(n, members, history, seed, 0 if has_only_hard_rows else n % 3 / 2) for n in range(number)]
+    if not has_only_hard_rows:
+        clients += [Administrator(number + n, [member], history, seed, 0) for n, member in enumerate(members * 2)]
     for client in clients:
         client.start()
 

@@ -196,7 +196,7 @@ class Member:
             *(("--http-port", "0") if self.cluster.has_web else ("--no-http",)),
             "--driver-port",
             str(self.driver_port),
-            *self._with_election_timeout([*self.cluster.flags, *flags]),
+            *self._with_default_settings([*self.cluster.flags, *flags]),
             **options,
         )
         return self
@@ -210,16 +210,17 @@ class Member:
         assert self.process.wait() == 1, self.process.output
         return self.process.output
 
-    def _with_election_timeout(self, flags):
-        """Replaces the settings file in `flags`, if any, by one that also has the cluster's election timeout."""
-        if self.cluster.election_timeout_ms is None:
+    def _with_default_settings(self, flags):
+        """Replaces the settings file in `flags`, if any, by one that also has the cluster's default settings."""
+        if not (defaults := self.cluster.default_settings(self)):
             return flags
         settings = {}
         while "--config" in flags:  # the last one applies
             at = flags.index("--config")
             settings = yaml.safe_load(Path(flags[at + 1]).read_text())
             flags = flags[:at] + flags[at + 2 :]
-        settings.setdefault("cluster", {}).setdefault("election_timeout_ms", self.cluster.election_timeout_ms)
+        for section, values in defaults.items():
+            settings[section] = values | settings.get(section, {})
         self.cluster.folder.mkdir(parents=True, exist_ok=True)
         file = self.cluster.folder / f"{self.name}.yaml"
         file.write_text(yaml.safe_dump(settings))
@@ -299,6 +300,10 @@ class Cluster:
         self.proxies = LinkProxies()
         self.members = []
         self.removed = []
+
+    def default_settings(self, member):
+        """The settings that apply unless a member's own file has others."""
+        return {"cluster": {"election_timeout_ms": self.election_timeout_ms}} if self.election_timeout_ms else {}
 
     def grow(self, count, *flags, **options):
         """Adds servers until there are that many, and waits until all vote."""
@@ -382,6 +387,17 @@ class Cluster:
         others = [other.id for other in self.members if other is not member]
         self.proxies.cut |= {(member.id, other) for other in others} | {(other, member.id) for other in others}
 
+    def successor_of(self, leader):
+        """Waits for the member that replaces a leader which is cut off."""
+        others = {member.id: member for member in self.members if member is not leader}
+        with next(iter(others.values())).connect() as conn:
+
+            def successors():
+                rows = self.rows(conn, "outdated")
+                return [others[row["id"]] for row in rows if row["is_leader"] and row["id"] in others]
+
+            return wait_until(successors, "an election")[0]
+
     def heal(self):
         self.proxies.cut = set()
 
@@ -414,7 +430,7 @@ class Faults:
     def one(self):
         """Injects one random fault and recovers from it."""
         kinds = (self.kill, self.kill_reader, self.pause, self.isolate, self.cut_one_way, self.transfer, self.stop)
-        kind = self.rng.choice((*kinds, self.fill_disk))
+        kind = self.rng.choice((*kinds, self.fill_disk, self.freeze))
         self.done.append(kind.__name__)
         kind()
 
@@ -457,6 +473,16 @@ class Faults:
     def isolate(self):
         self.cluster.isolate(self._victim())
         self._sleep(0.5, 3.0)
+        self.cluster.heal()
+
+    def freeze(self):
+        """Stops the leader's host for longer than an election. It returns before its links do."""
+        leader = self.cluster.leader()
+        self.cluster.isolate(leader)
+        leader.pause()
+        self._sleep(2.5, 4.0)
+        leader.resume()
+        self._sleep(0.3, 1.0)
         self.cluster.heal()
 
     def cut_one_way(self):

@@ -1,4 +1,4 @@
-"""Checks that a member answers every kind of query, without adding anything to the log first.
+"""Checks that a member answers every kind of query after it has lost entries.
 
 A leader that waits for an entry which it has lost is released by later writes, so a busy test never sees it hang.
 """
@@ -10,6 +10,18 @@ from rethinkdb import r
 from integration.kit.waiting import wait_until
 
 ANSWER_S = 60
+
+
+def lose_entries(cluster, table):
+    """Cuts the leader off while it proposes many inserts, until it is replaced. Returns that member."""
+    leader = cluster.leader()
+    with leader.connect() as conn:
+        cluster.isolate(leader)
+        r.range(200).for_each(lambda _: table.insert({})).run(conn, durability="soft", noreply=True)
+        cluster.successor_of(leader)
+        cluster.heal()
+        conn.noreply_wait()
+    return leader
 
 
 def ask_every_query(member, table):

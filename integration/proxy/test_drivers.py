@@ -14,7 +14,7 @@ DOUBLETHINK = "doublethink==0.4.10"
 
 
 def run_program(program, server, search=()):
-    path = os.pathsep.join(map(str, search))
+    path = os.pathsep.join([*map(str, search), os.environ.get("PYTHONPATH", "")]).strip(os.pathsep)
     done = subprocess.run(
         [sys.executable, "-W", "ignore", str(PROGRAMS / program), str(server.port)],
         env={**os.environ, "PYTHONPATH": path, "PYTHONDONTWRITEBYTECODE": "1"},

@@ -76,7 +76,7 @@ def test_python_driver_logs_in(server, conn, password):
 def test_unpatched_driver_sends_latin1(server, conn):
     USERS.insert({"id": "ann", "password": "pässwort"}).run(conn)
     program = f"from rethinkdb import r; r.connect(port={server.port}, user='ann', password='pässwort').close()"
-    subprocess.run([sys.executable, "-c", program], check=True, cwd="/", env={**os.environ, "PYTHONPATH": ""})
+    subprocess.run([sys.executable, "-c", program], check=True, cwd="/")
 
 
 def test_dump_keeps_the_password(server, conn, password, tmp_path):

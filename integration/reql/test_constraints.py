@@ -10,6 +10,7 @@ from contextlib import closing
 import pytest
 from rethinkdb import errors, r
 
+from integration.kit.branches import enter
 from integration.kit.cli import run_cli
 from integration.kit.clusters import Cluster, Member
 from integration.kit.cutovers import Front, compare, cut_over, make_shop, prepared
@@ -147,7 +148,7 @@ def test_restores_branches_and_dumps_keep_both_and_pause_expiry(start, tmp_path)
     assert "is paused" in copied["warnings"][0]
     check_copy(conn, r.table("c"))
 
-    with r.connect("127.0.0.1", r.branch_create("b").run(conn)["port"]) as branch:
+    with enter(r.branch_create("b").run(conn)) as branch:
         check_copy(branch)
     with pytest.raises(errors.ReqlError, match="0 in the rows 1 and 2"):
         r.branch_create("masked", prepare=[T.update({"u": 0})]).run(conn)

@@ -6,6 +6,7 @@ import pytest
 from rethinkdb import errors, r
 
 from integration import DEADLINE_S
+from integration.kit.branches import enter
 from integration.kit.clusters import Cluster
 
 ORDERS, SYSTEM = r.table("orders"), r.db("rethinkdb")
@@ -52,7 +53,7 @@ def test_recovery_expiry_and_erasure_give_new_results(start):
     run_job(conn, "erasures", table="test.orders", keys=[1])
     assert next_result(feed) == 6
 
-    with r.connect("127.0.0.1", r.branch_create("copy").run(conn)["port"]) as branch:
+    with enter(r.branch_create("copy").run(conn)) as branch:
         in_branch = TOTAL.run(branch)
         ORDERS.get(2).delete().run(branch)
         assert [next_result(in_branch), next_result(in_branch)] == [6, 4]

@@ -6,6 +6,7 @@ import sys
 import pytest
 from rethinkdb import errors, r
 
+from integration.kit.branches import enter
 from integration.kit.vaults import SYSTEM, done, job, moment
 from integration.kit.waiting import wait_until
 from integration.reql.test_constraints import T, cli, newest_query  # noqa: F401
@@ -63,7 +64,7 @@ def test_branch_keeps_the_schema_also_when_it_is_masked(conn, cli):  # noqa: F81
     migrate(conn)
     with pytest.raises(errors.ReqlError, match="Schema violation"):
         r.branch_create("masked", prepare=[T.update({"n": "***"})]).run(conn)
-    with r.connect("127.0.0.1", r.branch_create("b", prepare=[T.update({"n": 7})]).run(conn)["port"]) as branch:
+    with enter(r.branch_create("b", prepare=[T.update({"n": 7})]).run(conn)) as branch:
         assert T.insert({"n": "one"}).run(branch)["errors"] == 1
         T.config().update({"schema": None}).run(branch)
     assert "number" in cli("branch", "diff", "b").stdout

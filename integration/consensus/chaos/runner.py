@@ -9,8 +9,9 @@ from integration.consensus.chaos import administrator, clients, logins, past
 from integration.consensus.chaos.clean_stop import stop_and_restore
 from integration.consensus.chaos.faults import KINDS, Faults
 from integration.consensus.chaos.history import Actor, History, Stopped, Violation, dropping, require
-from integration.consensus.chaos.schema import SYSTEM, create_tables, succeed_if
+from integration.consensus.chaos.schema import GROUPS, SYSTEM, create_tables, succeed_if
 from integration.consensus.chaos.servers import Servers
+from integration.kit.every_query import ask_every_leader
 from integration.kit.server_watch import tracebacks
 from rewinddb.app.server_process import COMMAND
 
@@ -82,6 +83,7 @@ def _run(history, cluster, rounds, kinds):
         history.note("the clients have ended")
         for server in cluster.members:
             history.until(lambda server=server: _check_at_rest(cluster, server), f"{server.name} comes to rest")
+        ask_every_leader(cluster, GROUPS)
         stop_and_restore(history, cluster)
     except Stopped:
         pass
