@@ -361,6 +361,7 @@ class Assembly:
             node=self.node,
             evaluator=ReqlEvaluator(world) if scans is None else scans.evaluator,
             world=world,
+            views=self.views,
             feeds=self._follower_feeds,
             replica=self.replica,
             fibers=self.fibers,
@@ -368,6 +369,7 @@ class Assembly:
             propose=self.propose,
             query_count=lambda: self.clients.queries_total,
         )
+        self.system_tables.cluster = self.cluster_service.remote_tables
         self.system_tables.add(views_table(self.views), *self.cluster_service.tables())
         readers = () if self.publisher is None else self.publisher.running
         self.drivers = DriverService(
@@ -519,7 +521,7 @@ class Assembly:
             launcher=self.backups.launcher,
             entry_point=BranchEntryPoint("rewinddb.app.branch_preload"),
         )
-        diffs = branch_diffs_table(self.branches, history, context.launcher)
+        diffs = branch_diffs_table(self.branches, history, context)
         context.system_tables.add(branches_table(self.branches, context), diffs)
         self.erasures = ErasureService(
             context,

@@ -26,6 +26,7 @@ from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
 from rewinddb.server.system_tables.row_parser import refuse
+from rewinddb.server.system_tables.table import PerMember
 
 T = TypeVar("T")
 
@@ -37,11 +38,13 @@ class BranchRow(Struct, frozen=True, kw_only=True, rename={"source": "from"}):
     """A row of `rethinkdb.branches`. The fields from `port` on are unset while the branch is being created.
 
     Attributes:
+        server: the member that has the branch.
         own_password: whether the server's passwords were replaced.
         password, prepared, disabled_write_hooks: only in the response to the query that creates or resets the branch.
     """
 
     name: str
+    server: str
     state: str
     at: str | None
     source: str | None
@@ -66,19 +69,24 @@ def branches_table(branches: BranchService, context: ServerContext) -> SystemTab
     now_ms, keep_ms = context.log_time.now_ms, context.settings.branches.keep_ms
     is_proxy = bool(context.settings.driver.upstream.servers)
 
+    def own_server(identifier_format: str) -> str:
+        return context.system_tables.own(context.machine.catalog).identifier(identifier_format)
+
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
-        made = {branch.record.name: _row(branch) for branch in branches}
+        server = own_server(identifier_format)
+        made = {branch.record.name: _row(branch, server) for branch in branches}
         for request in branches.creating:
-            made.setdefault(request.name, _requested_row(request, CREATING))
+            made.setdefault(request.name, _requested_row(request, server, CREATING))
         yield from map(to_datum, made.values())
 
     def write(change: RowChange) -> Row | None:
+        server = own_server(change.identifier_format)
         if change.new is None:
             if change.old is not None:
                 _wait(change, ensureDeferred(branches.drop(change.key)))
             return None
         if change.old is not None:
-            return _creation_row(_wait(change, ensureDeferred(_update(change, branches, now_ms()))))
+            return _creation_row(_wait(change, ensureDeferred(_update(change, branches, now_ms()))), server)
         if is_proxy and not change.env.data.catalog.tables:
             raise refuse(
                 "This server is a proxy (`driver.upstream`) and has no data to branch from. "
@@ -92,9 +100,15 @@ def branches_table(branches: BranchService, context: ServerContext) -> SystemTab
         except Interrupted:  # the client never learns of the branch, so drop it
             creation.addCallback(lambda made: None if made is None else ensureDeferred(branches.drop(change.key)))
             raise
-        return _creation_row(branch, parsed.password)
+        return _creation_row(branch, server, parsed.password)
 
-    return SystemTable(BRANCHES, rows, write=write, key="name", admin_only=True, is_audited=True)
+    per_member = PerMember(names_server=True, parent_key=_source_name)
+    return SystemTable(BRANCHES, rows, write=write, key="name", admin_only=True, is_audited=True, per_member=per_member)
+
+
+def _source_name(row: Row) -> str:
+    source = row.get("from")
+    return source if isinstance(source, str) else ""
 
 
 def _update(change: RowChange, branches: BranchService, now_ms: int) -> Coroutine[Any, Any, Branch]:
@@ -127,10 +141,10 @@ def _wait(change: RowChange, work: Deferred[T]) -> T:
     return outcome
 
 
-def _creation_row(branch: Branch, password: str | None = None) -> Row:
+def _creation_row(branch: Branch, server: str, password: str | None = None) -> Row:
     """Returns the row with the details that only the creating query gets."""
     row = replace(
-        _row(branch),
+        _row(branch, server),
         password=password or UNSET,
         prepared=branch.prepared or UNSET,
         disabled_write_hooks=branch.disabled_hooks or UNSET,
@@ -138,9 +152,10 @@ def _creation_row(branch: Branch, password: str | None = None) -> Row:
     return dict(to_datum(row))
 
 
-def _requested_row(request: BranchRequest, state: str) -> BranchRow:
+def _requested_row(request: BranchRequest, server: str, state: str) -> BranchRow:
     return BranchRow(
         name=request.name,
+        server=server,
         state=state,
         at=request.at or None,
         source=request.source or None,
@@ -150,10 +165,10 @@ def _requested_row(request: BranchRequest, state: str) -> BranchRow:
     )
 
 
-def _row(branch: Branch) -> BranchRow:
+def _row(branch: Branch, server: str) -> BranchRow:
     record = branch.record
     return replace(
-        _requested_row(record.request, branch.state),
+        _requested_row(record.request, server, branch.state),
         port=record.port,
         pid=None if branch.process is None else branch.process.pid,
         used=branch.is_used,

@@ -32,7 +32,7 @@ from rewinddb.dump.driver_client import (
 )
 from rewinddb.dump.invalid_text import repair_batch
 from rewinddb.dump.server_versions import has_write_hooks
-from rewinddb.model.errors import NO_LEADER, ToolFailed
+from rewinddb.model.errors import NO_LEADER, STREAM_LOST, ToolFailed
 from rewinddb.model.rethinkdb.surrogates import ChangedRows, replace_surrogates
 from rewinddb.model.selection import DELETED_DATABASE, SYSTEM_DATABASE, Selection, TableName
 from rewinddb.model.table_definition import dumped_fields
@@ -89,12 +89,11 @@ class DumpSource:
         """Releases the view."""
         if self.view is not None:
             view, self.view = self.view, None
-            last = DriverSession(
-                self.target, {name: mode for name, mode in self.options.items() if name == "read_mode"}
-            )
-            with suppress(ToolFailed):  # the server releases an idle view by itself
-                last.run("release the view", r.db(SYSTEM_DATABASE).table("views").get(view).delete())
-            last.close()
+            release = r.db(SYSTEM_DATABASE).table("views").get(view).delete()
+            with closing(DriverSession(self.target)) as last, suppress(ToolFailed):  # an idle view expires by itself
+                is_outdated = "read_mode" in self.options  # then it is local, unless a balancer picks another member
+                if not is_outdated or not last.run("release the view", release, read_mode="outdated")["deleted"]:
+                    last.run("release the view", release)
         self.session.close()
 
 
@@ -286,7 +285,9 @@ def table_rows(session: DriverSession, source: DumpSource, table: SourceTable) -
                 failures = 0
                 yield batch
             return
-        except CONNECTION_ERRORS as error:
+        except (*CONNECTION_ERRORS, ReqlOpFailedError) as error:
+            if isinstance(error, ReqlOpFailedError) and error.message != STREAM_LOST:
+                raise
             session.close()
             failures += 1
             if source.view is None or failures == MAX_ATTEMPTS:

@@ -27,6 +27,7 @@ Path = tuple[Frame, ...]
 
 
 THE_TERM: Final = -1
+STREAM_LOST: Final = "Lost the connection to the server that held this stream."
 NO_LEADER: Final = "The cluster has no leader: a majority of the servers cannot be reached."
 MAX_REQL_MESSAGE: Final = (1 << 20) + 4096  # characters: one value of 1 MiB, and the text around it
 MAX_MESSAGE: Final = 64 << 10  # characters of any other error

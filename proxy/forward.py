@@ -33,6 +33,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import (
     NO_LEADER,
+    STREAM_LOST,
     NotLeader,
     ReqlError,
     ReqlInternalError,
@@ -77,7 +78,6 @@ RETRY_INTERVAL_S: Final = 0.05
 LIST_OPEN_EVERY_TICKS: Final = 3
 LEADERLESS_AFTER_MS: Final = 3000  # longer than an election; after this, cluster status queries run without a leader
 
-STREAM_LOST: Final = "Lost the connection to the server that held this stream."
 EMERGENCY_REPAIR_UNSUPPORTED: Final = (
     "The cluster has no leader because a majority of its members is unreachable.  If they are lost permanently, stop "
     "the surviving server with the longest log and start it with `rewinddb serve --as-new-cluster`.  This repairs all "
@@ -566,6 +566,16 @@ class _UnsentResponse:
 
     def sent(self, _result: None, error: BaseException | None) -> None:
         self._forwarder._unsent.discard(self)
+
+
+def served_query(item: object) -> RunningQuery | None:
+    """Describes a fiber's item if it is a query that another process has forwarded."""
+    return item.as_running_query() if isinstance(item, _ServedQuery) else None
+
+
+def is_served_id(query_id: str) -> bool:
+    """Whether an ID is that of a forwarded query where it runs. Its client's process lists it under a random one."""
+    return UUID(query_id).version == 5
 
 
 def encode_error(error: BaseException) -> tuple[str, str, list[Any] | None]:

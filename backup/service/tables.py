@@ -74,7 +74,12 @@ def backup_tables(service: BackupService, is_enabled: bool = True) -> list[Syste
         service.undos.conflicts.table(),
         *history_tables(service.history),
         restorable_table(service.recovery_window, documents.now_ms, service.replication_gaps),
-        _table(VAULTS.name, vault_rows, partial(_write_vault, service) if is_enabled else _reject_write),
+        _table(
+            VAULTS.name,
+            vault_rows,
+            partial(_write_vault, service) if is_enabled else _reject_write,
+            is_leader_only=True,
+        ),
         _table(
             SCHEDULES.name, service.scheduler.rows, partial(_write_schedule, service) if is_enabled else _reject_write
         ),
@@ -86,8 +91,12 @@ def backup_tables(service: BackupService, is_enabled: bool = True) -> list[Syste
     ]
 
 
-def _table(name: str, rows: Callable[[], Iterable[Row]], write: Callable[[RowChange], Row | None]) -> SystemTable:
-    return SystemTable(name, lambda env, identifier_format: rows(), write=write, changes_catalog=True)
+def _table(
+    name: str, rows: Callable[[], Iterable[Row]], write: Callable[[RowChange], Row | None], is_leader_only: bool = False
+) -> SystemTable:
+    return SystemTable(
+        name, lambda env, identifier_format: rows(), write=write, changes_catalog=True, is_leader_only=is_leader_only
+    )
 
 
 def _reject_write(change: RowChange) -> Row | None:

@@ -4,7 +4,7 @@
     get([name, other])                 how the branch `other` differs from `name`
     get([name, other, {samples: 10}])  with more sample rows; `other` may be null
 
-Only `admin` may read it, as with `branches`.
+Only `admin` may read it, as with `branches`. In a cluster, the member that has the first branch computes the row.
 
 Invariant: keys and values are shown only if both sides descend from the same masking, or from none.
 """
@@ -26,11 +26,13 @@ from rewinddb.branches.diff.ancestry import Position, spans_between
 from rewinddb.branches.diff.report import BranchDiff, DiffBranches, LogRange, Side
 from rewinddb.branches.process import DESCRIBE_LOG
 from rewinddb.branches.provenance import SERVER, Provenance, read_provenance
+from rewinddb.branches.request import BRANCHES
 from rewinddb.branches.service import BranchService
 from rewinddb.model.errors import RewindError
 from rewinddb.reql.context.env import Env
+from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.launcher import WorkerLauncher
-from rewinddb.server.system_tables import SystemTable
+from rewinddb.server.system_tables import Row, SystemTable
 from rewinddb.server.system_tables.row_parser import RowParser, refuse
 
 BRANCH_DIFFS: Final = "branch_diffs"
@@ -41,9 +43,17 @@ USAGE: Final = (
 )
 
 
-def branch_diffs_table(branches: BranchService, history: HistoryReader, launcher: WorkerLauncher) -> SystemTable:
-    def compute(env: Env, key: Any) -> BranchDiff:
-        work = _Comparison(branches, history, launcher).run(*parse_key(key))
+def branch_diffs_table(branches: BranchService, history: HistoryReader, context: ServerContext) -> SystemTable:
+    def own_row(name: str) -> Row | None:
+        return {} if any(branch.record.name == name for branch in branches) else None
+
+    def compute(env: Env, key: Any) -> BranchDiff | Row | None:
+        name, other, samples = parse_key(key)
+        if (cluster := context.system_tables.cluster_of(env)) is not None:
+            owner = cluster.find(BRANCHES, name, lambda: own_row(name)).owner
+            if owner is not None and not cluster.is_own(owner):
+                return cluster.row(owner, BRANCH_DIFFS, key, "name")
+        work = _Comparison(branches, history, context.launcher).run(name, other, samples)
         result: BranchDiff = env.fibers.wait(Deferred.fromCoroutine(work))
         return result
 

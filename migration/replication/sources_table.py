@@ -59,7 +59,7 @@ def sources_table(statuses: Callable[[], Iterable[SourceStatus]], now_ms: Callab
     def rows(env: object, identifier_format: object) -> list[Row]:
         return [status.as_row() for status in statuses()]
 
-    return SystemTable(SOURCES.name, rows, write=write, changes_catalog=True)
+    return SystemTable(SOURCES.name, rows, write=write, changes_catalog=True, is_leader_only=True)
 
 
 def _settable_fields(old: Row, new: Row) -> Row:

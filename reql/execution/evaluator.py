@@ -31,6 +31,7 @@ from rewinddb.reql.context.responses import (
     ATOM,
     PARTIAL,
     SEQUENCE,
+    SERVER_ADDRESS,
     DeferredResponse,
     Interrupted,
     QueryContext,
@@ -444,8 +445,9 @@ class ReqlEvaluator:
         context: QueryContext,
         parts: ScanStrategy | None,
     ) -> Response | DeferredResponse:
-        """Runs a query and records it. A part of a scan is recorded by the process that has requested it."""
-        world, texts = self._world, None if parts.__class__ is PartScan else shape.stats_texts
+        """Runs a query and records a client's. A part of a scan is recorded by the process that has requested it."""
+        is_internal = parts.__class__ is PartScan or context.address == SERVER_ADDRESS
+        world, texts = self._world, None if is_internal else shape.stats_texts
         call = Call(world.query_stats, world.seconds, context.user, texts, parameters)
         try:
             answer = self._execute(shape, parameters, context, call, parts)

@@ -10,10 +10,11 @@ from typing import Any, Final, NamedTuple
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
-from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.errors import ReqlError, ReqlOpFailedError, RewindError
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import ATOM_FEED, INCLUDES_STATES, SEQUENCE_FEED, partial_body
 from rewinddb.reql.feeds.channel import ChangeLink, FeedGroup, Subscription
+from rewinddb.reql.feeds.hub import UNAVAILABLE
 from rewinddb.reql.feeds.positions import Position
 from rewinddb.reql.streams.row_sources import Operation, Rows, Stream
 
@@ -286,6 +287,8 @@ class PolledFeed(FeedStream):
         """Rereads the rows and returns the changes. Returns [] if a newer read started meanwhile and will
         report them.
         """
+        if not self.feed.source.is_available():
+            raise ReqlOpFailedError(UNAVAILABLE)
         self._reads = number = self._reads + 1
         polls = self.feed.channel.polls
         after = self._read(env)

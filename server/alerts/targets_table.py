@@ -76,6 +76,7 @@ def targets_table(alerts: AlertService) -> SystemTable:
         key="name",
         changes_catalog=True,
         admin_only=True,
+        is_leader_only=True,
     )
 
 

@@ -96,7 +96,8 @@ class _NoSystemTables:
     def source(self, *arguments: Any, **options: Any) -> NoReturn:
         raise _leader_required()
 
-    names = table_config_row = planned_config_row = table_status_row = servers = is_complete = has_leader = source
+    names = is_local = servers = is_complete = has_leader = source
+    table_config_row = planned_config_row = table_status_row = source
 
 
 class FollowerEvaluator(ReqlEvaluator):

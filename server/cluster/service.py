@@ -34,7 +34,7 @@ from rewinddb.proxy.forward import Forwarder
 from rewinddb.reql.context.env import World
 from rewinddb.reql.context.responses import Evaluator
 from rewinddb.server import VERSION
-from rewinddb.server.cluster import departure, follower_feeds
+from rewinddb.server.cluster import departure, follower_feeds, view_routing
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.cluster_evaluator import ClusterEvaluator
 from rewinddb.server.cluster.data_loss_guard import DataLossGuard
@@ -54,10 +54,12 @@ from rewinddb.server.cluster.member_queries import update_member
 from rewinddb.server.cluster.members import LocalMember
 from rewinddb.server.cluster.members_tables import STARTED_AS, members_table
 from rewinddb.server.cluster.peer_monitors import ForeignPeerMonitor, ScaleDownMonitor
+from rewinddb.server.cluster.remote_tables import RemoteTables
 from rewinddb.server.cluster.slow_leader import SlowLeaderDetector
 from rewinddb.server.cluster.snapshot_files import FORMAT
 from rewinddb.server.cluster.snapshots import SnapshotManager
 from rewinddb.server.data.replica import Replica
+from rewinddb.server.data.views import Views
 from rewinddb.server.host.data_directory import FIRST_MEMBER, DataDirectory
 from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.ports import cannot_listen
@@ -83,7 +85,14 @@ LOW_DISK_SEGMENTS: Final = 4  # the leader steps down when there is room for few
 POLL_INTERVAL_S: Final = 0.05
 CHECKS_LOGINS: Final = "forwarded logins"
 CHECKS_STORAGE: Final = "refills"
-LINK_FEATURES: Final = (FORMAT, CHECKS_LOGINS, CHECKS_STORAGE, departure.LINK_FEATURE, follower_feeds.LINK_FEATURE)
+LINK_FEATURES: Final = (
+    FORMAT,
+    CHECKS_LOGINS,
+    CHECKS_STORAGE,
+    departure.LINK_FEATURE,
+    follower_feeds.LINK_FEATURE,
+    view_routing.LINK_FEATURE,
+)
 MAX_RENAME_ATTEMPTS: Final = 20  # attempts, one per second; there may be no leader yet
 
 
@@ -173,6 +182,8 @@ class ClusterService:
         self._on_fatal = on_fatal
         self._node: Node
         self.cluster: Cluster
+        self.remote_tables: RemoteTables
+        self._forwarder: Forwarder
         self.snapshots = SnapshotManager(
             machine,
             store,
@@ -211,6 +222,7 @@ class ClusterService:
         evaluator: Evaluator,
         world: World,
         replica: Replica,
+        views: Views,
         feeds: follower_feeds.FollowerFeeds,
         fibers: FiberPool,
         server_info: Callable[[], ServerInfo],
@@ -225,10 +237,19 @@ class ClusterService:
         node.follower_reads.newest_soft = lambda: replica.newest_soft
         on_follower = FollowerEvaluator(world, self._machine.store, node.follower_reads, feeds, fibers)
         local_evaluator = ClusterEvaluator(evaluator, on_follower, node, replica, fibers, world.system.is_local)
+        router = view_routing.ViewRouter(
+            local_evaluator,
+            evaluator,
+            views,
+            node,
+            tables=lambda: self.remote_tables,
+            forwarder=lambda: self._forwarder,
+            has_feature=self.links.has_feature,
+        )
         identity = self._directory.identity
         channel = LinkChannel(self.links)
         self._forwarder = forwarder = Forwarder(
-            local_evaluator,
+            router,
             channel,
             own_id=identity.member_id,
             leader=lambda: node.leader_id,
@@ -270,6 +291,7 @@ class ClusterService:
             longest_sync_ms=lambda: self._slow_leader.longest_sync_ms(),
             slow_seconds=lambda: self._slow_leader.slow_seconds(),
         )
+        self.remote_tables = RemoteTables(self.cluster, forwarder, server_info, self._machine.catalog)
         self.cluster.add_handler(follower_feeds.WATCH, feeds.on_watch)
         self.cluster.add_handler(follower_feeds.WATCHED, feeds.on_watched)
         forwarder.expects_leader = lambda: not self.cluster.is_stopping or self.cluster.has_staying_quorum

@@ -18,7 +18,9 @@ from rewinddb.proxy.user_slots import UserSlots
 from rewinddb.server.data.ports import SnapshotRows
 from rewinddb.server.data.read_only_data import ReadOnlyData
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
+from rewinddb.server.system_tables.table import PerMember
 
+VIEWS: Final = "views"
 MAX_VIEWS: Final = 22  # at most 16 per user
 RESERVED_FOR_ADMIN: Final = 2
 VIEW_IDLE_TIMEOUT_S: Final = 600.0
@@ -108,7 +110,7 @@ class _View:
 
 
 class Views:
-    """The views that are open, by id. `acquire` returns a new point-in-time read.
+    """The views that are open, by id. `take` returns a new point-in-time read.
 
     monotonic_s measures idle time; epoch_s is the wall clock, for the dates that the system table shows.
     """
@@ -119,6 +121,9 @@ class Views:
         self._epoch_s = epoch_s
         self._views: dict[Any, _View] = {}
         self._slots = UserSlots(MAX_VIEWS, RESERVED_FOR_ADMIN)
+
+    def __contains__(self, view_id: str) -> bool:
+        return view_id in self._views
 
     def open(self, view_id: Any, user: str) -> None:
         """Opens a view of the current state for `user`. Raises ReqlResourceLimitError if there are too many."""
@@ -191,4 +196,4 @@ def views_table(views: Views) -> SystemTable:
             views.open(change.key, change.env.user)
         return change.new
 
-    return SystemTable("views", lambda env, identifier_format: views.rows(), write=write)
+    return SystemTable(VIEWS, lambda env, identifier_format: views.rows(), write=write, per_member=PerMember())

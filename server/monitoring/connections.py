@@ -1,4 +1,4 @@
-"""The `connections` system table, which lists this server's client connections. Deleting a row closes one.
+"""The `connections` system table, which lists the client connections. Deleting a row closes one.
 
 It is a RewindDB extension, so `table_list` omits it. As in `jobs`, `admin` sees all rows and other users their own.
 """
@@ -13,7 +13,9 @@ from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.proxy.user_connections import OpenConnection
 from rewinddb.reql.context.env import Env
+from rewinddb.server.monitoring.calling_query import FindCaller
 from rewinddb.server.system_tables import Row, RowChange, SystemTable, SystemTables
+from rewinddb.server.system_tables.table import PerMember
 
 CONNECTIONS: Final = "connections"
 
@@ -30,6 +32,7 @@ def connections_table(
     processes: Sequence[ConnectionSource],
     wall_s: WallClock,
     seconds: MonotonicClock,
+    caller: FindCaller = lambda: None,
 ) -> SystemTable:
     """Builds the table for this server's `processes`.
 
@@ -37,11 +40,11 @@ def connections_table(
     """
     offset_s = wall_s() - seconds()  # measured once, so that `time_connected` is stable
 
-    def rows(env: Env, identifier_format: str) -> Iterator[Row]:
+    def rows(env: Env, identifier_format: str, key: str | None = None) -> Iterator[Row]:
         server = system.own(env.data.catalog).identifier(identifier_format)
         for process in processes:
             for connection in process.connections():
-                if env.permissions is None or connection.user == env.user:
+                if key in (None, connection.connection_id) and _may_see(env, connection.user):
                     yield {
                         "id": connection.connection_id,
                         "user": connection.user,
@@ -53,6 +56,13 @@ def connections_table(
                         "queries_open": connection.running,
                     }
 
+    def row(env: Env, key: object, identifier_format: str) -> Row | None:
+        return next(rows(env, identifier_format, key), None) if isinstance(key, str) else None
+
+    def is_caller(row: Row) -> bool:
+        query = caller()
+        return query is not None and query.address == (row["client_address"], row["client_port"])
+
     def write(change: RowChange) -> Row | None:
         if change.new is not None:
             raise ReqlOpFailedError(f"The `rethinkdb.{CONNECTIONS}` system table only allows deletions.")
@@ -60,4 +70,9 @@ def connections_table(
             any(process.close(change.key) for process in processes)
         return None
 
-    return SystemTable(CONNECTIONS, rows, write=write)
+    per_member = PerMember(is_visible=lambda env, row: _may_see(env, row["user"]), is_caller=is_caller)
+    return SystemTable(CONNECTIONS, rows, row, write, per_member=per_member)
+
+
+def _may_see(env: Env, user: str) -> bool:
+    return env.permissions is None or user == env.user

@@ -6,7 +6,7 @@ monitors fail on unknown ones. Backup jobs have their own tables.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, Protocol, TypedDict
 from uuid import UUID, uuid5
 
@@ -14,12 +14,16 @@ from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
 from rewinddb.model.rethinkdb.pretty_query import term_text
 from rewinddb.proxy.clients import RunningQuery
+from rewinddb.proxy.forward import is_served_id
 from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.responses import SERVER_ADDRESS
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.query_parser import parse_query
+from rewinddb.server.monitoring.calling_query import FindCaller
 from rewinddb.server.system_tables import Row, RowChange, SystemTable, SystemTables
 from rewinddb.server.system_tables.fields import is_uuid
 from rewinddb.server.system_tables.server_info import database_identifier
+from rewinddb.server.system_tables.table import PerMember
 
 INDEX_JOB_NAMESPACE: Final = UUID("74d855a5-0c40-4930-a451-d1ce508ef2d2")
 COMPACTION_JOB_NAMESPACE: Final = UUID("b8766ece-d15c-4f96-bee5-c0edacf10c9c")
@@ -67,7 +71,9 @@ class JobsTable:
         queries: Sequence[QuerySource],
         sizes: Callable[[], dict[str, int]],
         seconds: MonotonicClock,
+        caller: FindCaller = lambda: None,
     ) -> None:
+        self._caller = caller
         self._system = system
         self._queries = queries
         self._sizes = sizes
@@ -76,17 +82,28 @@ class JobsTable:
         self._building_since: dict[int, float] = {}
 
     def definition(self) -> SystemTable:
-        return SystemTable("jobs", self._rows, write=self._write, is_listed=True)
+        per_member = PerMember(
+            is_visible=lambda env, row: _may_see(env, row["info"].get("user")),
+            is_caller=self._is_caller,
+            merge=_merge_servers,
+            without_duplicates=_each_query_once,
+        )
+        return SystemTable("jobs", self._rows, self._row, self._write, is_listed=True, per_member=per_member)
 
     def index_build_started(self, index_id: int) -> None:
         """Records the start time of a secondary index build."""
         self._building_since[index_id] = self._seconds()
 
-    def _rows(self, env: Env, identifier_format: str) -> Iterator[Row]:
+    def _row(self, env: Env, key: object, identifier_format: str) -> Row | None:
+        return next((row for row in self._rows(env, identifier_format, key) if row["id"] == key), None)
+
+    def _rows(self, env: Env, identifier_format: str, key: object = None) -> Iterator[Row]:
+        """Yields this server's rows. With a `key`, it skips the other queries, whose text is costly."""
         servers = [self._system.own(env.data.catalog).identifier(identifier_format)]
         for queries in self._queries:
             for query in queries.running():
-                if _may_see(env, query):
+                if key in (None, ["query", query.query_id]) and _may_see(env, query.user):
+                    env.maybe_yield()
                     yield dict(_query_row(query, servers))
         if env.permissions is None:
             yield from self._index_builds(env, identifier_format, servers)
@@ -122,6 +139,10 @@ class JobsTable:
         for index_id in self._building_since.keys() - building:
             del self._building_since[index_id]
 
+    def _is_caller(self, row: Row) -> bool:
+        query = self._caller() if row["type"] == "query" else None
+        return query is not None and _address(row) == query.address and row["info"]["query"] == query_text(query.body)
+
     def _write(self, change: RowChange) -> Row | None:
         if change.new is not None:
             raise ReqlOpFailedError("The `rethinkdb.jobs` system table only allows deletions, not inserts or updates.")
@@ -135,8 +156,31 @@ class JobsTable:
         return None
 
 
-def _may_see(env: Env, query: RunningQuery) -> bool:
-    return env.permissions is None or query.user == env.user
+def _may_see(env: Env, user: str | None) -> bool:
+    return env.permissions is None or user == env.user
+
+
+def _address(query: Row) -> tuple[str, int]:
+    return query["info"]["client_address"], query["info"]["client_port"]
+
+
+def _merge_servers(first: Row, second: Row) -> Row:
+    """Every member builds an index by itself. As in RethinkDB, that is one job with their mean progress."""
+    if first["type"] != "index_construction":
+        return first
+    servers = first["servers"] + second["servers"]
+    progress = (first["info"]["progress"] * len(first["servers"]) + second["info"]["progress"]) / len(servers)
+    return {**first, "servers": servers, "info": {**first["info"], "progress": progress}}
+
+
+def _each_query_once(rows: Collection[Row]) -> Iterator[Row]:
+    """Lists a forwarded query under its client's member, if that has answered. Omits the members' own requests."""
+    queries = [row for row in rows if row["type"] == "query" and _address(row) != SERVER_ADDRESS]
+    listed = {(_address(row), row["info"]["query"]) for row in queries if not is_served_id(row["id"][1])}
+    for row in queries:
+        if not is_served_id(row["id"][1]) or (_address(row), row["info"]["query"]) not in listed:
+            yield row
+    yield from (row for row in rows if row["type"] != "query")
 
 
 def _query_row(query: RunningQuery, servers: list[str]) -> QueryJobRow:

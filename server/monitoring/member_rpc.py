@@ -1,4 +1,4 @@
-"""Requests per-server statistics from the other members when a system table is read.
+"""Sends short requests to the other members, such as for their statistics when a system table is read.
 
     requester ──► REQUEST: ID, subject, about        responder ──► RESPONSE: ID, its statistics
 
@@ -9,12 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import msgspec
+from twisted.internet.defer import Deferred
 
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.context.responses import DoneCallback, WaitTimeout
+from rewinddb.reql.context.responses import DoneCallback, Fibers, WaitTimeout
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.member_status import CONTROL_PREFIX
 
@@ -29,6 +30,13 @@ CallMembers = Callable[[Any, str, str, Collection[str]], Mapping[str, Any]]
 def no_members(env: Env, subject: str, about: str, server_ids: Collection[str]) -> Mapping[str, Any]:
     """The `CallMembers` of a standalone server."""
     return {}
+
+
+class Caller(Protocol):
+    """A query's `Env`, or a service that calls from a fiber."""
+
+    @property
+    def fibers(self) -> Fibers: ...
 
 
 class MemberRequest(msgspec.Struct, array_like=True, frozen=True):
@@ -63,11 +71,11 @@ class MemberRpc:
         cluster.add_handler(RESPONSE, self._on_response)
 
     def publish(self, subject: str, metrics: Callable[[str], Any]) -> None:
-        """Registers the handler of a subject. `metrics(about)` must return a MessagePack-encodable value."""
+        """Registers the handler of a subject. `metrics(about)` returns a MessagePack value, or a Deferred of one."""
         self._subjects[subject] = metrics
 
-    def call(self, env: Env, subject: str, about: str, server_ids: Collection[str]) -> Mapping[str, Any]:
-        """Implements `CallMembers`. Must run inside a query."""
+    def call(self, env: Caller, subject: str, about: str, server_ids: Collection[str]) -> Mapping[str, Any]:
+        """Implements `CallMembers`. Must run in a fiber."""
         members = {
             member: one.server_id for member, one in self._cluster.members.items() if one.server_id in server_ids
         }
@@ -94,10 +102,16 @@ class MemberRpc:
     def _on_request(self, member: int, message: bytes) -> None:
         request = _requests.decode(message[len(REQUEST) :])
         metrics = self._subjects.get(request.subject)
-        if metrics is not None:  # an unknown subject comes from a newer version
-            self._cluster.send(
-                member, RESPONSE + _encoder.encode(MemberResponse(request.request_id, metrics(request.about)))
-            )
+        if metrics is None:  # an unknown subject comes from a newer version
+            return
+
+        def respond(result: Any) -> None:
+            self._cluster.send(member, RESPONSE + _encoder.encode(MemberResponse(request.request_id, result)))
+
+        if isinstance(result := metrics(request.about), Deferred):
+            result.addCallback(respond)
+        else:
+            respond(result)
 
     def _on_response(self, member: int, message: bytes) -> None:
         response = _responses.decode(message[len(RESPONSE) :])

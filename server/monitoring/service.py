@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -16,6 +17,8 @@ from rewinddb.reql.context.query_stats import QueryStats
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.context import ServerContext
+from rewinddb.server.monitoring.audit_notes import AuditNotes
+from rewinddb.server.monitoring.calling_query import calling_query
 from rewinddb.server.monitoring.connections import ConnectionSource, connections_table
 from rewinddb.server.monitoring.issues import cluster_issues, log_write_issues, table_availability_issues
 from rewinddb.server.monitoring.jobs_table import JobsTable, QuerySource
@@ -68,7 +71,9 @@ def add_monitoring(
         return table_sizes.shares(engine, files, machine.catalog, machine.store.count)
 
     rpc = MemberRpc(cluster)
-    jobs = JobsTable(system, queries, sizes, monotonic_seconds)
+    system.audit = AuditNotes(cluster, rpc, context.replica.note).record
+    caller = partial(calling_query, context.clients)
+    jobs = JobsTable(system, queries, sizes, monotonic_seconds, caller)
     issues.add(log_write_issues(system, lambda: _write_errors(cluster, shared_status, recent_log)))
     issues.add(cluster_issues(system))
     issues.add(table_availability_issues(system))
@@ -92,7 +97,7 @@ def add_monitoring(
     rpc.publish(QUERY_STATS, shapes.own)
     rpc.publish(RESET_QUERY_STATS, query_stats.reset)
     system.add(shapes.definition(), processes_table(system, processes, rpc.call))
-    system.add(connections_table(system, connections, wall_seconds, monotonic_seconds))
+    system.add(connections_table(system, connections, wall_seconds, monotonic_seconds, caller))
     system.add(jobs.definition(), issues.definition(), stats.definition(), logs_table(system, recent_log, rpc.call))
     system.add(issues.own_definition())
     return jobs

@@ -1,6 +1,7 @@
 """The system tables of the `rethinkdb` database, used by drivers, tools and monitors.
 
     table, writing        the definition of a system table, and its read and write paths
+    gathering             the tables whose rows each member holds for itself
     collection            all system tables of a server
     server_info           what the tables show about servers
     fields, row_parser    validation of written rows: with RethinkDB's messages, and for RewindDB's own tables

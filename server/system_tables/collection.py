@@ -17,6 +17,7 @@ from rewinddb.reql.context.env import Env
 from rewinddb.reql.tables.row_writer import stored_text
 from rewinddb.reql.terms.layouts import TaggedServer
 from rewinddb.server.system_tables.db_config import db_config_table
+from rewinddb.server.system_tables.gathering import ClusterTables, GatheredSource
 from rewinddb.server.system_tables.permissions import permissions_table
 from rewinddb.server.system_tables.schema_violations import schema_violations_table
 from rewinddb.server.system_tables.server_info import (
@@ -31,7 +32,7 @@ from rewinddb.server.system_tables.table import RowChange, SystemTable, SystemTa
 from rewinddb.server.system_tables.table_config import TableConfigTable, planned_row, table_config_row
 from rewinddb.server.system_tables.table_status import has_leader, table_status_row, table_status_table
 from rewinddb.server.system_tables.users import MakeCredential, credentials_table, derive_inline, users_table
-from rewinddb.server.system_tables.writing import WritableSystemTableSource
+from rewinddb.server.system_tables.writing import Audit, WritableSystemTableSource
 
 MAX_SCRATCH_ROWS: Final = 10_000
 
@@ -50,6 +51,8 @@ class SystemTables:
         self._names: dict[str, str] = {}  # by UUID
         self._make_credential = make_credential
         self.on_password: Callable[[Credential, str], None] | None = None  # called before a new password is committed
+        self.cluster: ClusterTables | None = None  # a server sets both once it has its cluster
+        self.audit: Audit = lambda env, done: env.data.admin.note(env.query, done)
         self.add(
             cluster_config_table(),
             credentials_table(),
@@ -105,7 +108,19 @@ class SystemTables:
         if "at" in env.options:
             raise ReqlOpFailedError("The tables of database `rethinkdb` have no history: run this query without `at`.")
         table = self._tables.get(name)
-        return None if table is None else WritableSystemTableSource(table, identifier_format)
+        if table is None:
+            return None
+        cluster = self.cluster_of(env)
+        if cluster is not None and table.per_member is not None:
+            return GatheredSource(table, identifier_format, self.audit, table.per_member, cluster)
+        source = WritableSystemTableSource(table, identifier_format, self.audit)
+        if cluster is not None and table.is_leader_only:
+            source.is_available = lambda: any(one.is_leader and cluster.is_own(one) for one in cluster.servers())
+        return source
+
+    def cluster_of(self, env: Env) -> ClusterTables | None:
+        """The tables of all members, or None if the query concerns only this one."""
+        return None if env.read_mode == "outdated" else self.cluster
 
     def table_config_row(self, env: Env, table: Table) -> Row:
         """The row of `table_config` for a stored table, identified by names."""

@@ -8,7 +8,7 @@ stored table, so every ReQL term works on it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -92,6 +92,27 @@ WriteRow = Callable[[RowChange], Row | None]
 """Performs a change, or raises ReqlRuntimeError. Returns the resulting row to show, or None if there is none."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PerMember:
+    """How the rows that each member holds for itself form one table (`gathering`).
+
+    Attributes:
+        names_server: The rows have the field `server`.
+        is_visible: Whether the query's user may see a row.
+        is_caller: Whether deleting a row would end the running query.
+        merge: Combines two members' rows with the same key.
+        without_duplicates: Drops the rows that show the same thing as another, under a different key.
+        parent_key: The key of the row on whose member a new row must be created, or "".
+    """
+
+    names_server: bool = False
+    is_visible: Callable[[Env, Row], bool] = lambda env, row: True
+    is_caller: Callable[[Row], bool] = lambda row: False
+    merge: Callable[[Row, Row], Row] = lambda first, second: first
+    without_duplicates: Callable[[Collection[Row]], Iterable[Row]] = lambda rows: rows
+    parent_key: Callable[[Row], str] = lambda row: ""
+
+
 @dataclass(frozen=True, slots=True)
 class SystemTable:
     """A table of the `rethinkdb` database.
@@ -103,6 +124,8 @@ class SystemTable:
         is_open: Every user may access it; `rows` and `write` check the user themselves.
         is_append_only: Rows disappear only by expiring, which changefeeds do not report.
         is_audited: The log records who changes its rows, although they are not in the catalog.
+        is_leader_only: Only the leader knows its rows, so its feeds end when their member stops leading.
+        per_member: Set if `rows`, `row` and `write` concern only this member's rows.
     """
 
     name: str
@@ -116,6 +139,8 @@ class SystemTable:
     is_open: bool = False
     is_append_only: bool = False
     is_audited: bool = False
+    is_leader_only: bool = False
+    per_member: PerMember | None = None
 
     @property
     def uuid(self) -> str:
@@ -149,6 +174,7 @@ class SystemTableSource:
         self.primary_key = definition.key
         self.is_append_only = definition.is_append_only
         self.reflects_catalog = definition.changes_catalog
+        self.is_available: Callable[[], bool] = lambda: True  # whether a feed may go on
         self._identifier_format = identifier_format
 
     # -- reads
@@ -176,11 +202,12 @@ class SystemTableSource:
             (row for row in self.definition.rows(env, self._identifier_format) if order.equal(row[name], key)), None
         )
 
+    def unordered_rows(self, env: Env) -> Iterable[Row]:
+        return self.definition.rows(env, self._identifier_format)
+
     def _all(self, env: Env) -> list[Row]:
         env.prepare_read()
-        return sorted(
-            self.definition.rows(env, self._identifier_format), key=lambda row: order.sort_key(row[self.primary_key])
-        )
+        return sorted(self.unordered_rows(env), key=lambda row: order.sort_key(row[self.primary_key]))
 
     def get(self, env: Env, key: Any) -> bytes | None:
         self.require(env, "read")

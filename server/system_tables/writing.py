@@ -6,8 +6,7 @@ as an error in the write result, with RethinkDB's message.
 
 from __future__ import annotations
 
-import logging
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Sequence
 from contextlib import ExitStack
 from typing import Any, Final
 
@@ -16,18 +15,25 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog_changes import CHANGED, CREATED, DROPPED
 from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect
-from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlPermissionError, ReqlRuntimeError, RewindError
+from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, ReqlRuntimeError
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.table_definition import lifted_warnings
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.tables.row_writer import ALWAYS_CHANGES, WriteStats, check_row
-from rewinddb.server.system_tables.table import NeedsPreparation, RowChange, SystemTableSource, refuse_writes
-
-log = logging.getLogger("rewinddb.server")
+from rewinddb.server.system_tables.table import (
+    NeedsPreparation,
+    RowChange,
+    SystemTable,
+    SystemTableSource,
+    refuse_writes,
+)
 
 MAX_PREPARATIONS: Final = 3
 
 ComputeRow = Callable[[Any], Any]
+Audit = Callable[[Env, Sequence[str]], None]
+"""Records that a query has done (change, table, key). It does not fail, since the change is done."""
+
 _CHANGES: Final = {"inserted": CREATED, "replaced": CHANGED, "deleted": DROPPED}
 
 
@@ -36,12 +42,11 @@ class SystemTableWriter:
 
     is_full: Final = False
 
-    def __init__(self, env: Env, stats: WriteStats, source: SystemTableSource, identifier_format: str) -> None:
+    def __init__(self, env: Env, stats: WriteStats, source: WritableSystemTableSource, identifier_format: str) -> None:
         self._env = env
         self._stats = stats
         self._source = source
         self._identifier_format = identifier_format
-        self._write = source.definition.write or refuse_writes(source.name)
 
     def require_permission(self) -> None:
         """Raises unless the query's user may write to the table."""
@@ -53,7 +58,8 @@ class SystemTableWriter:
         self.require_permission()
         stats = self._stats
         stats.was_used = True
-        attempt = _RowWrite(self, key_from_bytes(key), key, decide, is_key_generated)
+        find = self._source.row if offered is None else self._source.conflicting_row
+        attempt = _RowWrite(self, find, key, decide, is_key_generated)
         try:
             if self._source.definition.changes_catalog:
                 stats.warnings += self._change_catalog(attempt)
@@ -74,7 +80,7 @@ class SystemTableWriter:
         outcome = _outcome(old, None if result is None else new)
         stats.counts[outcome] += 1
         if self._source.definition.is_audited and outcome in _CHANGES:
-            self._audit(_CHANGES[outcome], key_from_bytes(key))
+            self._source.audit(self._env, (_CHANGES[outcome], self._source.name, str(key_from_bytes(key))))
         if stats.return_changes == ALWAYS_CHANGES or (stats.return_changes and not order.equal(old, new)):
             stats.add_change({"old_val": old, "new_val": result})
 
@@ -88,13 +94,6 @@ class SystemTableWriter:
                     key, context = needed.key, needed.context
                 attempt.prepared[key] = contexts.enter_context(context())
         raise ReqlOpFailedError("The row kept changing while the write was prepared.  Nothing was changed; try again.")
-
-    def _audit(self, change: str, name: Any) -> None:
-        """Records the change in the log. A failure is only logged, since the change is already done."""
-        try:
-            self._env.data.admin.note(self._env.query, (change, self._source.name, str(name)))
-        except (ReqlError, RewindError) as error:
-            log.warning("could not record in the log who changed `%s` in `%s`: %s", name, self._source.name, error)
 
     def flush(self, is_last: bool = False) -> None:
         """Does nothing: changes are not buffered."""
@@ -110,10 +109,16 @@ class _RowWrite:
     """Turns one row change into effects. Must run with no concurrent catalog change."""
 
     def __init__(
-        self, writer: SystemTableWriter, datum: Any, key: bytes, decide: ComputeRow, is_key_generated: bool
+        self,
+        writer: SystemTableWriter,
+        find: Callable[[Env, Any], Row | None],
+        key: bytes,
+        decide: ComputeRow,
+        is_key_generated: bool,
     ) -> None:
         self._writer = writer
-        self._datum = datum
+        self._find = find
+        self._datum = key_from_bytes(key)
         self._key = key
         self._decide = decide
         self._key_is_made = is_key_generated
@@ -127,7 +132,7 @@ class _RowWrite:
         """Returns the effects, and warnings about them."""
         writer = self._writer
         env, source = writer._env, writer._source
-        self.old = old = source.row(env, self._datum)
+        self.old = old = self._find(env, self._datum)
         self.new = new = self._decide(old)
         if new is not None:
             check_row(source.primary_key, self._key, old, new)
@@ -142,13 +147,25 @@ class _RowWrite:
             unused,
             prepared=self.prepared,
         )
-        self.result = writer._write(change)
+        self.result = source.write(change)
         self.new = change.new  # in its stored form
         return change.effects, lifted_warnings(catalog, change.effects)
 
 
 class WritableSystemTableSource(SystemTableSource):
     """A system table source that also supports writes."""
+
+    def __init__(self, definition: SystemTable, identifier_format: str, audit: Audit) -> None:
+        super().__init__(definition, identifier_format)
+        self.audit = audit
+
+    def conflicting_row(self, env: Env, key: Any) -> Row | None:
+        """The row with which a new row of this key conflicts."""
+        return self.row(env, key)
+
+    def write(self, change: RowChange) -> Row | None:
+        """See `WriteRow`."""
+        return (self.definition.write or refuse_writes(self.name))(change)
 
     def writer(self, env: Env, stats: WriteStats) -> SystemTableWriter:
         return SystemTableWriter(env, stats, self, self._identifier_format)

@@ -13,7 +13,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.model.catalog_changes import CHANGED, CREATED, DROPPED
-from rewinddb.model.errors import NotLeader, Overloaded, ReqlError, ReqlOpFailedError
+from rewinddb.model.errors import NotLeader, ReqlError, ReqlOpFailedError
 from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
 from tests.reql.conftest import SmallWorld
@@ -112,9 +112,7 @@ def test_unchanged_row_is_returned_only_with_always(world: SmallWorld) -> None:
     assert "changes" not in world.run(LETTERS.get("a").update({"at": 2}))
 
 
-def test_audited_table_records_its_writer(
-    world: SmallWorld, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_audited_table_records_its_writer(world: SmallWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     noted: list[Any] = []
     world.system.add(replace(letters([]), is_audited=True))
     monkeypatch.setattr(world.data, "note", lambda query, done: noted.append(done))
@@ -122,13 +120,6 @@ def test_audited_table_records_its_writer(
     for write in [*writes, LETTERS.get("a").update({"at": 1}), LETTERS.insert({"id": "y", "bad": True})]:
         world.run(write)
     assert noted == [(CREATED, "letters", "z"), (CHANGED, "letters", "a"), (DROPPED, "letters", "b")]
-
-    def refuse(query: Any, done: Any) -> None:
-        raise Overloaded("the log is full")
-
-    monkeypatch.setattr(world.data, "note", refuse)
-    assert [world.run(write)["errors"] for write in writes] == [0, 0, 0]
-    assert "`z` in `letters`: the log is full" in caplog.text
 
 
 def test_rejected_write_is_counted_as_an_error(world: SmallWorld) -> None:
