@@ -64,6 +64,7 @@ PARTS: Final = {
     "schemas": Part(QUERIES, "schemas", "--rows 1000 --rounds 1"),
     "invalid_rows": Part(QUERIES, "invalid_rows", "--rounds 1"),
     "subscribers": Part(QUERIES, "scale subscribers --rounds 3", "--users 20 --rounds 1"),
+    "stalled": Part(QUERIES, "scale stalled", "--items 1"),
     "chat": Part(QUERIES, "scale chat", "--users 100 --seconds 3"),
     "live_queries": Part(QUERIES, "live_queries", "--rows 2000 --queries 200 --rounds 1 --seconds 1"),
     "followers": Part(QUERIES, "scale cluster --seconds 1 --clients 64", f"--rows 1000 {BRIEFLY}"),
