@@ -10,9 +10,9 @@ system_tables:
   backup_tasks: "[Maintenance jobs](backup.md#maintenance-tasks)"
   backups: "[Backup jobs](backup.md#from-a-driver)"
   branch_diffs: "[What a branch changed](fields.md#branch_diffs). Read with `get`"
-  branches: "This server's [branches](branches.md#from-a-driver)"
+  branches: "The [branches](branches.md#from-a-driver) of all members"
   cluster_config: Cluster options, as in RethinkDB
-  connections: "This server's [client connections](users.md#connections). Users see their own"
+  connections: "The [client connections](users.md#connections) of all members. Users see their own"
   current_issues: "[Issues](issues.md) that need attention"
   cut_overs: "[Cutover and rollback jobs](cutover.md#from-a-driver)"
   db_config: Databases

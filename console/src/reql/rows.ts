@@ -74,6 +74,7 @@ export interface BranchDiff {
 
 export interface BranchRow {
   name: string;
+  server: string;
   state: string;
   at: string | null;
   from: string | null;
