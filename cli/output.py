@@ -152,9 +152,14 @@ def format_timestamp(iso_time: str) -> str:
     return iso_time[:19].replace("T", " ")
 
 
+def format_exact_time(iso_time: str) -> str:
+    """Like `format_timestamp`, but with milliseconds, so that it can be the end of a period."""
+    return iso_time[:23].replace("T", " ")
+
+
 def format_end_time(start: str, end: str) -> str:
-    """Like `format_timestamp`, but without the date if the period began on the same day."""
-    return format_timestamp(end).removeprefix(f"{start[:10]} ")
+    """Like `format_exact_time`, but without the date if the period began on the same day."""
+    return format_exact_time(end).removeprefix(f"{start[:10]} ")
 
 
 def format_rate(rows: int, seconds: float) -> str:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+import shlex
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from io import TextIOWrapper
@@ -12,7 +14,7 @@ from typing import Any, TextIO
 import click
 
 from rewinddb.cli.admin_client import AdminClient, Row, system_table, without_none
-from rewinddb.cli.click_classes import PathArgument, SectionedCommand
+from rewinddb.cli.click_classes import PathArgument, SectionedCommand, SectionOption
 from rewinddb.cli.options import client_options, pop_connection_params, same_server
 from rewinddb.cli.output import EXIT_CODES, Output, parse_key, terminal_width
 from rewinddb.cli.undo_report import format_undo
@@ -34,7 +36,13 @@ from rewinddb.publishing import publish_file
     "only_fields",
     multiple=True,
     metavar="FIELD",
-    help="Revert only this field, such as address.city, and leave inserted and deleted rows alone.",
+    help="Revert only this field, such as address.city, and neither delete nor restore rows.",
+)
+@click.option(
+    "--value",
+    "value_json",
+    metavar="JSON",
+    help="With one --field: only the writes that set it to this value. `missing` selects those that removed it.",
 )
 @click.option(
     "--ignore", "ignore_fields", multiple=True, metavar="FIELD", help="Keep this field as it is. It never conflicts."
@@ -64,7 +72,7 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
         {
             "queries": list(queries),
             "user": flags["by"],
-            **{name: flags[name] for name in ("dry_run", "address", "since", "until", "into", "atomic")},
+            **{name: flags[name] for name in ("dry_run", "address", "since", "until", "into", "atomic", "value_json")},
             **{
                 name: list(flags[name]) or None
                 for name in ("tables", "overwrite", "delta", "only_fields", "ignore_fields")
@@ -84,11 +92,33 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
             row = client.run_job("undos", request, "undo", quiet=output.quiet, cancellation_hint=cancellation_hint)
             exported = None if handle is None else _export_conflicts(client, request, row, handle)
         for warning in row.get("warnings", ()):
-            output.warn(warning)
+            output.warn(re.sub(r"`rewinddb (writes [^`]*--since [^`]+)`", _for_same_server, warning))
         lines = list(format_undo(row, terminal_width()))
         if exported is not None:
             lines += ["", f"{plural(exported, 'conflict', grouped=True)} written to {file}."]
+        if row["dry_run"] and row["taken_back"]:
+            row["command"] = same_server("undo", *_previewed_arguments(row, keys, file))
+            lines += ["", f"To carry this out: {row['command']}"]
         output.done(lines, row)
+
+
+def _for_same_server(command: re.Match[str]) -> str:
+    return f"`{same_server(*shlex.split(command[1]))}`"
+
+
+def _previewed_arguments(row: Row, keys: tuple[str, ...], file: Path | None) -> Iterator[object]:
+    """Yields the arguments that select what a preview did. Its row has the times as the server resolved them."""
+    values = {**row, "by": row["user"], "keys": list(keys), "file": file, "dry_run": None}
+    yield from row["queries"]
+    for option in undo.params:
+        value = values.get(str(option.name))
+        if not isinstance(option, click.Option) or isinstance(option, SectionOption) or value is None:
+            continue
+        if option.is_flag:
+            yield (option.opts if value else option.secondary_opts)[0]
+        else:
+            for one in value if option.multiple else [value]:
+                yield from (option.opts[0], one)
 
 
 def cancellation_hint(row: Row) -> str:

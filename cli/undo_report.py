@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from rewinddb.cli.admin_client import Row
 from rewinddb.cli.options import same_server
-from rewinddb.cli.output import format_end_time, format_table, format_timestamp
+from rewinddb.cli.output import format_end_time, format_exact_time, format_table
 from rewinddb.cli.wrapping import wrap_indented
 from rewinddb.model.formatting import plural
 from rewinddb.model.shortening import is_shortened_sample, shorten_compared, truncate
@@ -26,6 +26,14 @@ CONFLICT_COLUMNS: Final = ("FIELD", "ROWS", "ROW", "BEFORE", "QUERY", "NOW")
 UNIQUE_FIELD: Final = "(unique index "  # the start of the field of a conflict with a unique index
 SIDES: Final = ("before", "after", "now")  # a conflicting value before the query, after it, and at present
 OUTCOMES: Final = {"changed": "reverted", "inserted": "restored", "deleted": "deleted"}  # by counter
+VALUE_COLUMNS: Final = ("FIELD", "MOST OFTEN WRITTEN", "ROWS", "ANOTHER VALUE")
+MAX_SUGGESTED_VALUES: Final = 3
+SKIP_REASONS: Final = {
+    "inserted": "that the queries inserted. `--field` keeps the values with which a row was inserted",
+    "deleted": "that the queries deleted. `--field` does not restore rows",
+    "other_value": "in which the queries wrote another value to the field",
+    "moved_item": "whose array gained, lost or replaced items. Name the whole array to revert it",
+}
 
 _count = partial(plural, grouped=True)
 
@@ -41,14 +49,14 @@ def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
         return
     for query in queries[:MAX_LISTED_QUERIES]:
         if "source" in row:
-            period = f"from {format_timestamp(query['time'])} to {format_end_time(query['time'], query['until'])} UTC"
+            period = f"from {format_exact_time(query['time'])} to {format_end_time(query['time'], query['until'])} UTC"
             yield f"{_count(query['rows'], 'write')} to {row['tables'][0]} {period}, in the cluster {row['source']}"
             continue
         yield _format_origin(query)
         yield from wrap_indented(query["text"], width)
     if omitted := row["more_queries"] + sum(query["queries"] for query in queries[MAX_LISTED_QUERIES:]):
         yield f"and {_count(omitted, 'more query', 'more queries')}"
-    yield from ("", _format_counts(row))
+    yield from ("", _format_counts(row), *_format_omissions(row))
     for table, rows in row["left_out"].items():
         yield f"{_count(rows, 'row')} skipped because {table} was dropped. `rewinddb undrop` restores it."
     if kept := row.get("kept"):
@@ -59,6 +67,7 @@ def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
     if row["fields"]:
         yield ""
         yield from format_table(CHANGE_COLUMNS, _sample_cells(row["fields"], row["returned"], ("now", "then"), 1))
+        yield from _format_written_values(row)
     duplicates = {field: rows for field, rows in row["in_conflict"].items() if field.startswith(UNIQUE_FIELD)}
     if changed := {field: rows for field, rows in row["in_conflict"].items() if field not in duplicates}:
         yield from ("", "Conflicts (changed by later writes, and not reverted):", "")
@@ -75,6 +84,39 @@ def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
         yield from ("", f"{row['into']} has the reverted rows. Nothing else was changed.", *row["opened"])
     elif row["undo"] and any(row[counter] for counter in OUTCOMES):
         yield from ("", f"To reverse this: {same_server('undo', row['undo'])}")
+
+
+def _format_omissions(row: Row) -> Iterator[str]:
+    """Accounts for what the undo leaves. Servers before version 0.7 do not report this."""
+    if blocked := row.get("blocked"):
+        yield f"{_count(blocked, 'unchanged row')} cannot be reverted, for the reasons below."
+    for label, field in (("Skipped", "skipped"), ("Among the reverted", "partly_skipped")):
+        for reason, rows in row.get(field, {}).items():
+            yield f"{label}: {_count(rows, 'row')} {SKIP_REASONS.get(reason, reason)}."
+    for side in ("before", "after"):
+        writes = row.get(f"writes_{side}", {})
+        if "source" in row and writes.get("rows"):
+            yield f"Not selected: {_count(writes['rows'], 'write')} to the table {side} this period."
+        elif writes.get("searched_to") and not writes["rows"]:
+            yield f"The log {side} {writes['searched_to']} was not fully searched for other writes of this shape."
+
+
+def _format_written_values(row: Row) -> Iterator[str]:
+    """Shows whether a field has one wrong value among correct ones."""
+    cells, hints = [], []
+    for field in _by_rows(row["fields"]):
+        values, rows = [one for one in row.get("written_values", ()) if one["field"] == field], row["fields"][field]
+        if not values or rows == 1:
+            continue
+        top, texts = values[0], shorten_compared([one["value_json"] for one in values], MAX_VALUE_CHARACTERS)
+        count = f"{'' if top['is_exact'] else 'at least '}{top['rows']:,} of {rows:,}"
+        cells.append((field, texts[0], count, *texts[1:]))
+        if 1 < top["rows"] < rows and top["is_whole"] and "value_json" not in row:
+            hints.append((top["rows"], shlex.join(["--field", field, "--value", top["value_json"]])))
+    if cells:
+        yield from ("", *format_table(VALUE_COLUMNS, cells), *([""] if hints else []))
+    for _, flags in sorted(hints, reverse=True)[:MAX_SUGGESTED_VALUES]:
+        yield f"`{flags}` selects only the writes that set this value."
 
 
 def _format_duplicates(counts: dict[str, int], conflicts: list[Row]) -> Iterator[str]:
@@ -96,8 +138,8 @@ def _format_origin(query: Row) -> str:
     label = f"query {query['query']}" if query["queries"] == 1 else f"{query['queries']:,} queries"
     if "addresses" in query:
         label += f", {query['addresses']:,} addresses"
-    start, end = format_timestamp(query["time"]), format_end_time(query["time"], query["until"])
-    period = f"at {start}" if query["queries"] == 1 else f"from {start} to {end}"
+    start, end = format_exact_time(query["time"]), format_end_time(query["time"], query["until"])
+    period = f"at {start}" if query["queries"] == 1 and query["time"] == query["until"] else f"from {start} to {end}"
     return f"{origin} wrote {_count(query['rows'], 'row')} {period} UTC ({label})"
 
 
@@ -107,6 +149,8 @@ def _format_counts(row: Row) -> str:
     if not counts:
         return f"No row {auxiliary or 'was '}changed."
     (rows, outcome), *others = counts
+    if skipped := sum(row.get("skipped", {}).values()):
+        others.append((skipped, "skipped"))
     if row["unchanged"]:
         others.append((row["unchanged"], "unchanged"))
     return ", ".join([f"{_count(rows, 'row')} {auxiliary}{outcome}", *(f"{n:,} {word}" for n, word in others)]) + "."

@@ -19,8 +19,9 @@ SWITCHOVER: Final = "demote and promote"
 GATED_FEATURES: Final = (ATOMIC_QUERIES, UNIQUE_INDEXES, ROW_EXPIRY, ERASURE, HISTORY_PERMISSION, SCHEMAS, SWITCHOVER)
 
 UNDO_SELECTIONS: Final = "undo by shape, period or field"
+UNDO_VALUES: Final = "undo by value"
 
-JOB_FEATURES: Final = (UNDO_SELECTIONS,)
+JOB_FEATURES: Final = (UNDO_SELECTIONS, UNDO_VALUES)
 """Options of jobs, which any member may have to resume. No setting allows them earlier, and cutovers do not matter."""
 
 LOG_STRETCHES: Final = "log stretches"

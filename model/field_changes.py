@@ -6,9 +6,11 @@ Objects with `$reql_type$` (times, binaries, geometry) are single values.
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Collection, Iterable, Iterator
 from decimal import Decimal
 from enum import IntEnum
+from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 from rewinddb.model import datum as d
@@ -23,6 +25,9 @@ MAX_PATHS: Final = 10_000  # changed fields that are tracked per run of writes; 
 MAX_ITEMS: Final = 1000  # changed items that are tracked per array; beyond that, the array counts as replaced
 MAX_ARRAY: Final = 100_000  # items of a stored array
 MAX_EXACT: Final = 1 << 53  # integers up to here are exact in ReQL
+
+IDENTIFIERS: Final = ("id", "_id", "uuid", "sku", "key")  # the first of these that an array item has identifies it
+_REFERENCE: Final = re.compile(r".*(_id|Id|ID)")  # such as `product_id`
 
 
 class FieldChangeKind(IntEnum):
@@ -178,8 +183,56 @@ def have_same_positions(*arrays: Any) -> bool:
         values, *others = ([item.get(name) for item in array] for array in arrays)
         is_key = all(value.__class__ in (str, int, float) for value in values) and len(set(values)) == len(values)
         if is_key and all(is_same(values, other) for other in others):
-            return True
+            pairs = (pair for old, new in pairwise(arrays) for pair in zip(old, new, strict=True))
+            return not any(_is_replacement(old, new, len(first) == 1) for old, new in pairs)
     return False
+
+
+def _is_replacement(old: dict[str, Any], new: dict[str, Any], is_single: bool) -> bool:
+    """Whether another item has evidently taken this one's position."""
+    if (identifier := _identifier(old, new)) is not None:
+        return not is_same(old[identifier], new[identifier])
+    changed = _changed_names(old, new)
+    if any(map(_REFERENCE.fullmatch, changed)):
+        return True
+    equal = (old.keys() & new.keys()) - changed
+    is_named = any(_can_name(name, old[name]) for name in equal)
+    has_other_name = any(_can_name(name, old[name]) and _can_name(name, new[name]) for name in changed)
+    return len(changed) > 1 and (has_other_name or (is_single and not is_named))
+
+
+def is_still_the_item(before: dict[str, Any], after: dict[str, Any], now: dict[str, Any], is_single: bool) -> bool:
+    """Whether an item that a write changed is known to be the one that later writes left at its position.
+
+    The arrays must `have_same_positions`. That is not enough, since a field such as `qty` can be equal by chance.
+    """
+    if _identifier(after, now) is not None:
+        return True
+    reverted = _changed_names(before, after) | (before.keys() ^ after.keys())
+    changed = _changed_names(after, now) - reverted
+    if not changed and after.keys() - reverted <= now.keys():
+        return True
+    equal = (after.keys() & now.keys()) - changed - reverted
+    if "name" in equal and _can_name("name", now["name"]):
+        return True
+    is_named = any(_can_name(name, now[name]) for name in equal)
+    has_other_name = any(_can_name(name, after[name]) for name in after.keys() - equal - reverted)
+    return is_named and not has_other_name and len(changed) <= 1 and (len(equal) > 1 or not is_single)
+
+
+def _identifier(one: dict[str, Any], other: dict[str, Any]) -> str | None:
+    return next((name for name in IDENTIFIERS if one.get(name) is not None and other.get(name) is not None), None)
+
+
+def _changed_names(one: dict[str, Any], other: dict[str, Any]) -> set[str]:
+    """The fields that both have, with different values."""
+    return {name for name in one.keys() & other.keys() if not is_same(one[name], other[name])}
+
+
+def _can_name(field: str, value: Any) -> bool:
+    """Whether a field may say what an item is, as opposed to an amount or a flag."""
+    is_label = value.__class__ is str or is_plain_object(value)
+    return is_label or (value is not None and (field in IDENTIFIERS or bool(_REFERENCE.fullmatch(field))))
 
 
 def subtract_delta(before: Any, after: Any, now: Any) -> int | float | None:
@@ -204,4 +257,6 @@ def is_same(one: Any, other: Any) -> bool:
     """Whether two values have the same JSON. Python alone would take 1 for True."""
     if one is other:
         return True
-    return bool(one == other) and (one.__class__ is str or d.dumps(one) == d.dumps(other))
+    return bool(one == other) and (
+        one.__class__ is str or one.__class__ is other.__class__ is int or d.dumps(one) == d.dumps(other)
+    )

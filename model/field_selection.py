@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from typing import Any, Final
 
-from rewinddb.model.field_changes import MISSING, Path, have_same_positions, is_plain_object, is_same
+from rewinddb.model import datum as d
+from rewinddb.model.field_changes import MISSING, Path, have_same_positions, is_plain_object, is_same, value_at
+
+MISSING_TEXT: Final = "missing"  # in place of the JSON of a field that a write removed
 
 
 class FieldSelection:
@@ -16,6 +19,7 @@ class FieldSelection:
         self.ignore = frozenset(ignore)
         self.is_everything = not only and not ignore
         self._parents = {name[:at] for name in (*only, *ignore) for at, letter in enumerate(name) if letter == "."}
+        self._positions = [name for name in only if any(part.isdecimal() for part in name.split(".")[1:])]
 
     def includes(self, path: Path) -> bool:
         """Whether the field itself is selected. For (), whether insertions and deletions of rows are."""
@@ -48,8 +52,31 @@ class FieldSelection:
         """Whether two values differ in a selected field."""
         return not is_same(self.merge(one, other, path), one)
 
+    @property
+    def has_positions(self) -> bool:
+        return bool(self._positions)
+
+    def misses_item(self, before: Any, after: Any) -> bool:
+        """Whether a selected position has changed, but cannot be reverted because it may now hold another item."""
+        merged = self.merge(after, before)
+        return any(not is_same(named_value(before, name), named_value(merged, name)) for name in self._positions)
+
 
 ALL_FIELDS: Final = FieldSelection()
+
+
+def named_value(value: Any, name: str) -> Any:
+    """Returns the field with a name such as `address.city`, or MISSING. A dot may be part of a field's own name."""
+    found, at = value_at(value, (name,)), -1
+    while found is MISSING and (at := name.find(".", at + 1)) >= 0:
+        if (parent := value_at(value, (name[:at],))) is not MISSING:
+            found = named_value(parent, name[at + 1 :])
+    return found
+
+
+def value_text(value: Any) -> bytes:
+    """Returns the form in which a written value is counted and selected."""
+    return MISSING_TEXT.encode() if value is MISSING else d.dumps(value)
 
 
 def reverted_paths(before: Any, after: Any, result: Any, path: Path = ()) -> Iterator[Path]:

@@ -32,12 +32,13 @@ from rewinddb.model.field_changes import (
     holds_old_value,
     is_plain_object,
     is_same,
+    is_still_the_item,
     merge_array,
     subtract_delta,
     value_at,
     with_value,
 )
-from rewinddb.model.field_selection import ALL_FIELDS, FieldSelection, reverted_paths
+from rewinddb.model.field_selection import ALL_FIELDS, FieldSelection, named_value, reverted_paths, value_text
 
 RowText = bytes | None
 """A row's JSON text; None if the row does not exist"""
@@ -78,11 +79,62 @@ class WriteRun(msgspec.Struct, array_like=True):
     unit: str = ""
 
 
+class WriteSelection(NamedTuple):
+    """Narrows the targeted writes by their content.
+
+    fields: the only fields to revert, if any, so that insertions stay. value: the `value_text` to which a write must
+    have set the one field.
+    """
+
+    fields: tuple[str, ...] = ()
+    value: bytes | None = None
+
+
+ALL_WRITES: Final = WriteSelection()
+
+# Why a selection of fields or of a value leaves a write alone.
+INSERTED: Final = "inserted"
+DELETED: Final = "deleted"
+OTHER_VALUE: Final = "other_value"
+MOVED_ITEM: Final = "moved_item"
+
+
 class RowHistory(msgspec.Struct, array_like=True):
-    """The writes to a row, oldest first, and the row after the last of them."""
+    """The writes to a row, oldest first, and the row after the last of them.
+
+    passed_over: (reason, unit) of the writes that are not targeted only because they did not set the selected value.
+    has_kept_unit: see `keep`.
+    """
 
     runs: list[WriteRun]
     row: RowText
+    passed_over: tuple[tuple[str, str], ...] = ()
+    has_kept_unit: bool = False
+
+    @property
+    def is_affected(self) -> bool:
+        """Whether an undo has to revert or report anything in this row."""
+        return any(run.before != run.after for run in self.runs) or bool(self.passed_over)
+
+    def skip_reason(self, fields: FieldSelection) -> str | None:
+        """Says why an undo of only some `fields` leaves a write to this row in effect, if it does."""
+        reasons = [reason for reason, _ in self.passed_over]
+        for run in self.runs:
+            if (run.before is None) != (run.after is None):
+                reasons.append(INSERTED if run.before is None else DELETED)
+            elif run.before and fields.has_positions and fields.misses_item(_loaded(run.before), _loaded(run.after)):
+                return MOVED_ITEM
+        if (whole_row := DELETED if self.row is None else INSERTED) in reasons:
+            return whole_row
+        return OTHER_VALUE if OTHER_VALUE in reasons else None
+
+    def written_value(self, path: Path) -> Any:
+        """Returns the value that the targeted writes last gave to a field."""
+        for run in reversed(self.runs):
+            value = value_at(_loaded(run.after), path)
+            if not is_same(value, value_at(_loaded(run.before), path)):
+                return value
+        return value_at(_loaded(self.row), path)
 
     def replace(self, row: RowText, position: int = LATEST, discarded_from: int = LATEST + 1) -> None:
         """Accounts for a version that no write to this row explains, such as that of a restored table.
@@ -125,6 +177,8 @@ class RowHistory(msgspec.Struct, array_like=True):
         pairs = [(_loaded(run.before), _loaded(run.after)) for run in self.runs if run.is_target]
         versions = [_loaded(self.row), *(row for pair in pairs for row in pair)]
 
+        is_skipped = self.skip_reason(fields) == MOVED_ITEM or any(one[0] == OTHER_VALUE for one in self.passed_over)
+
         def is_changed(field: FieldSelection) -> bool:
             return any(field.differs(after, before) for before, after in pairs)
 
@@ -133,7 +187,7 @@ class RowHistory(msgspec.Struct, array_like=True):
             return is_changed_later or is_changed(field) or any(field.differs({}, row) for row in versions)
 
         return FieldSelection(
-            [name for name in fields.only if not is_changed(FieldSelection([name]))],
+            [name for name in fields.only if not is_skipped and not is_changed(FieldSelection([name]))],
             [name for name in fields.ignore if not occurs(FieldSelection([name]))],
         )
 
@@ -141,6 +195,7 @@ class RowHistory(msgspec.Struct, array_like=True):
         """Turns the writes of these atomic queries into writes that are not targeted."""
         for at, run in enumerate(self.runs):
             if run.unit in units:
+                self.has_kept_unit = True
                 self.runs[at] = kept = WriteRun(run.first, run.last, False, reverts=run.reverts)
                 add_changes(kept.changed, changes_between(_loaded(run.before), _loaded(run.after), ()))
 
@@ -157,7 +212,11 @@ class HistoryBuilder:
     row: the row before the first write. reverted: what undos among the writes reverted; runs end where these do.
     """
 
-    def __init__(self, row: RowText, reverted: Collection[Reverted] = ()) -> None:
+    def __init__(
+        self, row: RowText, reverted: Collection[Reverted] = (), selection: WriteSelection = ALL_WRITES
+    ) -> None:
+        self._selection = selection
+        self._after_insertion: WriteRun | None = None  # the last run that began only because an insertion stays
         self.history = RowHistory([], row)
         self._firsts = {one.first for one in reverted}
         self._lasts = {one.last for one in reverted}
@@ -167,6 +226,9 @@ class HistoryBuilder:
     ) -> None:
         """Adds the next write."""
         history = self.history
+        if is_target and self._selection.value is not None:
+            is_target = self._sets_value(row, unit)
+            unit = unit if is_target else ""
         run = history.runs[-1] if history.runs else None
         if (
             run is None
@@ -181,11 +243,37 @@ class HistoryBuilder:
                 position, position, is_target, history.row if is_target else None, reverts=tuple(reverts), unit=unit
             )
             history.runs.append(run)
+        elif is_target and self._selection.fields:
+            run = self._separate_insertion(run, row, position)
         if is_target:
             run.last = position
             run.after = history.row = row
         else:
             history.append(row, position)
+
+    def _separate_insertion(self, run: WriteRun, row: RowText, position: int) -> WriteRun:
+        """Returns the run that a write continues. An insertion has its own, unless the row is deleted again."""
+        runs = self.history.runs
+        if row is None and run is self._after_insertion:
+            runs.pop()
+        elif row is not None and run.before is None and run.after is not None:
+            self._after_insertion = WriteRun(position, position, True, run.after, unit=run.unit)
+            runs.append(self._after_insertion)
+        return runs[-1]
+
+    def _sets_value(self, row: RowText, unit: str) -> bool:
+        """Whether the next write changes the field to the selected value. Records what it does otherwise."""
+        history, [field] = self.history, self._selection.fields
+        if history.row is None or row is None:
+            reason = DELETED if row is None else INSERTED
+        else:
+            old, new = (value_text(named_value(d.loads(text), field)) for text in (history.row, row))
+            if old == new or new == self._selection.value:
+                return old != new
+            reason = OTHER_VALUE
+        if (reason, unit) not in history.passed_over:
+            history.passed_over += ((reason, unit),)
+        return False
 
 
 class FieldConflict(NamedTuple):
@@ -222,6 +310,7 @@ class UndoResult(NamedTuple):
     reverted: list[Reverted]
     units: Mapping[str, UnitState] = {}
     counters: Sequence[str] = ()
+    is_refused: bool = False  # by a constraint
 
 
 def undo_row(
@@ -470,7 +559,9 @@ class _RowUndo:
                 return rest or self._revert(path, MISSING)
             if self._is_counter(path) and (number := subtract_delta(before, after, now)) is not None:
                 return self._revert(path, number)
-            if (change is None or change.kind == FieldChangeKind.EDITED) and have_same_positions(before, after, now):
+            if (change is None or change.kind == FieldChangeKind.EDITED) and self._has_same_items(
+                before, after, now, path
+            ):
                 items = enumerate(zip(before, after, now, strict=True))
                 return [self._value(*values, (*path, str(at))) for at, values in items]
             if change is not None and not any(_is_prefix(path, other) for other in self._conflicts):
@@ -500,6 +591,15 @@ class _RowUndo:
             before=before
         )
         return now
+
+    def _has_same_items(self, before: Any, after: Any, now: Any, path: Path) -> bool:
+        """Whether these are arrays in which each item to revert is still at its position."""
+        return have_same_positions(before, after, now) and all(
+            is_same(old, written)
+            or is_still_the_item(whole if is_plain_object(whole) else old, written, present, len(now) == 1)
+            for at, (old, written, present) in enumerate(zip(before, after, now, strict=True))
+            for whole in [value_at(self._before, (*path, str(at)))]
+        )
 
     def _overwrite_field(self, after: Any, now: Any, path: Path) -> Any:
         """Replaces a whole value, so the fields within it that earlier undos reverted need their old values too."""

@@ -31,7 +31,7 @@ def undo_units(
 
     `incomplete` are the queries that also wrote rows which cannot be reverted, as in a dropped table.
     `find_refused` returns the positions of results that must not be written. Those rows stay as they are.
-    Raises BadSetting if `fields` leaves out a row that an atomic query inserted or deleted.
+    Raises BadSetting if `fields` leaves out a row that an atomic query inserted or deleted, or if a value divides one.
     """
     rows_of: dict[str, list[int]] = defaultdict(list)
     for at, history in enumerate(histories):
@@ -39,6 +39,11 @@ def undo_units(
             _refuse_whole_rows(history)
         for unit in units_of(history):
             rows_of[unit].append(at)
+    for unit in (unit for history in histories for _, unit in history.passed_over if unit in rows_of):
+        raise BadSetting(
+            f"Query {unit} is atomic, and the given value selects only a part of it.",
+            "Leave the value out to undo all of it, or use `--no-atomic` to undo that part.",
+        )
     results: dict[int, UndoResult] = {}
     states: dict[str, UnitState] = defaultdict(lambda: UnitState(0))
     kept = set(incomplete)
@@ -50,7 +55,7 @@ def undo_units(
             histories[at].keep(kept)
             result = undo_row(histories[at], overwrite, delta, fields)
             if at in refused:
-                result = UndoResult(histories[at].row, result.conflicts, [])
+                result = UndoResult(histories[at].row, result.conflicts, [], is_refused=True)
             if at in results:  # the conflicts that explain why a query is kept must still be reported
                 conflicts = {one.path: one for one in (*result.conflicts, *results[at].conflicts)}
                 result = result._replace(conflicts=list(conflicts.values()))

@@ -18,7 +18,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, Document
 from rewinddb.model.effect import Effect
 from rewinddb.model.field_changes import MISSING, Path, changes_between
-from rewinddb.model.undo_rules import HistoryBuilder, Reverted, RowText
+from rewinddb.model.undo_rules import ALL_WRITES, HistoryBuilder, Reverted, RowText, WriteSelection
 
 SENT: Final = "sent"
 WRITTEN: Final = "written"
@@ -78,7 +78,10 @@ class RecognizedRow(NamedTuple):
 
 
 def build_history(
-    base: RowText, versions: Callable[[], Iterable[Version]], journal: Sequence[Attempt]
+    base: RowText,
+    versions: Callable[[], Iterable[Version]],
+    journal: Sequence[Attempt],
+    selection: WriteSelection = ALL_WRITES,
 ) -> RecognizedRow | None:
     """Returns None if no version is targeted. `versions` is called more than once only if there is a `journal`."""
     reverts: dict[int, tuple[Reverted, ...]] = {}  # by the index of the version, or else of the attempt
@@ -107,7 +110,7 @@ def build_history(
                 builder.add(base, position, False, reverts[position])
         if version is not None:
             if builder is None and version.is_target:
-                builder = HistoryBuilder(base, list(chain(*reverts.values())))
+                builder = HistoryBuilder(base, list(chain(*reverts.values())), selection)
             if builder is not None:
                 builder.add(version.row, version.log_index, version.is_target, reverts.get(version.log_index, ()))
             base = version.row

@@ -10,7 +10,7 @@ from rewinddb.cli.undo_report import format_undo
 from rewinddb.model import datum as d
 from rewinddb.model.documents import to_datum
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.undo_rules import FieldConflict
+from rewinddb.model.undo_rules import FieldConflict, RowHistory
 from rewinddb.server.jobs.documents import Timestamp
 
 QUERY = {
@@ -97,9 +97,9 @@ def test_preview_shows_changes_before_conflicts_and_where_long_values_differ(pre
     job = UndoJob(id="u", name="undo", requested=Timestamp.at(0), requested_by="admin", dry_run=True)
     totals, (old, wrong, new) = UndoTotals(job), ("x" * prefix + end for end in ("old", "wrong" + "y" * 400, "newer"))
     for key in map(primary_key_bytes, range(150)):
-        totals.record_preview("a.b", key, d.dumps({"total": 0}), d.dumps({"total": 7}))
+        totals.record_preview("a.b", key, RowHistory([], d.dumps({"total": 0})), d.dumps({"total": 7}))
         totals.record_conflict(conflict_sample("a.b", key, FieldConflict(("note",), old, wrong, new)))
-    totals.record_preview("a.b", key, d.dumps({"rare": wrong}), d.dumps({"rare": old}))
+    totals.record_preview("a.b", key, RowHistory([], d.dumps({"rare": wrong})), d.dumps({"rare": old}))
     text = "\n".join(output(**{**to_datum(totals.applied_to(job)), "taken_back": [QUERY]}))
     assert re.search(r"total +150 +a.b 0 +0 +7\nrare +1 +a.b 149 .*wrong.*old.*\n\nConflicts", text), text
     assert len(re.findall("old.*wrong.*newer", text)) == 3, text

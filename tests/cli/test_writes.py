@@ -56,7 +56,7 @@ def test_folded_line_has_its_addresses_end_and_largest_query():
     }
     _, line, *details = output(folded)
     assert "anna, 4 addresses" in line
-    assert [one.strip() for one in details] == ["until 08:00:01", "largest query: 60 (25 rows)"]
+    assert [one.strip() for one in details] == ["until 08:00:01.000", "largest query: 60 (25 rows)"]
 
 
 def test_long_query_wraps_only_on_a_terminal():

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from rewinddb.model import datum as d
 from rewinddb.model import field_changes
 from rewinddb.model.field_changes import MISSING
-from rewinddb.model.undo_rules import FieldConflict, HistoryBuilder, UndoResult, undo_row
+from rewinddb.model.undo_rules import FieldConflict, HistoryBuilder, UndoResult, WriteSelection, undo_row
 from tests.laws.data import data
 
 
@@ -38,7 +38,10 @@ class RowLog:
 
     def plan(self, *targets: int, **options: Any) -> UndoResult:
         first = min(targets)
-        builder = HistoryBuilder(self.versions[first - 1][0], [one for _, many in self.versions for one in many])
+        selection = WriteSelection(tuple(options["fields"].only) if "fields" in options else ())
+        builder = HistoryBuilder(
+            self.versions[first - 1][0], [one for _, many in self.versions for one in many], selection
+        )
         for position, (row, reverted) in enumerate(self.versions[first:], first):
             builder.add(row, position, position in targets, reverted)
         return undo_row(builder.history, **options)

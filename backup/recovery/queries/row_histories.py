@@ -43,7 +43,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.effect import Effect, decode_for_tables, row_changes
 from rewinddb.model.effect_types import PutSystem, SingleRowEffect
 from rewinddb.model.formatting import format_time
-from rewinddb.model.undo_rules import HistoryBuilder, Reverted, RowHistory
+from rewinddb.model.undo_rules import ALL_WRITES, HistoryBuilder, Reverted, RowHistory, WriteSelection
 from rewinddb.server.jobs.pipe import WorkerPipe
 
 CHUNK_ROWS: Final = 500
@@ -79,6 +79,7 @@ class ReadRowHistories(
     scratch: Path
     successors: dict[str, int] = {}
     done: tuple[int, bytes] | None = None
+    selection: WriteSelection = ALL_WRITES
 
 
 def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound | ChunkReady, ChunksTaken]) -> None:
@@ -88,6 +89,7 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
     request.scratch.mkdir(parents=True, exist_ok=True)
     targets = UndoTargets(request.filter, history.corrections, request.scratch)
     targets.read(spans, last_index, pipe.step)
+    targets.read_surroundings(history.log, last_index)
     pipe.send(targets.summary(last_index))
     if not targets.positions:
         return
@@ -97,7 +99,7 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
     _sort_writes(spans, targets, families, sorter, pipe.step)
     rows = (row for row in sorter.rows() if request.done is None or row[:2] > request.done)
     with rejecting_malformed_effects(), reporting_damaged_images():
-        histories = _histories(rows, families, spans[0], targets.units, request.scratch)
+        histories = _histories(rows, families, spans[0], targets.units, request.selection, request.scratch)
         send_chunks(pipe, request.scratch, _chunks(histories))
 
 
@@ -194,6 +196,7 @@ def _histories(
     families: Mapping[int, TableFamily],
     span: HistorySpan,
     units: Mapping[int, str],
+    selection: WriteSelection,
     scratch: Path,
 ) -> Iterator[tuple[int, bytes, RowHistory]]:
     """Yields the history of each row that the targeted writes changed."""
@@ -207,8 +210,8 @@ def _histories(
             existing = {image.table_id: span.rows.find(image, keys, spilled.put) for image in images if keys}
             for key, head, rest in batch:
                 base = {table: spilled.get(found[key]) if key in found else None for table, found in existing.items()}
-                history = _history(chain(head, rest), base, family, units)
-                if history is not None and any(run.before != run.after for run in history.runs):
+                history = _history(chain(head, rest), base, family, units, selection)
+                if history is not None and history.is_affected:
                     yield number, key, history
 
 
@@ -238,7 +241,11 @@ def _needs_image(row: _RowWrites) -> bool:
 
 
 def _history(
-    items: Iterable[RowWrite], rows: dict[int, bytes | None], family: TableFamily, units: Mapping[int, str]
+    items: Iterable[RowWrite],
+    rows: dict[int, bytes | None],
+    family: TableFamily,
+    units: Mapping[int, str],
+    selection: WriteSelection,
 ) -> RowHistory | None:
     """Builds a row's history from its first targeted write, or returns None. `rows` is its base version by table."""
     reverts: dict[int, list[Reverted]] = {}
@@ -260,7 +267,9 @@ def _history(
                 builder.history.replace(rows.get(current), restored_at, discarded_from)
         if is_target:
             if builder is None:
-                builder = HistoryBuilder(rows.get(table_id), list(chain(*reverts.values())) if reverts else ())
+                builder = HistoryBuilder(
+                    rows.get(table_id), list(chain(*reverts.values())) if reverts else (), selection
+                )
             builder.history.replace(rows.get(table_id), position - 1)
             current = table_id
         if builder is not None and table_id == current:

@@ -18,11 +18,13 @@ from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.queries.table_lineage import TableLineage
+from rewinddb.backup.recovery.queries.unselected_writes import Boundary, ShapeFilter, UnselectedWrites, find_unselected
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY, QueryScan, ScannedEntry
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.spill import SpilledNumbers
 from rewinddb.backup.vaults.format.key_filters import KeyFilter
+from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.row_filter import MAX_HASHES, RowFilter
 from rewinddb.backup.vaults.planning.recovery_target import table_name
 from rewinddb.model.catalog import Catalog, Table
@@ -52,6 +54,7 @@ ENTRY_ROWS: Final = 1 << 24  # more than an entry can write
 MAX_SUMMARIES: Final = 1000  # origins that are summarized
 MAX_ADDRESSES: Final = 10_000  # that are counted for a listed ID
 MAX_LISTED: Final = 20  # queries that are described one by one
+NO_WRITES: Final = UnselectedWrites(rows=0)
 
 
 class NotInLog(RewindError):
@@ -148,6 +151,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
         divided: the IDs of the whole queries of which only some writes are targeted.
         expired_tables: the IDs of the `tables` in which some of the writes are deletions by row expiry.
         unknown_origin: table UUID -> the writes that are not targeted, but may be of the filter's user or address.
+        before, between, after: the writes of the same shapes that are not targeted.
     """
 
     log_index: int
@@ -161,6 +165,9 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
     divided: list[str] = []
     expired_tables: list[int] = []
     unknown_origin: dict[str, int] = {}
+    before: UnselectedWrites = NO_WRITES
+    between: int = 0
+    after: UnselectedWrites = NO_WRITES
 
 
 @dataclass(slots=True)
@@ -217,6 +224,13 @@ class UndoTargets:
         self._with_rows: set[Hashable] = set()  # IDs that wrote rows, whether or not the filter matches them
         self._packed: set[Hashable] = set()  # IDs that wrote packed rows
         self._selected: dict[int, bool] = {}  # cache: table ID -> whether the filter matches it
+        self._shapes: set[tuple[str, str]] = set()  # of the summaries
+        self._similar = ShapeFilter(self._shapes, self.tables, undo_filter.address, undo_filter.keys)
+        self._first: tuple[int, int, int] | None = None  # the fields of a `Boundary`
+        self._last = (0, 0, 0)
+        self._last_named = max((name.last or name.entry for name in undo_filter.names), default=0)
+        self._passed = self._between = 0  # similar writes since the first target: so far, and up to the last target
+        self._before = self._after = NO_WRITES
 
     def read(self, spans: Iterable[HistorySpan], last_index: int, progress: Progress) -> None:
         """Reads the log. Raises NotInLog unless every query ID refers to row writes."""
@@ -236,6 +250,12 @@ class UndoTargets:
         for name in self._filter.names:
             if name not in self._with_rows or (name.last and name in self._packed):
                 raise self._not_found(name)
+
+    def read_surroundings(self, log: Log, last_index: int) -> None:
+        """Counts the writes of the targets' shapes before and after them."""
+        if self._first is not None and self._shapes:
+            ends = Boundary(*self._first), Boundary(*self._last)
+            self._before, self._after = find_unselected(log, self._corrections, self._similar, *ends, last_index)
 
     def _may_have_targets(self, run: KeyFilter) -> bool:
         undo_filter = self._filter
@@ -260,21 +280,27 @@ class UndoTargets:
             divided=list(map(str, sorted(self._divided))),
             expired_tables=sorted(self._expired_tables),
             unknown_origin=dict(self._unknown_origin),
+            before=self._before,
+            between=self._between,
+            after=self._after,
         )
 
     def _match_entry(self, entry: ScannedEntry, catalog: Catalog) -> None:
         parts, time_ms = entry.queries, entry.time_ms
         matches = [self._matching_ids(part, entry, catalog) for part in parts]
         if not any(matches):
+            if self._shapes and entry.log_index <= self._last_named:
+                self._passed += sum(map(self._similar.count, parts))
             return
         position = write_position(entry.log_index, 0)
-        for part, names in zip(parts, matches, strict=True):
+        for number, (part, names) in enumerate(zip(parts, matches, strict=True)):
             rows = []
             for effect in SingleRowEffect.among(part.effects):
                 if effect.key != HIDDEN_KEY:
                     rows.append((position, effect))
                 position += 1
             if not names:
+                self._passed += self._similar.count(part)
                 continue
             if self._filter.owner is not None:
                 self._check_owner(part)
@@ -300,6 +326,9 @@ class UndoTargets:
                 )
                 if targeted and not self._filter.names:
                     self._divided.add(part.query)
+            if targeted:
+                self._last, self._between = (entry.log_index, number, time_ms), self._passed
+                self._first = self._first or self._last
             self.positions.extend(sorted(targeted))
             self._touch(targeted.values(), catalog, part.query)
             if displayed(part.origin).user == EXPIRY_USER:
@@ -413,6 +442,8 @@ class UndoTargets:
                 return
             query = str(name if isinstance(name, QueryId) else part.query)
             summary = self._summaries[name] = QuerySummary(query, part.origin, time_ms, part.query)
+            if isinstance(part.origin, Origin) and all(part.origin.shape):
+                self._shapes.add(part.origin.shape)
         summary.last_ms = time_ms
         summary.newest = max(summary.newest, part.query)
         summary.queries += is_new

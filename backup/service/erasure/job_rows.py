@@ -45,6 +45,7 @@ def scrub_jobs(catalog: Catalog, erasures: Iterable[tuple[Sequence[TableRecord],
 
     for undo in UNDOS.all(catalog).values():
         new = replace(undo, returned=scrub_samples(undo.returned), conflicts=scrub_samples(undo.conflicts))
+        new = replace(new, written_values=[one for one in undo.written_values if not is_erased(one.key, [one.table])])
         if undo.state not in ACTIVE:
             done = (
                 None if undo.done is None or is_erased(key_from_bytes(bytes.fromhex(undo.done[1])), ()) else undo.done

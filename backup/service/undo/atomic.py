@@ -101,10 +101,11 @@ class AtomicUndo(RowUndo):
         )
         self._check_size(rows, results)
         # The record of what was reverted is in the order of the entry, which begins with the new rows.
-        for (table, key, now), result in sorted(zip(rows, results, strict=True), key=lambda one: one[0][2] is not None):
+        outcomes = zip(rows, histories, results, strict=True)
+        for (table, key, _), history, result in sorted(outcomes, key=lambda one: one[0][2] is not None):
             table_id = table.written_id
             written = PreviewBatch(table_id, None) if job.dry_run else data.writing(table_id, self._query)
-            batch.add(data, written, table, key, now, result)
+            batch.add(data, written, table, key, history, result)
             written.commit(job=partial(self._job_effects, batch))
             self._fibers.maybe_yield()
         listed = sorted(kept, key=QueryId.parse)[:MAX_LISTED]

@@ -7,11 +7,14 @@ Users may undo their own queries on tables that they may read and write; `admin`
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
+import orjson
 from msgspec import UNSET, UnsetType
 
 from rewinddb.backup.recovery.queries.undo_targets import UndoneQuery
+from rewinddb.backup.recovery.queries.unselected_writes import UnselectedWrites
 from rewinddb.backup.service.documents import check_key_and_name
 from rewinddb.backup.service.restore.request import find_table, parse_keys, values_of
 from rewinddb.backup.vaults.planning.recovery_target import check_time_range, parse_recovery_target
@@ -20,12 +23,12 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.datum_types import TIME
 from rewinddb.model.documents import Collection, Document, Row, replace
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.features import UNDO_SELECTIONS
-from rewinddb.model.field_selection import FieldSelection
+from rewinddb.model.features import UNDO_SELECTIONS, UNDO_VALUES
+from rewinddb.model.field_selection import MISSING_TEXT, FieldSelection
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName, parse_name
-from rewinddb.model.undo_rules import EVERYTHING
+from rewinddb.model.undo_rules import EVERYTHING, WriteSelection
 from rewinddb.model.users import HISTORY, current_grants
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import ADMIN
@@ -39,6 +42,7 @@ MAX_QUERIES: Final = 1000
 MAX_KEYS: Final = 1000
 MAX_SELECTED_FIELDS: Final = 200
 MAX_FIELD_NAME: Final = 1000  # characters
+MAX_VALUE_CHARACTERS: Final = 10_000
 MAX_PENDING: Final = 5  # unfinished undos per user
 SHOWN_QUERIES: Final = 3
 MAX_SHOWN_ID: Final = 50  # characters; the name of a job has up to 200
@@ -63,6 +67,21 @@ class FieldSample(Document, frozen=True, kw_only=True):
     holder: Any = UNSET
 
 
+class WrittenValue(Document, frozen=True, kw_only=True):
+    """A value that the queries wrote to a field in `rows` of the rows that would change, such as that with `key`.
+
+    Unless it `is_whole`, `value_json` is only the beginning. Unless it `is_exact`, there may be more rows.
+    """
+
+    table: str
+    key: Any
+    field: str
+    value_json: str
+    is_whole: bool
+    rows: int
+    is_exact: bool
+
+
 class UndoJob(JobDocument, frozen=True, kw_only=True):
     """A row of `rethinkdb.undos`. It selects `queries` or a `user`, and an `address` and a period.
 
@@ -71,11 +90,17 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
         into_from: the UUID of that original, once it is known.
         overwrite, delta: see `undo_row`.
         only_fields, ignore_fields: see `FieldSelection`.
+        value_json: see `WriteSelection`.
         atomic: whether it is one log entry, in which atomic queries are units. None: if it selects such a query.
         kept, more_kept: the first atomic queries that are not reverted, and the number of others.
         undo: its own query ID.
         taken_back, more_queries: the first queries that it reverts, and the number of others.
         unknown_origin: writes of that period that it leaves alone, because the log does not say whose they are.
+        writes_before, writes_after: those of the same shapes, or of a proxied table, outside the selection.
+        skipped: `RowHistory.skip_reason` -> rows that stay as they are, and do not count as `unchanged`.
+        partly_skipped: the same for rows that count as `changed`.
+        blocked: the `unchanged` rows that a conflict, a kept query or one of `counters` left so.
+        written_values: for a dry run, the most frequent ones of each field.
         left_out: dropped table -> skipped rows.
         fields, returned: for a dry run, field -> rows that would change, and samples.
         in_conflict, conflicts: field -> rows with a conflict, and samples.
@@ -98,6 +123,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     delta: list[str] = []
     only_fields: list[str] = []
     ignore_fields: list[str] = []
+    value_json: str | UnsetType = UNSET
     tables: list[str] = []
     keys: list[Any] = []
     keep_conflicts: bool = False
@@ -115,6 +141,12 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     inserted: int = 0
     deleted: int = 0
     unchanged: int = 0
+    blocked: int = 0
+    skipped: dict[str, int] = {}
+    partly_skipped: dict[str, int] = {}
+    writes_before: UnselectedWrites | UnsetType = UNSET
+    writes_after: UnselectedWrites | UnsetType = UNSET
+    written_values: list[WrittenValue] = []
     left_out: dict[str, int] = {}
     fields: dict[str, int] = {}
     returned: list[FieldSample] = []
@@ -135,6 +167,10 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     @property
     def field_selection(self) -> FieldSelection:
         return FieldSelection(self.only_fields, self.ignore_fields)
+
+    @property
+    def write_selection(self) -> WriteSelection:
+        return WriteSelection(tuple(self.only_fields), self.value_json.encode() if self.value_json else None)
 
     @property
     def has_gated_selection(self) -> bool:
@@ -169,6 +205,8 @@ def undos_table(queue: JobQueue[UndoJob]) -> SystemTable:
         job, waits = checked(lambda: parse_undo(change.key, row, now_ms, change.env.query.client))
         if job.has_gated_selection:
             change.env.data.require_feature(UNDO_SELECTIONS)
+        if job.value_json:
+            change.env.data.require_feature(UNDO_VALUES)
         if change.env.permissions is not None:
             job = restrict_to_user(job, UNDOS.all(change.catalog).values())
         return job, waits
@@ -184,15 +222,20 @@ def undos_table(queue: JobQueue[UndoJob]) -> SystemTable:
 def _redact(job: UndoJob, env: Env) -> UndoJob:
     """Removes `reverted`, and the values from tables that the user can no longer read."""
     job = replace(job, reverted=UNSET)
-    if env.permissions is None or not (job.conflicts or job.returned):
+    if env.permissions is None or not (job.conflicts or job.returned or job.written_values):
         return job
     grants = current_grants(env.data.catalog, env.user)
 
-    def may_read(sample: FieldSample) -> bool:
+    def may_read(sample: FieldSample | WrittenValue) -> bool:
         table = find_table(env.data.catalog, TableName(*sample.table.split(".", 1)))
         return table is not None and all(grants.has(name, table.database, table.uuid) for name in ("read", HISTORY))
 
-    return replace(job, conflicts=list(filter(may_read, job.conflicts)), returned=list(filter(may_read, job.returned)))
+    return replace(
+        job,
+        conflicts=list(filter(may_read, job.conflicts)),
+        returned=list(filter(may_read, job.returned)),
+        written_values=list(filter(may_read, job.written_values)),
+    )
 
 
 def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str, str]) -> tuple[UndoJob, bool]:
@@ -216,6 +259,9 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
         until = until or now_ms
     if since is not None and until is not None and since > until:
         raise refuse("`since` is later than `until`.")
+    is_dry_run = fields.flag("dry_run", False)
+    if is_dry_run and until is not None:
+        until = min(until, max(now_ms, since or 0))  # so that its times select the same writes later
     job = UndoJob(
         id=key,
         name=fields.text("name"),
@@ -227,12 +273,13 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
         address=address,
         since=None if since is None else Timestamp.at(since),
         until=None if until is None else Timestamp.at(until),
-        dry_run=fields.flag("dry_run", False),
+        dry_run=is_dry_run,
         into=_into(fields.text("into")),
         overwrite=_field_names(fields.any("overwrite"), "overwrite"),
         delta=_field_names(fields.any("delta"), "delta"),
         only_fields=_selected_fields(fields, "only_fields"),
         ignore_fields=_selected_fields(fields, "ignore_fields"),
+        value_json=_value_json(fields.any("value_json")),
         tables=tables,
         keys=parse_keys(fields, MAX_KEYS) or [],
         keep_conflicts=fields.flag("keep_conflicts", False),
@@ -248,6 +295,8 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
         raise refuse("`delta` takes the names of counters; '*' is not one.")
     if row.get("only_fields") == []:
         raise refuse("`only_fields` is empty. Name a field, or leave it out to revert all fields.")
+    if job.value_json and len(job.only_fields) != 1:
+        raise refuse("`value_json` requires exactly one name in `only_fields`.")
     selection = job.field_selection
     for name in job.only_fields:
         if not selection.includes(tuple(name.split("."))):
@@ -306,6 +355,21 @@ def _selected_fields(fields: RowParser, field: str) -> list[str]:
     ):
         raise refuse(f"`{field}` takes up to {MAX_SELECTED_FIELDS} field names, such as 'total' or 'address.city'.")
     return names
+
+
+def _value_json(given: Any) -> str | UnsetType:
+    """Returns the text in the form in which rows store the value."""
+    if given is None:
+        return UNSET
+    if given == MISSING_TEXT:
+        return MISSING_TEXT
+    if isinstance(given, str) and len(given) <= MAX_VALUE_CHARACTERS:
+        with suppress(ValueError):
+            return d.dumps(d.canonical(orjson.loads(given))).decode()
+    raise refuse(
+        f"`value_json` must be JSON text of up to {MAX_VALUE_CHARACTERS:,} characters, such as 0, null or '\"paid\"', "
+        f"or the word {MISSING_TEXT} for a field that was removed."
+    )
 
 
 def _into(given: str | None) -> str | None:

@@ -13,12 +13,14 @@ from typing import Any, Final
 from msgspec import UNSET
 
 from rewinddb.backup.service.undo.request import FieldSample, UndoJob
+from rewinddb.backup.service.undo.written_values import Observation
 from rewinddb.model import datum as d
 from rewinddb.model.documents import replace
 from rewinddb.model.field_changes import MISSING, Path, is_plain_object, is_same
+from rewinddb.model.field_selection import value_text
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.shortening import ELLIPSIS, MAX_SAMPLE_CHARACTERS, shorten_compared
-from rewinddb.model.undo_rules import FieldConflict
+from rewinddb.model.undo_rules import FieldConflict, RowHistory
 from rewinddb.reql.context.row_check import ConstraintViolation
 
 MAX_RETURNED: Final = 100  # values that a dry run lists; all are counted
@@ -29,11 +31,17 @@ OTHER_FIELDS: Final = "..."
 
 
 class UndoTotals:
-    """The running totals of an undo, initialized from its document."""
+    """The running totals of an undo, initialized from its document. `written` collects input for `WrittenValues`."""
 
     def __init__(self, job: UndoJob) -> None:
         self.counts = Counter(changed=job.changed, inserted=job.inserted, deleted=job.deleted, unchanged=job.unchanged)
         self.counters = Counter(job.counters or {})
+        self.written: list[Observation] = []
+        self._selection = job.field_selection
+        self._resolves_conflicts = bool(job.overwrite or job.delta)
+        self._blocked = job.blocked
+        self._skipped = Counter(job.skipped)
+        self._partly_skipped = Counter(job.partly_skipped)
         self._left_out = Counter(job.left_out)
         self._fields = Counter(job.fields)
         self._returned = list(job.returned)
@@ -43,21 +51,38 @@ class UndoTotals:
     @property
     def rows(self) -> int:
         """The number of rows processed."""
-        return self.counts.total() + self._left_out.total()
+        return self.counts.total() + self._skipped.total() + self._left_out.total()
+
+    def count_row(self, kind: str, history: RowHistory, is_blocked: bool) -> None:
+        """Counts a row by its `change_kind`, and by what the undo left in it. See `UndoJob.blocked`."""
+        reason = history.skip_reason(self._selection) if self._selection.only else None
+        if kind != "unchanged":
+            if reason is not None:
+                self._partly_skipped[reason] += 1
+        elif reason is not None:
+            self._skipped[reason] += 1
+            return
+        elif is_blocked or history.has_kept_unit:
+            self._blocked += 1
+        self.counts[kind] += 1
 
     def count_skipped(self, table: str, rows: int) -> None:
         """Counts rows that are skipped because their table is gone."""
         self._left_out[table] += rows
 
-    def record_preview(self, table: str, key: bytes, now: bytes | None, then: bytes | None) -> None:
+    def record_preview(self, table: str, key: bytes, history: RowHistory, then: bytes | None) -> None:
         """Records for a dry run each field of a row that would change; the field "" stands for the whole row."""
-        row, next_row = (MISSING if text is None else d.loads(text) for text in (now, then))
+        row, next_row = (MISSING if text is None else d.loads(text) for text in (history.row, then))
         changes = list(_changed_values(row, next_row))
         has_room = len(self._returned) + len(changes) <= MAX_RETURNED
         for path, values in changes:
             field = ".".join(path)
             is_new = field not in self._fields and len(self._fields) < MAX_FIELDS
             self._fields[field if is_new or field in self._fields else OTHER_FIELDS] += 1
+            if path and field in self._fields:
+                may_be_merged = self._resolves_conflicts or values[0].__class__ in (list, dict)
+                written = history.written_value(path) if may_be_merged and len(history.runs) > 1 else values[0]
+                self.written.append((field, value_text(written), table, key))
             if has_room or is_new:
                 old, new = _abbreviate(*values)
                 self._add_returned(FieldSample(table=table, key=key_from_bytes(key), field=field, now=old, then=new))
@@ -87,6 +112,9 @@ class UndoTotals:
             inserted=self.counts["inserted"],
             deleted=self.counts["deleted"],
             unchanged=self.counts["unchanged"],
+            blocked=self._blocked,
+            skipped=dict(self._skipped),
+            partly_skipped=dict(self._partly_skipped),
             counters=dict(self.counters.most_common(MAX_FIELDS)) or UNSET,
             left_out=dict(self._left_out),
             fields=dict(self._fields),
@@ -110,7 +138,9 @@ def _changed_values(old: Any, new: Any, path: Path = ()) -> Iterator[tuple[Path,
     """Yields paths that a selection of fields accepts, so a time is one value."""
     if is_plain_object(old) and is_plain_object(new):
         for name in sorted({*old, *new}):
-            yield from _changed_values(old.get(name, MISSING), new.get(name, MISSING), (*path, name))
+            one, other = old.get(name, MISSING), new.get(name, MISSING)
+            if not is_same(one, other):
+                yield from _changed_values(one, other, (*path, name))
     elif not is_same(old, new):
         yield path, (old, new)
 

@@ -30,6 +30,7 @@ from rewinddb.backup.service.undo.atomic import AtomicUndo, PreferablyAtomicUndo
 from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites, LogReleased
 from rewinddb.backup.service.undo.conflict_files import ConflictFile, ConflictFiles
 from rewinddb.backup.service.undo.request import UndoJob, check_table_permissions, undo_text
+from rewinddb.backup.service.undo.unselected import unselected_warnings
 from rewinddb.backup.service.undo.writing import RowUndo, UndoInput, current_table, current_tables
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
@@ -162,6 +163,8 @@ class UndoRunner:
                 warnings.append(WIDENED_WARNING)
             expired = _expired_tables(row, found)
             warnings += _expiry_warnings(row, found, ports.data.catalog, expired)
+            warnings += unselected_warnings(found, ports.data.catalog)
+            job.row = replace(job.row, writes_before=found.before, writes_after=found.after)
             job.row = replace(job.row, taken_back=found.queries, more_queries=found.more_queries, warnings=warnings)
             if found.changes:
                 with closing(ConcurrentWrites(ports.data, found.log_index, scratch / "later-writes")) as later:
@@ -297,6 +300,7 @@ def _worker_request(
         source=source,
         filter=undo_filter,
         scratch=scratch,
+        selection=row.write_selection,
         successors={uuid: table.table_id for uuid, table in successors(catalog).items()},
         done=None if row.done is None else (row.done[0], bytes.fromhex(row.done[1])),
     )

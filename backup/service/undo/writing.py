@@ -25,6 +25,7 @@ from rewinddb.backup.service.undo.conflict_files import ConflictFile
 from rewinddb.backup.service.undo.into_table import create_into_table, get_into_table
 from rewinddb.backup.service.undo.request import FieldSample, UndoJob
 from rewinddb.backup.service.undo.totals import UndoTotals, conflict_sample, violation_sample
+from rewinddb.backup.service.undo.written_values import WrittenValues
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
@@ -107,10 +108,10 @@ class UndoBatch:
         self.done = job.done
 
     def add(
-        self, data: Data, rows: RowBatch, table: UndoneTable, key: bytes, now: bytes | None, undone: UndoResult
+        self, data: Data, rows: RowBatch, table: UndoneTable, key: bytes, history: RowHistory, undone: UndoResult
     ) -> None:
         """Puts a row into `rows`. One that a constraint refuses stays as it is, and counts as a conflict."""
-        row = undone.row
+        now, row = history.row, undone.row
         if table.into is not None and row is not None:
             if data.get_pending(table.into.table_id, key) is not None:
                 raise RewindError(f"Another query wrote to {self._job.into} while the undo was filling it.")
@@ -124,12 +125,14 @@ class UndoBatch:
                 row = now
             else:
                 self.reverted.append(undone.reverted)
-        self.totals.counters.update(undone.counters)
+        if undone.counters:
+            self.totals.counters.update(undone.counters)
         for conflict in undone.conflicts:
             self.add_conflict(table, conflict_sample(table.name, key, conflict))
         if self._job.dry_run and row != now:
-            self.totals.record_preview(table.name, key, now, row)
-        self.totals.counts[change_kind(now, row)] += 1
+            self.totals.record_preview(table.name, key, history, row)
+        is_blocked = undone.is_refused or row is not undone.row or bool(undone.conflicts or undone.counters)
+        self.totals.count_row(change_kind(now, row), history, is_blocked)
 
     def add_conflict(self, table: UndoneTable, sample: FieldSample) -> None:
         self.conflicts.setdefault(table.live.uuid, []).append(sample)
@@ -174,6 +177,7 @@ class RowUndo:
         self._unmatched_fields = set() if is_resumed else {*job.row.overwrite, *job.row.delta} - {EVERYTHING}
         self._fields = job.row.field_selection
         self._unmatched_selection = ALL_FIELDS if is_resumed else self._fields
+        self._written = WrittenValues(is_resumed)
 
     def run(self) -> None:
         """Runs the undo. On failure, the rows already written stay."""
@@ -188,7 +192,11 @@ class RowUndo:
             self._query.began(name.entry, name.position)
         self._undo_all()
         warnings = unmatched_warnings(self._unmatched_fields, self._unmatched_selection)
-        self._job.row = replace(self._job.row, warnings=[*self._job.row.warnings, *warnings])
+        self._job.row = replace(
+            self._job.row,
+            warnings=[*self._job.row.warnings, *warnings],
+            written_values=list(self._written.most_frequent()),
+        )
 
     def _undo_all(self) -> None:
         self._undo_in_batches(iter(self._source.take, None))
@@ -257,7 +265,7 @@ class RowUndo:
             keys = chunk.keys[begin : begin + MAX_ROWS]
             for key, now in zip(keys, data.get_pending_many(table.live.table_id, keys), strict=True):
                 history = self._history(table, key, chunk.rows[end], now)
-                batch.add(data, rows, table, key, now, undo_row(history, job.overwrite, job.delta, self._fields))
+                batch.add(data, rows, table, key, history, undo_row(history, job.overwrite, job.delta, self._fields))
                 end += 1
                 if not end % TIME_CHECK_ROWS and self._fibers.run_s() > TIME_SLICE_S:
                     break
@@ -329,6 +337,7 @@ class RowUndo:
     def _finish(self, batch: UndoBatch) -> None:
         """Publishes the outcome of a batch that was committed."""
         self._job.row = batch.applied_to(self._job.row)
+        self._written.add(batch.totals.written)
         if self._conflicts is not None:
             for table_uuid, conflicts in batch.conflicts.items():
                 self._conflicts.append(table_uuid, conflicts)

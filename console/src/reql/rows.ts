@@ -966,6 +966,7 @@ export interface UndoJob {
   delta: string[];
   only_fields: string[];
   ignore_fields: string[];
+  value_json?: string;
   tables: string[];
   keys: unknown[];
   keep_conflicts: boolean;
@@ -982,6 +983,12 @@ export interface UndoJob {
   inserted: number;
   deleted: number;
   unchanged: number;
+  blocked: number;
+  skipped: Record<string, number>;
+  partly_skipped: Record<string, number>;
+  writes_before?: UnselectedWrites;
+  writes_after?: UnselectedWrites;
+  written_values: WrittenValue[];
   left_out: Record<string, number>;
   fields: Record<string, number>;
   returned: FieldSample[];
@@ -1012,6 +1019,13 @@ export interface Unique {
   requested_at: number;
   drops_index: boolean;
   state: 'building' | 'checking' | 'ready';
+}
+
+export interface UnselectedWrites {
+  rows: number;
+  time: string | null;
+  until: string | null;
+  searched_to: string | null;
 }
 
 export interface UserRow {
@@ -1098,4 +1112,14 @@ export interface WritesReport {
   more: number;
   unknown?: string[];
   unknown_origin?: number;
+}
+
+export interface WrittenValue {
+  table: string;
+  key: unknown;
+  field: string;
+  value_json: string;
+  is_whole: boolean;
+  rows: number;
+  is_exact: boolean;
 }

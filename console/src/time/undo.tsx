@@ -29,6 +29,48 @@ function describeUndo({ changed, inserted, deleted, unchanged, left_out: skipped
   return `There is nothing to undo${unchanged ? `: ${plural(unchanged, 'row')} ${unchanged === 1 ? 'is unchanged' : 'are unchanged'}` : ''}.${rest}`;
 }
 
+const SKIP_REASONS: Record<string, string> = {
+  inserted: 'that the queries inserted. Such rows keep the values with which they were inserted',
+  deleted: 'that the queries deleted',
+  other_value: 'in which the queries wrote another value',
+  moved_item: 'whose array gained, lost or replaced items',
+};
+
+/** Accounts for what the undo leaves. An older leader reports only warnings and counters. */
+function omissionsOf(job: UndoJob): string[] {
+  const skips = (label: string, counts: Record<string, number> = {}): string[] =>
+    Object.entries(counts).map(
+      ([reason, rows]) => `${label}: ${plural(rows, 'row')} ${SKIP_REASONS[reason] ?? reason}.`,
+    );
+  return [
+    ...job.warnings,
+    ...skips('Skipped', job.skipped),
+    ...skips('Among the reverted', job.partly_skipped),
+    ...Object.entries(job.counters ?? {}).map(
+      ([field, rows]) =>
+        `${plural(rows, 'row')} not reverted in ${field}, because later writes returned it to its old value.`,
+    ),
+    ...Object.entries({ before: job.writes_before, after: job.writes_after }).flatMap(([side, writes]) =>
+      writes?.searched_to && !writes.rows
+        ? `The log ${side} ${formatTime(Date.parse(writes.searched_to), true)} was not fully searched for other writes of this shape.`
+        : [],
+    ),
+  ];
+}
+
+/** Returns a preview with the request that carries it out. That ends where the server ended the preview's period. */
+async function previewUndo(
+  request: Record<string, unknown>,
+  signal: AbortSignal,
+  onProgress: (job: UndoJob) => void,
+): Promise<UndoJob & { request: Record<string, unknown> }> {
+  const job = await previewJob<UndoJob>('undos', request, signal, onProgress);
+  return {
+    ...job,
+    request: { ...request, ...(job.until && { until: new Date(Math.round(msOf(job.until)!)).toISOString() }) },
+  };
+}
+
 /** name: query IDs, separated by commas. */
 export function UndoPage({ name }: { name: string }) {
   const [choices, setChoices] = useState<Choices>({ overwrite: [], delta: [] });
@@ -48,7 +90,7 @@ export function UndoPage({ name }: { name: string }) {
   const selection = { queries, ...narrowing, ...(atomic !== null && { atomic }) };
   const request = { ...selection, ...choices };
   const { value, error, isLoading, reload } = useQuery(
-    async signal => narrowing && previewJob<UndoJob>('undos', request, signal, setProgress),
+    async signal => narrowing && previewUndo(request, signal, setProgress),
     [request, narrowing],
   );
   const unresolved = useRef<ConflictList>(undefined);
@@ -61,10 +103,10 @@ export function UndoPage({ name }: { name: string }) {
   const found = plan?.taken_back[0];
   const undone = plan?.taken_back ?? [];
   const total = value ? value.changed + value.inserted + value.deleted : 0;
-  const runUndo = async (): Promise<void> => {
+  const runUndo = async (previewed: Record<string, unknown>): Promise<void> => {
     setFailure(undefined);
     try {
-      setJob(await startJob('undos', request));
+      setJob(await startJob('undos', previewed));
     } catch (problem) {
       setFailure(problem as Error);
     }
@@ -124,18 +166,19 @@ export function UndoPage({ name }: { name: string }) {
           {earlier.undo && <a href={urlOf(earlier.undo)}>View or reverse the undo</a>}
         </p>
       )}
-      {value?.warnings.map(warning => (
-        <p class="note" key={warning}>
-          {warning}
-        </p>
-      ))}
+      {outcome &&
+        omissionsOf(outcome).map(warning => (
+          <p class="note" key={warning}>
+            {warning}
+          </p>
+        ))}
       <ErrorMessage error={error ?? failure} />
       {job === undefined ? (
         <section class="card undo-summary" aria-live="polite" aria-busy={isLoading}>
           {value && !isLoading ? (
             <>
               <p class="grow">{describeUndo(value)}</p>
-              <button class="button main" disabled={!total} onClick={() => void runUndo()}>
+              <button class="button main" disabled={!total} onClick={() => void runUndo(value.request)}>
                 <Icon name="undo" size={16} />
                 {total ? `Undo ${plural(total, 'row')}` : 'Undo'}
               </button>

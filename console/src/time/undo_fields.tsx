@@ -4,7 +4,7 @@ import { Field } from '../components/controls';
 import { FieldList } from '../components/document';
 import { iso } from '../components/strip';
 import { TimeInput } from '../components/timefield';
-import type { UndoJob } from '../reql/rows';
+import type { UndoJob, WrittenValue } from '../reql/rows';
 
 const WHOLE_ROWS = '',
   OTHER_FIELDS = '...';
@@ -15,6 +15,8 @@ export interface Selection {
   unchecked: string[];
   sinceMs: number | null;
   untilMs: number | null;
+  /** Only the writes that set this field to this value. It overrides the boxes. */
+  written?: WrittenValue | undefined;
 }
 
 export const EVERYTHING: Selection = { offered: [], unchecked: [], sinceMs: null, untilMs: null };
@@ -24,21 +26,58 @@ export const isFieldName = (name: string): boolean =>
 
 const isWithin = (name: string, parents: string[]): boolean => parents.some(one => one && name.startsWith(`${one}.`));
 
-export const isChecked = (name: string, { unchecked }: Selection): boolean =>
-  !unchecked.includes(name) && !isWithin(name, unchecked);
+export const isChecked = (name: string, { unchecked, written }: Selection): boolean =>
+  written ? name === written.field : !unchecked.includes(name) && !isWithin(name, unchecked);
 
 /** The fields of the job; undefined if nothing is selected. Only a list of fields can leave out whole rows. */
 export function requestOf(selection: Selection): Record<string, unknown> | undefined {
-  const { offered, unchecked, sinceMs, untilMs } = selection;
-  const ignored = unchecked.filter(isFieldName);
-  const only = unchecked.includes(WHOLE_ROWS) ? offered.filter(name => isChecked(name, selection)) : undefined;
+  const { offered, unchecked, sinceMs, untilMs, written } = selection;
+  const ignored = written ? [] : unchecked.filter(isFieldName);
+  const only = written
+    ? [written.field]
+    : unchecked.includes(WHOLE_ROWS)
+      ? offered.filter(name => isChecked(name, selection))
+      : undefined;
   if (only?.length === 0) return undefined;
   return {
     ...(only && { only_fields: only }),
+    ...(written && { value_json: written.value_json }),
     ...(ignored.length > 0 && { ignore_fields: ignored }),
     ...(sinceMs !== null && { since: iso(sinceMs) }),
     ...(untilMs !== null && { until: iso(untilMs + 999) }), // the end of that second, since times are shown truncated
   };
+}
+
+/** A field's most frequent values, each with a button that selects the writes of that value. */
+function WrittenValues({
+  plan,
+  field,
+  onSelect,
+}: {
+  plan: UndoJob;
+  field: string;
+  onSelect: (value: WrittenValue) => void;
+}) {
+  const values = (plan.written_values ?? []).filter(one => one.field === field), // absent if the leader is older
+    total = plan.fields[field] ?? 0;
+  if (total < 2) return null;
+  return (
+    <>
+      {values.map((one, at) => (
+        <p class="row wrap written-value" key={at}>
+          <span class="muted">
+            Wrote <code class="wraps">{one.value_json}</code> in {one.is_exact ? '' : 'at least '}
+            {one.rows.toLocaleString('en-US')} of {plural(total, 'row')}
+          </span>
+          {one.is_whole && (one.rows > 1 || at === 0) && (
+            <button class="button small" onClick={() => onSelect(one)}>
+              Only this value
+            </button>
+          )}
+        </p>
+      ))}
+    </>
+  );
 }
 
 /** plan: undefined while there is no preview of this selection. */
@@ -71,6 +110,17 @@ export function Fields({
         <h2>Changes</h2>
         <span class="muted">current values are struck out</span>
       </header>
+      {selection.written && (
+        <p class="note">
+          <span class="grow">
+            Only the writes that set <code>{selection.written.field}</code> to{' '}
+            <code>{selection.written.value_json}</code> are selected.
+          </span>
+          <button class="button" onClick={() => change({ written: undefined })}>
+            All values
+          </button>
+        </p>
+      )}
       <ul class="list undo-fields">
         {offered.map(name => {
           const example = plan?.returned.find(one => one.field === name);
@@ -81,7 +131,7 @@ export function Fields({
                   type="checkbox"
                   aria-label={name || 'whole rows'}
                   checked={isChecked(name, selection)}
-                  disabled={isWithin(name, selection.unchecked)}
+                  disabled={selection.written !== undefined || isWithin(name, selection.unchecked)}
                   onChange={event => check(name, event.currentTarget.checked)}
                 />
                 <strong class="mono">{name || 'whole rows'}</strong>
@@ -92,6 +142,9 @@ export function Fields({
                   <FieldList
                     changes={[{ path: [`row ${JSON.stringify(example.key)}`], old: example.now, new: example.then }]}
                   />
+                  {plan && !selection.written && (
+                    <WrittenValues plan={plan} field={name} onSelect={written => change({ written })} />
+                  )}
                 </div>
               )}
             </li>

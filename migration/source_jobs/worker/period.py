@@ -23,6 +23,7 @@ from rewinddb.model.effect import decode_stored, payload_row_changes
 from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.undo_rules import WriteSelection
 
 LOOKUP_KEYS: Final = 20_000  # in the base state, at a time
 BASE: Final = 0  # the position of a row's version there. The journal has negated positions, and so sorts first
@@ -33,10 +34,11 @@ class PeriodReader:
 
     Attributes:
         changes: The number of writes in the period.
+        later_changes: The number of writes to the table after it.
     """
 
     def __init__(self, request: UndoAtSource, planned: RestorePlan, scratch: Path) -> None:
-        self.changes = 0
+        self.changes = self.later_changes = 0
         self._request = request
         self._table_id = request.table.table_id
         self._source = planned.source
@@ -65,9 +67,9 @@ class PeriodReader:
 
     def rows(self) -> Iterator[tuple[bytes, RecognizedRow]]:
         """Yields the rows in key order."""
-        spilled = SpilledBytes(self._scratch)
+        spilled, selection = SpilledBytes(self._scratch), self._request.row.write_selection
         for _, key, items in self._sorter.rows():
-            if (row := _recognize(items, spilled)) is not None:
+            if (row := _recognize(items, spilled, selection)) is not None:
                 yield key, row
 
     def _is_in_period(self, log_index: int, time_ms: int) -> bool:
@@ -85,6 +87,9 @@ class PeriodReader:
                     if key != HIDDEN_KEY and (not selected or key in selected):
                         self.changes += 1
                         targeted.add((0, key, log_index, None, 0, True))
+            elif self.changes:
+                written = (key for _, key, _ in payload_row_changes(payload, (self._table_id,)))
+                self.later_changes += sum(key in selected if selected else key != HIDDEN_KEY for key in written)
         image = next((one for one in source.plan.image.tables if one.table_id == self._table_id), None)
         remaining = (key for _, key, _ in targeted.rows() if key > done)
         while keys := set(islice(remaining, LOOKUP_KEYS)):
@@ -104,7 +109,7 @@ class PeriodReader:
                     self._sorter.add((0, bytes.fromhex(row.key), -log_index, msgspec.msgpack.encode(attempt), 0, False))
 
 
-def _recognize(items: Iterator[RowWrite], spilled: SpilledBytes) -> RecognizedRow | None:
+def _recognize(items: Iterator[RowWrite], spilled: SpilledBytes, selection: WriteSelection) -> RecognizedRow | None:
     journal: list[Attempt] = []
     while (item := next(items, None)) is not None and item[2] < BASE:
         journal.insert(0, msgspec.msgpack.decode(item[3] or b"", type=Attempt))
@@ -112,6 +117,8 @@ def _recognize(items: Iterator[RowWrite], spilled: SpilledBytes) -> RecognizedRo
         return None
     versions = (Version(log_index, row, is_target) for _, _, log_index, row, _, is_target in items)
     if not journal:
-        return build_history(item[3], lambda: versions, journal)
+        return build_history(item[3], lambda: versions, journal, selection)
     kept = [one._replace(row=one.row and spilled.put(one.row)) for one in versions]
-    return build_history(item[3], lambda: (one._replace(row=one.row and spilled.get(one.row)) for one in kept), journal)
+    return build_history(
+        item[3], lambda: (one._replace(row=one.row and spilled.get(one.row)) for one in kept), journal, selection
+    )

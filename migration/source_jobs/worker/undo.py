@@ -15,10 +15,12 @@ from typing import Any, Final
 from rethinkdb.errors import ReqlError
 
 from rewinddb.backup.recovery.queries.undo_targets import UndoneQuery
+from rewinddb.backup.recovery.queries.unselected_writes import UnselectedWrites
 from rewinddb.backup.recovery.reading.restore_plan import suggesting_workarounds
 from rewinddb.backup.service.undo.request import FieldSample, UndoJob
 from rewinddb.backup.service.undo.totals import UndoTotals, conflict_sample
 from rewinddb.backup.service.undo.writing import change_kind, unmatched_warnings
+from rewinddb.backup.service.undo.written_values import WrittenValues
 from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, r
 from rewinddb.migration.replication.worker.address import replication_origin
 from rewinddb.migration.replication.worker.outbox import stored_row
@@ -70,8 +72,11 @@ def undo_at_source(request: UndoAtSource, pipe: Pipe) -> UndoJob:
         reader.read()
     _, address, text = replication_origin(request.access.url)[:3]
     summary = UndoneQuery("", format_time(since_ms), format_time(until_ms), "", address, text, 1, reader.changes)
+    job = replace(request.row, taken_back=[summary] if reader.changes else [])
+    if not job.writes_after:  # a resumed job would count its own writes
+        job = replace(job, writes_after=UnselectedWrites(rows=reader.later_changes))
     with closing(DriverSession(open_source(request.access))) as session:
-        undo = _SourceUndo(request, replace(request.row, taken_back=[summary] if reader.changes else []), session, pipe)
+        undo = _SourceUndo(request, job, session, pipe)
         for batch in _batches(reader.rows()):
             undo.revert(batch)
             pipe.step("undoing", undo.job.rows, reader.changes)
@@ -82,7 +87,7 @@ def _batches(rows: Iterable[tuple[bytes, RecognizedRow]]) -> Iterator[dict[bytes
     batch, size = {}, 0
     for key, row in rows:
         history = row.builder.history
-        if any(run.before != run.after for run in history.runs):
+        if history.is_affected:
             batch[key] = row
             size += len(history.row or b"") + sum(len(run.before or b"") for run in history.runs)
         if len(batch) >= BATCH_ROWS or size >= BATCH_BYTES:
@@ -106,6 +111,7 @@ class _SourceUndo:
         self._fields = job.field_selection
         self._unmatched_fields = set() if job.done else {*job.overwrite, *job.delta} - {EVERYTHING}
         self._unmatched_selection = ALL_FIELDS if job.done else self._fields
+        self._written = WrittenValues(bool(job.done))
 
     def revert(self, batch: dict[bytes, RecognizedRow]) -> None:
         results: dict[bytes, UndoResult] = {}
@@ -126,7 +132,9 @@ class _SourceUndo:
 
     def finish(self) -> UndoJob:
         warnings = unmatched_warnings(self._unmatched_fields, self._unmatched_selection) if self.job.rows else []
-        return replace(self.job, warnings=[*self.job.warnings, *warnings])
+        return replace(
+            self.job, warnings=[*self.job.warnings, *warnings], written_values=list(self._written.most_frequent())
+        )
 
     def _compute(self, rows: dict[bytes, RecognizedRow]) -> Iterator[tuple[bytes, UndoResult]]:
         present = dict(stored_row(text, self._table.primary_key) for text in self._remote.rows(list(rows)))
@@ -181,17 +189,19 @@ class _SourceUndo:
         for key, row in batch.items():
             history, result = row.builder.history, results[key]
             kind = change_kind(history.row, result.row)
-            totals.counts[next((one.row.change for one in row.applied if one.undo == job.id), kind)] += 1
+            kind = next((one.row.change for one in row.applied if one.undo == job.id), kind)
             totals.counters.update(result.counters)
             if job.dry_run and result.row != history.row:
-                totals.record_preview(name, key, history.row, result.row)
+                totals.record_preview(name, key, history, result.row)
             if doubts := list(_doubtful_counters(row, job.delta)):
                 warnings[DOUBT_WARNING] = None
+            totals.count_row(kind, history, bool(result.conflicts or result.counters or doubts))
             samples += [conflict_sample(name, key, conflict) for conflict in (*result.conflicts, *doubts)]
             if self._unmatched_fields:
                 self._unmatched_fields = history.untouched(self._unmatched_fields)
             if not self._unmatched_selection.is_everything:
                 self._unmatched_selection = history.unmatched(self._unmatched_selection)
+        self._written.add(totals.written)
         for sample in samples:
             totals.record_conflict(sample)
         done = self._table.table_id, max(batch).hex()

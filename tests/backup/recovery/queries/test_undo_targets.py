@@ -80,6 +80,8 @@ def test_summary_fields(past: ScriptedHistory) -> None:
         return {"uuid": uuid, "database_uuid": "d", "name": ["shop", name], "primary_key": "id"}
 
     assert as_json(targets_of(past, "3", "2..7").summary(0)) == {
+        **{side: {"rows": 0, "time": None, "until": None, "searched_to": None} for side in ("before", "after")},
+        "between": 0,
         "queries": [query("2..7", 7, "anna", 2, 4), query("3", 3, "bob", 1, 1)],
         "more_queries": 0,
         "unattributed": [],

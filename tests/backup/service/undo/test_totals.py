@@ -15,7 +15,7 @@ from rewinddb.model.documents import to_datum
 from rewinddb.model.field_changes import MISSING
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.shortening import MAX_SAMPLE_CHARACTERS
-from rewinddb.model.undo_rules import FieldConflict
+from rewinddb.model.undo_rules import FieldConflict, RowHistory
 from rewinddb.server.jobs.documents import Timestamp
 
 KEY = primary_key_bytes(1)
@@ -35,7 +35,7 @@ def row(**fields):
 def test_preview_counts_all_values_and_lists_the_first():
     totals = UndoTotals(UNDO)
     for number in range(MAX_RETURNED):
-        totals.record_preview("shop.items", KEY, row(a=0, b=0), row(a=number + 1, b=1))
+        totals.record_preview("shop.items", KEY, RowHistory([], row(a=0, b=0)), row(a=number + 1, b=1))
     fields = fields_of(totals)
     assert fields["fields"] == {"a": MAX_RETURNED, "b": MAX_RETURNED}
     assert len(fields["returned"]) == MAX_RETURNED
@@ -45,7 +45,7 @@ def test_preview_counts_all_values_and_lists_the_first():
 def test_excess_fields_are_counted_together():
     totals = UndoTotals(UNDO)
     for number in [*range(MAX_FIELDS + 5), 1]:
-        totals.record_preview("shop.items", KEY, row(**{f"f{number}": 0}), row(**{f"f{number}": 1}))
+        totals.record_preview("shop.items", KEY, RowHistory([], row(**{f"f{number}": 0})), row(**{f"f{number}": 1}))
         totals.record_conflict(conflict_sample("shop.items", KEY, FieldConflict((f"f{number}",), 1, 2, 3)))
     for counts in (fields_of(totals)["fields"], fields_of(totals)["in_conflict"]):
         assert len(counts) == MAX_FIELDS + 1 and counts[OTHER_FIELDS] == 5 and (counts["f0"], counts["f1"]) == (1, 2)
@@ -73,7 +73,7 @@ def test_conflict_samples_cover_several_fields():
 
 def test_resumed_undo_continues_totals():
     before = UndoTotals(UNDO)
-    before.record_preview("shop.items", KEY, None, row(a=1))
+    before.record_preview("shop.items", KEY, RowHistory([], None), row(a=1))
     before.record_conflict(conflict_sample("shop.items", KEY, FieldConflict(("a",), 1, 2, 3)))
     before.count_skipped("shop.gone", 4)
     before.counts["inserted"] += 2

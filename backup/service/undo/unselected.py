@@ -1,0 +1,47 @@
+"""Words the warnings about writes that have the shape of an undo's targets, but are not selected."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from typing import Final
+
+from rewinddb.backup.recovery.queries.undo_targets import TargetsFound
+from rewinddb.backup.recovery.queries.unselected_writes import UnselectedWrites
+from rewinddb.backup.service.undo.writing import current_tables
+from rewinddb.backup.vaults.planning.recovery_target import parse_time_ms
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.formatting import format_time, plural
+
+MAX_NAMED_TABLES: Final = 5
+UNKNOWN_START_MS: Final = 24 * 3_600_000  # how much earlier the suggested list begins if the first write was not found
+
+
+def unselected_warnings(found: TargetsFound, catalog: Catalog) -> Iterator[str]:
+    """Yields one warning if there are such writes."""
+    before, after, sides = found.before, found.after, []
+    if before.rows:
+        sides.append(f"{_rows(before)} before it (since {before.time}{' or earlier' if before.searched_to else ''})")
+    if found.between:
+        sides.append(f"{plural(found.between, 'row', grouped=True)} during it")
+    if after.rows:
+        sides.append(f"{_rows(after)} after it (until {after.until}{' or later' if after.searched_to else ''})")
+    if sides:
+        advice = " If a bad release is still running, stop it first." if after.rows else ""
+        yield (
+            f"Queries of the same shape wrote outside this selection: {', and '.join(sides)}. The undo leaves those "
+            f"writes alone.{advice} `{_list_command(found, catalog)}` lists them."
+        )
+
+
+def _rows(writes: UnselectedWrites) -> str:
+    return ("at least " if writes.searched_to else "") + plural(writes.rows, "row", grouped=True)
+
+
+def _list_command(found: TargetsFound, catalog: Catalog) -> str:
+    since = found.before.time or min(query.time for query in found.queries)
+    if found.before.rows and found.before.searched_to:
+        since = format_time(max(parse_time_ms(since) - UNKNOWN_START_MS, 0))
+    tables = sorted(map(catalog.name_of, current_tables(catalog, found.tables.values())))
+    is_nameable = len(tables) <= MAX_NAMED_TABLES and not any(name.startswith("-") for name in tables)
+    return shlex.join(["rewinddb", "writes", *(tables if is_nameable else ()), "--since", since])
