@@ -14,7 +14,7 @@ VARYING = re.compile(
             r"\b(?:leader|voter) +ok +\d+ +\d+ +\d+",  # a healthy member and its position in the log
             r"\S+(?=, (?:server|reader) )|(?:(?<=, server)|(?<=, reader)) +\d+ +\d+ +\d+",  # a process in `status`
             r"of the last [\w. ]+ can be undone",
-            r"\b(?:index|entry|entries|query|undo|drop)[ :]\d+(?: to \d+)?",
+            r"\b(?:index|entry|entries|query|undo|drop)[ :]\d+(?: to \d+|\.\.\d+)?",
             r"\b\d[\d.,]* (?:[KMG]?B|m?s|secs|seconds?|(?:rows?|changes?)/s)\b",
             r"\b\d[\d,]* (?:objects?|(?:log )?(?:segments?|entries|entry))\b",
             r"(?<= )\d+\.\d\d(?= )",  # milliseconds in a table

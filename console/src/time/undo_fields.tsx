@@ -70,7 +70,7 @@ function WrittenValues({
             {one.rows.toLocaleString('en-US')} of {plural(total, 'row')}
           </span>
           {one.is_whole && (one.rows > 1 || at === 0) && (
-            <button class="button small" onClick={() => onSelect(one)}>
+            <button class="link" onClick={() => onSelect(one)}>
               Only this value
             </button>
           )}
@@ -138,7 +138,7 @@ export function Fields({
                 <span class="muted nowrap">{describe(name)}</span>
               </label>
               {example && (
-                <div class="grow">
+                <div class="grow stack tight">
                   <FieldList
                     changes={[{ path: [`row ${JSON.stringify(example.key)}`], old: example.now, new: example.then }]}
                   />

@@ -105,6 +105,26 @@ def test_document_versions_link_to_their_queries(shop, browser):
     assert "3" in browser.until(".returned", "price")
 
 
+def test_frequent_value_selects_its_writes(shop, browser):
+    server, conn, _ = shop
+    r.table_create("people").run(conn)
+    people = r.table("people")
+    people.insert([{"id": n, "phone": f"old{n}"} for n in range(9)]).run(conn)
+    people.update({"phone": r.branch(r.row["id"] < 7, None, "<b>new</b>")}).run(conn)
+    open_at(browser, server, "data/test/people?doc=1")
+    browser.until(".versions li", "phone")
+    browser.click(".versions li a")
+    assert "<b>new</b>" in browser.until(".undo-fields", "null in 7 of 9 rows")
+    capture(browser, "undo-values")
+    assert violations(browser) == []
+    browser.click(".written-value button")
+    assert "Skipped: 2 rows" in browser.until("#main", "Undo 7 rows")
+    browser.click(".undo-summary button")
+    browser.until("#main", "7 rows reverted")
+    assert people.order_by("id")["phone"].run(conn) == [f"old{n}" for n in range(7)] + ["<b>new</b>"] * 2
+    assert browser.errors() == []
+
+
 def test_older_versions_are_loaded_on_request(shop, browser):
     server, conn, _ = shop
     ORDERS.insert({"id": "edited", "n": 0}).run(conn)
@@ -170,22 +190,3 @@ def test_admin_pages_are_hidden_from_other_users(shop, browser):
     assert "Branches" not in pages and not browser.exists(".marks")
     open_at(browser, server, "branches")
     browser.until("#main", "Only admin can use branches")
-
-
-def test_frequent_value_selects_its_writes(shop, browser):
-    server, conn, _ = shop
-    r.table_create("people").run(conn)
-    people = r.table("people")
-    people.insert([{"id": n, "phone": f"old{n}"} for n in range(9)]).run(conn)
-    people.update({"phone": r.branch(r.row["id"] < 7, None, "<b>new</b>")}).run(conn)
-    open_at(browser, server, "data/test/people?doc=1")
-    browser.until(".versions li", "phone")
-    browser.click(".versions li a")
-    assert "<b>new</b>" in browser.until(".undo-fields", "null in 7 of 9 rows")
-    assert violations(browser) == []
-    browser.click(".written-value button")
-    assert "Skipped: 2 rows" in browser.until("#main", "Undo 7 rows")
-    browser.click(".undo-summary button")
-    browser.until("#main", "7 rows reverted")
-    assert people.order_by("id")["phone"].run(conn) == [f"old{n}" for n in range(7)] + ["<b>new</b>"] * 2
-    assert browser.errors() == []
