@@ -231,8 +231,8 @@ class Clients:
 
     # -- for the system tables ------------------------------------------------------------------------------------
 
-    def running(self) -> list[RunningQuery]:
-        """Lists running queries and open streams."""
+    def running(self, query_id: str = "") -> list[RunningQuery]:
+        """Lists running queries and open streams, or only the one with this ID."""
         now_s = self.fibers.seconds()
         return [
             RunningQuery(
@@ -243,7 +243,7 @@ class Clients:
                 max(0.0, now_s - query.started_s),
                 query.body,
             )
-            for connection, query in self._queries()
+            for connection, query in (self._queries_with(query_id) if query_id else self._queries())
         ]
 
     @property
@@ -267,11 +267,10 @@ class Clients:
 
         The calling query is spared, so that it can cancel the others that its filter matches, and count them.
         """
-        for connection, query in self._queries():
-            if self._query_id(connection, query.serial) == query_id:
-                if query.fiber is None or query.fiber is not self.fibers.current:
-                    connection.kill(query, KILLED)
-                return True
+        for connection, query in self._queries_with(query_id):
+            if query.fiber is None or query.fiber is not self.fibers.current:
+                connection.kill(query, KILLED)
+            return True
         return False
 
     def connection_of(self, item: Any) -> ClientConnection | None:
@@ -292,16 +291,36 @@ class Clients:
                     if query.killed is None:
                         yield connection, query
 
+    def _queries_with(self, query_id: str) -> Iterator[tuple[ClientConnection, Query]]:
+        connection = self._connection_in(query_id)
+        if connection is not None and connection.session is not None:
+            for query in list(connection.session.queries.values()):
+                if query.killed is None and self._query_id(connection, query.serial) == query_id:
+                    yield connection, query
+
     def _query_id(self, connection: ClientConnection, serial: int) -> str:
         """Derives the query's UUID on demand; most queries finish before it is needed."""
-        return self._uuid(b"%d.%d" % (connection.connection_id, serial))
+        return self._uuid(connection, b".%d" % serial)
 
     def connection_uuid(self, connection: ClientConnection) -> str:
         """The connection's id in system tables."""
-        return self._uuid(b"%d" % connection.connection_id)
+        return self._uuid(connection, b"")
 
-    def _uuid(self, name: bytes) -> str:
-        return str(uuid.UUID(bytes=hashlib.blake2b(name, digest_size=16, key=self._secret).digest(), version=4))
+    def find_connection(self, connection_uuid: str) -> ClientConnection | None:
+        connection = self._connection_in(connection_uuid)
+        return connection if connection is not None and self.connection_uuid(connection) == connection_uuid else None
+
+    def _uuid(self, connection: ClientConnection, suffix: bytes) -> str:
+        """The last group is the connection's number, so that deleting many rows does not search all for each."""
+        number = connection.connection_id
+        digest = hashlib.blake2b(b"%d%b" % (number, suffix), digest_size=10, key=self._secret).digest()
+        return str(uuid.UUID(bytes=digest + number.to_bytes(6), version=4))
+
+    def _connection_in(self, row_id: str) -> ClientConnection | None:
+        try:
+            return self.connections.get(uuid.UUID(row_id).node)
+        except ValueError:
+            return None
 
     # -- shutting down --------------------------------------------------------------------------------------------
 

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final, Protocol
 from uuid import UUID, uuid5
 
@@ -264,9 +264,9 @@ class Forwarder:
 
     # -- for the system tables
 
-    def running(self) -> list[RunningQuery]:
-        """Lists the queries and open streams that other servers have forwarded to this one."""
-        return [served.as_running_query() for served in self._serving.values()]
+    def running(self, query_id: str = "") -> list[RunningQuery]:
+        """Lists the queries and open streams that other servers have forwarded, or only the one with this ID."""
+        return [served.as_running_query() for served in self._serving.values() if query_id in ("", served.query_id)]
 
     def kill(self, query_id: str) -> bool:
         """See `Clients.kill`."""
@@ -462,7 +462,7 @@ class _ServedQuery(QueryEntryPoint):
         self._start_s = forwarder.seconds()
         self.fiber: Any = None  # set by the pool while it runs
 
-    @property
+    @cached_property
     def query_id(self) -> str:
         return str(uuid5(QUERY_ID_NAMESPACE, f"{self._member} {self._number}"))
 

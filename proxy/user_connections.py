@@ -97,8 +97,8 @@ class UserConnections:
 
     # -- for the system table
 
-    def connections(self) -> list[OpenConnection]:
-        """Lists the authenticated connections."""
+    def connections(self, connection_id: str = "") -> list[OpenConnection]:
+        """Lists the authenticated connections, or only the one with this ID."""
         return [
             OpenConnection(
                 self._clients.connection_uuid(connection),
@@ -108,16 +108,19 @@ class UserConnections:
                 connection.query_count,
                 len(connection.session.queries),
             )
-            for connection in self._logged_in()
+            for connection in (self._with_id(connection_id) if connection_id else self._logged_in())
         ]
 
     def close(self, connection_id: str) -> bool:
         """Closes a connection of `connections`; False if there is none with this id."""
-        for connection in self._logged_in():
-            if self._clients.connection_uuid(connection) == connection_id:
-                self._close(connection, "The connection was closed by the `rethinkdb.connections` table.")
-                return True
+        for connection in self._with_id(connection_id):
+            self._close(connection, "The connection was closed by the `rethinkdb.connections` table.")
+            return True
         return False
+
+    def _with_id(self, connection_id: str) -> list[Any]:
+        connection = self._clients.find_connection(connection_id)
+        return [] if connection is None or connection.session is None else [connection]
 
     # -- closing connections and cancelling queries
 

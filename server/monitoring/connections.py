@@ -23,7 +23,7 @@ CONNECTIONS: Final = "connections"
 class ConnectionSource(Protocol):
     """The required interface of `proxy.user_connections.UserConnections` and of readers."""
 
-    def connections(self) -> list[OpenConnection]: ...
+    def connections(self, connection_id: str = "") -> list[OpenConnection]: ...
     def close(self, connection_id: str) -> bool: ...
 
 
@@ -40,11 +40,11 @@ def connections_table(
     """
     offset_s = wall_s() - seconds()  # measured once, so that `time_connected` is stable
 
-    def rows(env: Env, identifier_format: str, key: str | None = None) -> Iterator[Row]:
+    def rows(env: Env, identifier_format: str, key: str = "") -> Iterator[Row]:
         server = system.own(env.data.catalog).identifier(identifier_format)
         for process in processes:
-            for connection in process.connections():
-                if key in (None, connection.connection_id) and _may_see(env, connection.user):
+            for connection in process.connections(key):
+                if _may_see(env, connection.user):
                     yield {
                         "id": connection.connection_id,
                         "user": connection.user,
@@ -57,7 +57,7 @@ def connections_table(
                     }
 
     def row(env: Env, key: object, identifier_format: str) -> Row | None:
-        return next(rows(env, identifier_format, key), None) if isinstance(key, str) else None
+        return next(rows(env, identifier_format, key), None) if key and isinstance(key, str) else None
 
     def is_caller(row: Row) -> bool:
         query = caller()

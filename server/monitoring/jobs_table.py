@@ -52,7 +52,7 @@ class QueryJobRow(TypedDict):
 class QuerySource(Protocol):
     """The required interface of `proxy.clients.Clients` and `proxy.forward.Forwarder`."""
 
-    def running(self) -> list[RunningQuery]: ...
+    def running(self, query_id: str = "") -> list[RunningQuery]: ...
     def kill(self, query_id: str) -> bool: ...
 
 
@@ -95,14 +95,16 @@ class JobsTable:
         self._building_since[index_id] = self._seconds()
 
     def _row(self, env: Env, key: object, identifier_format: str) -> Row | None:
-        return next((row for row in self._rows(env, identifier_format, key) if row["id"] == key), None)
+        if not isinstance(key, list) or len(key) != 2 or not is_uuid(key[1]):
+            return None
+        return next((row for row in self._rows(env, identifier_format, key[1]) if row["id"] == key), None)
 
-    def _rows(self, env: Env, identifier_format: str, key: object = None) -> Iterator[Row]:
-        """Yields this server's rows. With a `key`, it skips the other queries, whose text is costly."""
+    def _rows(self, env: Env, identifier_format: str, query_id: str = "") -> Iterator[Row]:
+        """Yields this server's rows. With a `query_id`, it skips the other queries."""
         servers = [self._system.own(env.data.catalog).identifier(identifier_format)]
         for queries in self._queries:
-            for query in queries.running():
-                if key in (None, ["query", query.query_id]) and _may_see(env, query.user):
+            for query in queries.running(query_id):
+                if _may_see(env, query.user):
                     env.maybe_yield()
                     yield dict(_query_row(query, servers))
         if env.permissions is None:

@@ -21,8 +21,8 @@ class Process:
             for at, user in enumerate(users)
         }
 
-    def connections(self) -> list[OpenConnection]:
-        return list(self.open.values())
+    def connections(self, connection_id: str = "") -> list[OpenConnection]:
+        return [one for one in self.open.values() if connection_id in ("", one.connection_id)]
 
     def close(self, connection_id: str) -> bool:
         return self.open.pop(connection_id.removeprefix("id-"), None) is not None

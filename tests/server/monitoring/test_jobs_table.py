@@ -24,12 +24,12 @@ class Queries:
     def __init__(self) -> None:
         self.killed: list[str] = []
 
-    def running(self) -> list[RunningQuery]:
+    def running(self, query_id: str = "") -> list[RunningQuery]:
         body = b'[1,[15,[[14,["d"]],"t"]],{}]'
         return [
             RunningQuery(IDS[at], at, user, ("10.0.0.1", 5000 + at), 1.5 + at, body)
             for at, user in enumerate(("admin", "ann"))
-            if IDS[at] not in self.killed
+            if IDS[at] not in self.killed and query_id in ("", IDS[at])
         ]
 
     def kill(self, query_id: str) -> bool:
