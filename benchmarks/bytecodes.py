@@ -36,6 +36,7 @@ QUERIES: Final[dict[str, Callable[[str], Any]]] = {
     "a repeated get": lambda _: TABLE.get("key 0"),
     "a durable update": lambda key: TABLE.get(key).update({"n": r.row["n"] + 1}),
     "a durable delete": lambda key: TABLE.get(key).delete(),
+    "a soft insert": lambda key: TABLE.insert({"id": key, "n": 0}, durability="soft"),
 }
 
 
