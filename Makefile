@@ -30,6 +30,8 @@ REPETITIONS := --rounds 3 --cluster-seconds 20
 SHORT_RUNS = $(REPETITIONS) --seed $(SEED)
 SELECTION := not extended and not release
 CORE = $(REAL) -m "$(SELECTION)" $(SHORT_RUNS) $(RECOVERY) $(ARGS)
+DEPLOYED_CORE := backup/test_bad_deployment.py backup/test_table_definition.py cli/test_hints.py cli/test_query_command.py \
+	cli/test_tools.py proxy/test_passwords.py reql/test_constraints.py reql/test_resumed_feeds.py reql/test_schemas.py
 ALONE := $(BIN)/pytest integration -q -p no:twisted -o addopts=--import-mode=importlib -m alone --seed $(SEED) $(RECOVERY)
 # Without cached bytecode, every process that a test starts would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -37,7 +39,7 @@ unexport PYTHONDONTWRITEBYTECODE
 FOLDERS := app backup branches cli conf consensus dump migration model proxy reql server storage wal src/rewinddb
 
 .PHONY: demo serve cluster test test-core test-slow lint check test-all format integration integration-core \
-	integration-extended conformance conformance-readers explore crash starts soak sim fuzz mutants console console-check \
+	integration-extended deployed deployed-core conformance conformance-readers explore crash starts soak sim fuzz mutants console console-check \
 	pictures docs site clean conformance-upstream upgrades dist bench constraints test-newest subject pauses
 # Most targets use all cores. Only test-all and .ci/run run some side by side.
 ifndef SIDE_BY_SIDE
@@ -76,7 +78,7 @@ test-all: $(VENV)/.tools $(STORES) $(VENV)/.extra-site $(VENV)/.compiled  ## eve
 	@echo "All seeds derive from SEED=$(SEED). Pass it to a target to repeat its choices."
 	rm -rf build/asserts
 	$(MAKE) SIDE_BY_SIDE=1 -j $(CORES) -Orecurse $(addprefix timed-,lint console-check site)
-	$(MAKE) $(addprefix timed-,test test-slow integration-core integration-extended upgrades dist) \
+	$(MAKE) $(addprefix timed-,test test-slow integration-core integration-extended deployed upgrades dist) \
 		SEED=$(SEED) RECOVERY=--check-recovery REPETITIONS="--rounds 6 --cluster-seconds 30"
 	$(BIN)/python -m tests.assert_coverage build/asserts
 	$(MAKE) SIDE_BY_SIDE=1 -j 3 -Orecurse $(addprefix timed-,conformance conformance-readers sim) START=$(SEED) SEEDS=48
@@ -120,6 +122,12 @@ pauses: $(VENV)/.tools $(VENV)/.compiled  ## the tests of integration-core, or o
 integration-extended: $(VENV)/.tools $(STORES) $(VENV)/.compiled  ## the others: see integration/suites.py
 	$(BIN)/pytest integration $(REAL) -n $$((2 * $(CORES))) -m "extended and not alone" $(SHORT_RUNS) $(RECOVERY) $(ARGS)
 	$(ALONE)
+
+deployed: $(VENV)/.tools $(STORES) $(VENV)/.compiled  ## the tests of one server, or those of IN=FOLDER, on three members with TLS behind a balancer
+	$(BIN)/pytest integration/$(IN) --deployed $(REAL) -m "not alone and not release" $(SHORT_RUNS) $(RECOVERY) $(ARGS)
+
+deployed-core: $(VENV)/.tools $(VENV)/.compiled  ## those of them that CI runs
+	$(BIN)/pytest $(addprefix integration/,$(DEPLOYED_CORE)) --deployed $(CORE)
 
 conformance: $(VENV)/.tools $(VENV)/.compiled  ## compares answers with those recorded from RethinkDB
 	$(BIN)/python -m integration.reql.conformance check

@@ -53,6 +53,10 @@ class AdminClient:
     def server_id(self) -> str:
         return str(self._session.connection.server()["id"])
 
+    @property
+    def server_name(self) -> str:
+        return str(self._session.connection.server()["name"])
+
     def run(self, query: Any, action: str = "") -> Any:
         """Runs an idempotent query and returns its result, with times in raw format. `action` prefixes errors."""
         return self._session.run(action, query)

@@ -17,7 +17,8 @@ from click.core import ParameterSource
 
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
-from rewinddb.cli.branch_run import local_client, renew_until, temporary_branch
+from rewinddb.cli.branch_location import local_client
+from rewinddb.cli.branch_run import renew_until, temporary_branch
 from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.options import DIRECTORY, RECOVERY_TARGETS, connection_options, output_options, pop_connection_params
 from rewinddb.cli.output import EXIT_CODES, Output, RestoreProgressBar

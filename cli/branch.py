@@ -9,9 +9,10 @@ from typing import Any, Final
 import click
 
 from rewinddb.branches.settings import OPTIONAL_FEATURES
-from rewinddb.cli.admin_client import Row, system_table, times_to_iso
+from rewinddb.cli.admin_client import AdminClient, Row, system_table, times_to_iso
 from rewinddb.cli.branch_diff import format_branch_diff, read_branch_diff
-from rewinddb.cli.branch_run import RunOptions, create_branch, local_client, run_in_branch, warn_about_branch
+from rewinddb.cli.branch_location import all_branches, branch_host, client_for_branch
+from rewinddb.cli.branch_run import RunOptions, create_branch, run_in_branch, warn_about_branch
 from rewinddb.cli.click_classes import PathArgument, SectionedGroup
 from rewinddb.cli.options import RECOVERY_TARGETS, client_options, combine, pop_connection_params, same_server
 from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, EXIT_USAGE, Output, format_table, format_timestamp
@@ -72,14 +73,19 @@ def create(name: str, expires: str | None, **flags: Any) -> None:
         if expires is not None:
             fields["expires"] = _expiry_time(expires)
         server = pop_connection_params(flags)
-        with local_client(server) as client:
+        with client_for_branch(server, fields.get("from")) as client:
             if client.row("branches", name) is not None:
                 raise ToolFailed(
                     f"The branch {name} already exists.", f"`{same_server('branch', 'reset', name)}` recreates it."
                 )
+            with AdminClient(server) as cluster:
+                twins = [one["server"] for one in cluster.rows("branches") if one["name"] == name and "server" in one]
             row = create_branch(client, fields)
+            host = branch_host(client, server, row)
+        if twins:
+            output.warn(f"{twins[0]} also has a branch {name}. Connect to a member directly to choose between them.")
         warn_about_branch(row, output)
-        output.done(_format_ready(row, server.host), row)
+        output.done(_format_ready(row, host), row)
 
 
 @branch.command("run", context_settings={"allow_interspersed_args": False})
@@ -119,9 +125,14 @@ def run(
 def list_branches(**flags: Any) -> None:
     """List the branches and their disk usage."""
     output = Output(flags)
-    with output.errors(), local_client(pop_connection_params(flags)) as client:
-        rows = client.rows("branches")
-        lines = format_table(COLUMNS, map(_branch_cells, rows)) if rows else ["The server has no branches."]
+    with output.errors():
+        rows = all_branches(pop_connection_params(flags))
+        columns: tuple[str, ...] = COLUMNS
+        cells = list(map(_branch_cells, rows))
+        if len({row.get("server") for row in rows}) > 1:
+            columns = (*columns, "SERVER")
+            cells = [(*line, row.get("server", "")) for line, row in zip(cells, rows, strict=True)]
+        lines = format_table(columns, cells) if rows else ["The server has no branches."]
         output.done(lines, {"branches": rows})
 
 
@@ -139,7 +150,7 @@ def diff(name: str, other: str | None, samples: int | None, exit_code: bool, **f
     """
     output = Output(flags)
     try:
-        with output.errors(), local_client(pop_connection_params(flags)) as client:
+        with output.errors(), client_for_branch(pop_connection_params(flags), name) as client:
             result = read_branch_diff(client, name, other, samples)
     except SystemExit as failure:
         raise SystemExit(EXIT_USAGE if exit_code else failure.code) from None
@@ -159,12 +170,13 @@ def reset(name: str, expires: str | None, **flags: Any) -> None:
     with output.errors():
         server = pop_connection_params(flags)
         changes = {"reset": True} | ({} if expires is None else {"expires": _expiry_time(expires)})
-        with local_client(server) as client:
+        with client_for_branch(server, name) as client:
             client.row_by_name("branches", name)
             query = system_table("branches").get(name).update(changes, return_changes="always")
             row = times_to_iso(client.write(f"reset the branch {name}", query)["changes"][0]["new_val"])
+            host = branch_host(client, server, row)
         warn_about_branch(row, output)
-        output.done(_format_ready(row, server.host), row)
+        output.done(_format_ready(row, host), row)
 
 
 @branch.command("drop", epilog=EXIT_CODES)
@@ -173,7 +185,7 @@ def reset(name: str, expires: str | None, **flags: Any) -> None:
 def drop(name: str, **flags: Any) -> None:
     """Drop a branch, even if clients are connected to it."""
     output = Output(flags)
-    with output.errors(), local_client(pop_connection_params(flags)) as client:
+    with output.errors(), client_for_branch(pop_connection_params(flags), name) as client:
         client.row_by_name("branches", name)
         client.delete("branches", name)
         output.done([f"branch {name} dropped"], {"dropped": name})
@@ -212,7 +224,7 @@ def _format_write_counts(result: Any) -> str:
 
 def _branch_cells(row: Row) -> tuple[str, ...]:
     if "port" not in row:
-        return (row["name"], "", row["state"])
+        return (row["name"], "", row["state"], "", "", "", "")
     return (
         row["name"],
         str(row["port"]),

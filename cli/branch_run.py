@@ -16,6 +16,8 @@ from datetime import datetime
 from typing import Final
 
 from rewinddb.cli.admin_client import AdminClient, Row, system_table, times_to_iso
+from rewinddb.cli.branch_diff import read_branch_diff
+from rewinddb.cli.branch_location import branch_host, client_for_branch
 from rewinddb.cli.options import same_server
 from rewinddb.cli.output import Output
 from rewinddb.dump.driver_client import ConnectionParams, r
@@ -38,11 +40,6 @@ class RunOptions:
     shows_diff: bool = False
 
 
-def local_client(server: ConnectionParams) -> AdminClient:
-    """Returns a client for that server's own tables, not the leader's: each member has its own branches."""
-    return AdminClient(server, read_mode="outdated")
-
-
 def create_branch(client: AdminClient, fields: Row) -> Row:
     query = system_table("branches").insert(fields, return_changes=True)
     row: Row = times_to_iso(client.write(f"create the branch {fields['name']}", query)["changes"][0]["new_val"])
@@ -61,12 +58,17 @@ def run_in_branch(
     """
     if shutil.which(command[0], path=options.environment.get("PATH")) is None:
         raise BadSetting(f"There is no command {command[0]!r}.")
-    client = local_client(server)
     code, changes = 0, None
-    with temporary_branch(client, fields, "run", (lambda: code != 0) if options.keeps_failed else None) as branch:
+    with (
+        client_for_branch(server, fields.get("from")) as client,
+        temporary_branch(client, fields, "run", (lambda: code != 0) if options.keeps_failed else None) as branch,
+    ):
         output.notice(f"{branch['name']} is ready on port {branch['port']}")
         warn_about_branch(branch, output)
-        variables = {"RETHINKDB_HOSTNAME": server.host, "RETHINKDB_DRIVER_PORT": str(branch["port"])}
+        variables = {
+            "RETHINKDB_HOSTNAME": branch_host(client, server, branch),
+            "RETHINKDB_DRIVER_PORT": str(branch["port"]),
+        }
         if branch.get("password"):
             variables["RETHINKDB_PASSWORD"] = branch["password"]
         process = subprocess.Popen(command, env={**options.environment, **variables})
@@ -74,8 +76,6 @@ def run_in_branch(
         if options.keeps_failed and code:
             _keep(client, branch, output)
         if options.shows_diff:
-            from rewinddb.cli.branch_diff import read_branch_diff  # slow, and `rewinddb query` imports this module
-
             with _raise_or_warn(code == 0, output):
                 changes = read_branch_diff(client, branch["name"])
         if options.requires_use or not options.allows_unused:

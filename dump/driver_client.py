@@ -82,8 +82,8 @@ class ConnectionParams:
         try:
             try:
                 return connect(timeout=CONNECT_TIMEOUT_S)
-            except ReqlTimeoutError:
-                if not self._may_be_driver_port():
+            except ReqlDriverError as error:
+                if not _is_timeout(error) or not self._may_be_driver_port():
                     raise
                 return connect(timeout=BUSY_CONNECT_TIMEOUT_S)
         except ReqlError as error:
@@ -125,6 +125,11 @@ class ConnectionParams:
                     return True
         except OSError:
             return False
+
+
+def _is_timeout(error: ReqlError) -> bool:
+    """The driver reports a timeout of the TLS handshake as a general failure."""
+    return isinstance(error, ReqlTimeoutError) or "handshake operation timed out" in error.message
 
 
 class ServerUnreachable(ToolFailed):

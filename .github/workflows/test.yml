@@ -33,6 +33,7 @@ jobs:
           - demo test
           - test-slow
           - integration-core
+          - deployed
           - console-check site integration-extended
           - conformance conformance-readers
           - sim START=13 SEEDS=48

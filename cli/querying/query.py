@@ -12,7 +12,7 @@ import click
 from rethinkdb.errors import ReqlAuthError
 
 from rewinddb.cli.admin_client import AdminClient
-from rewinddb.cli.branch_run import local_client
+from rewinddb.cli.branch_location import branch_host, client_for_branch
 from rewinddb.cli.click_classes import PathArgument, SectionedCommand
 from rewinddb.cli.options import client_options, combine, pop_connection_params, read_password
 from rewinddb.cli.output import EXIT_CODES, Output
@@ -94,9 +94,11 @@ def _open_session(flags: dict[str, Any]) -> QuerySession:
 
 
 def _branch_address(server: ConnectionParams, name: str, password_file: str | None) -> ConnectionParams:
-    with local_client(server) as client:
-        port = int(client.row_by_name("branches", name)["port"])
-    return replace(server, port=port, password=read_password(password_file) if password_file else server.password)
+    with client_for_branch(server, name) as client:
+        branch = client.row_by_name("branches", name)
+        host = branch_host(client, server, branch)
+    password = read_password(password_file) if password_file else server.password
+    return replace(server, host=host, port=int(branch["port"]), password=password)
 
 
 def _pin_target(server: ConnectionParams, target: str) -> str:

@@ -19,6 +19,7 @@ from rethinkdb import r
 
 from integration import DEADLINE_S
 from integration.kit.cli import run_cli
+from integration.kit.deployed.stand_in import share_login
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 from rewinddb.model.rethinkdb.function_blob import encode_index_function, field_function
@@ -475,6 +476,7 @@ class DisconnectingProxy:
         self.cuts = 0
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port = self.listener.getsockname()[1]
+        share_login(port, self.port)
         threading.Thread(target=self.accept, daemon=True).start()
 
     def accept(self):

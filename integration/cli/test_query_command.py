@@ -112,7 +112,7 @@ def test_failure_sets_the_exit_code(server, shop, text, code, message):
 
 def test_past_and_branch_leave_the_present_alone(server, shop):
     past = f"index:{SYSTEM.table('recovery_targets').get('latest')['log_index'].run(shop)}"
-    SYSTEM.table("branches").insert({"name": "shell"}).run(shop)
+    SYSTEM.table("branches").insert({"name": "shell", "keep_passwords": True}).run(shop)
     r.table("people").get(2).delete().run(shop)
     assert query(server, "--at", past, 'r.table("people").count()') == "2\n"
     query(server, "--at", past, 'r.table("people").delete().run()', expect=1)
@@ -132,7 +132,7 @@ def test_password_of_a_branch(server, shop):
 
 def test_stalled_branch_is_waited_for(server, shop):
     branch = SYSTEM.table("branches").get("slow")
-    SYSTEM.table("branches").insert({"name": "slow"}).run(shop)
+    SYSTEM.table("branches").insert({"name": "slow", "keep_passwords": True}).run(shop)
     assert query(server, "--branch", "slow", "1") == "1\n"
     pid = branch["pid"].run(shop)
     os.kill(pid, signal.SIGSTOP)

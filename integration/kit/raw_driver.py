@@ -26,12 +26,12 @@ def encode(query: Any, **optargs: Any) -> bytes:
     return ReQLEncoder().encode([1, query, optargs]).encode()
 
 
-def _log_in(port: int) -> socket.socket:
+def log_in(port: int) -> socket.socket:
     made = socket.create_connection(("127.0.0.1", port))
     made.sendall(LOG_IN)
     answer = b""
-    while not answer.endswith(b"\0"):
-        answer += made.recv(100)
+    while not answer.endswith(b"\0") and (data := made.recv(100)):
+        answer += data
     if answer != b"SUCCESS\0":
         raise ConnectionError(answer)
     return made
@@ -41,7 +41,7 @@ class RawDriver:
     """One connection. `logged_in` is an authenticated socket; by default it logs in as `admin`."""
 
     def __init__(self, port: int, logged_in: socket.socket | None = None) -> None:
-        self.socket = logged_in or _log_in(port)
+        self.socket = logged_in or log_in(port)
         self._received = bytearray()
 
     def send(self, token: int, body: bytes) -> None:

@@ -12,11 +12,13 @@ from pathlib import Path
 import pytest
 from rethinkdb import r
 
+from integration.kit import raw_driver
 from integration.kit.clusters import PORT_RANGES
 from integration.kit.deployed.deployment import Deployment
 from integration.kit.deployed.opt_outs import has_own_vault, opt_out_reason
 from integration.kit.deployed.site import sitecustomize
 from rewinddb.app.server_process import COMMAND, ServerProcess
+from rewinddb.dump.driver_client import get_socket
 
 CLUSTER_WIDE_FLAGS = {"--config", "--readers", "--no-http"}
 PROCESS_ATTRIBUTES = {"data_dir", "environment", "kill", "lines", "output", "pid", "stop", "wait"}
@@ -33,6 +35,19 @@ def pytest_configure(config):
         os.environ["DEPLOYED_LOGINS"] = logins.name
         os.environ["PYTHONPATH"] = str(Path(sitecustomize.__file__).parent)
         sitecustomize.supply_logins(logins.name)
+        raw_driver.log_in = _socket_of_a_driver
+
+
+def _socket_of_a_driver(port):
+    sock = get_socket(r.connect("127.0.0.1", port))
+    sock.settimeout(None)
+    return sock
+
+
+def share_login(port, other_port):
+    """Declares that `other_port` leads to the server on `port`, as that of a test's own proxy does."""
+    if (directory := os.environ.get("DEPLOYED_LOGINS")) and Path(directory, str(port)).exists():
+        Path(directory, str(other_port)).symlink_to(str(port))
 
 
 def pytest_collection_modifyitems(config, items):

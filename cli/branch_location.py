@@ -1,0 +1,60 @@
+"""Finds the member that has a branch, since a balancer may connect each command to another one.
+
+A name means the connected member's own branch if it has one, which also works without a leader.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from rewinddb.cli.admin_client import AdminClient, Row, system_table
+from rewinddb.dump.driver_client import ConnectionParams
+
+PROBE_TIMEOUT_S: Final = 2.0
+
+
+def local_client(server: ConnectionParams) -> AdminClient:
+    """Returns a client for the branches of the connected member alone."""
+    return AdminClient(server, read_mode="outdated")
+
+
+@contextmanager
+def client_for_branch(server: ConnectionParams, name: str | None) -> Iterator[AdminClient]:
+    """Yields a client that reaches the named branch on any member. Without a name, it is a `local_client`."""
+    with local_client(server) as client:
+        if name is None or client.row("branches", name) is not None:
+            yield client
+            return
+    with AdminClient(server) as client:
+        yield client
+
+
+def all_branches(server: ConnectionParams) -> list[Row]:
+    """Returns the branches of all members that respond, by name."""
+    with local_client(server) as own, AdminClient(server) as cluster:
+        rows = {(row["name"], row.get("server", "")): row for one in (cluster, own) for row in one.rows("branches")}
+    return [rows[key] for key in sorted(rows)]
+
+
+def branch_host(client: AdminClient, server: ConnectionParams, branch: Row) -> str:
+    """Returns the host that serves a branch: the one that the user named if it does, or else that of its member."""
+    members = client.run(system_table("members").pluck("name", "address"), "read members")
+    addresses = {member["name"]: member["address"] for member in members}
+    address = addresses.get(branch.get("server"))  # 0.6.0 does not name the member
+    if len(addresses) == 1 or not address:
+        return server.host
+    if branch["server"] == client.server_name and _accepts_connections(server.host, branch["port"]):
+        return server.host
+    host = str(address).rpartition(":")[0].strip("[]")
+    return "localhost" if (host, server.host) == ("127.0.0.1", "localhost") else host  # which a certificate may name
+
+
+def _accepts_connections(host: str, port: int) -> bool:
+    try:
+        socket.create_connection((host, port), PROBE_TIMEOUT_S).close()
+    except OSError:
+        return False
+    return True
