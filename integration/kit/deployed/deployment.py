@@ -7,10 +7,10 @@ from rethinkdb import r
 from integration.kit.cli import run_cli
 from integration.kit.clusters import Cluster, free_port_range
 from integration.kit.deployed.balancer import Balancer
+from integration.kit.deployed.site.sitecustomize import PASSWORD
 from integration.kit.vaults import add_vault, done
 from tests import pem
 
-PASSWORD = "the password of a deployment"
 VAULT = "deployed"
 
 

@@ -25,6 +25,7 @@ OPT_OUTS = {
         "test_lifecycle.py*",
         "test_released_data.py*",
         "test_replaced_members.py*",
+        "test_resumed_feeds.py::*after_a_crash",
         "test_rethinkdb_files.py*",
         "test_standby.py*",
     ),
@@ -47,8 +48,17 @@ OPT_OUTS = {
         "test_split_scans.py*",
         "test_user_limits.py*",
     ),
+    "it compares arrival times on two connections, whose order a balancer does not keep": ("test_feed_order.py*",),
+    "the driver's gevent and Twisted loops have no working TLS": (
+        "test_drivers.py::*gevent]",
+        "test_drivers.py::*twisted]",
+    ),
     "it configures TLS itself": ("test_tls.py*",),
-    "its client cannot be given the certificate and the password": ("test_drivers_js.py*", "test_load_generator.py*"),
+    "its client cannot be given the certificate and the password": (
+        "test_beside_rethinkdb.py::*requires_empty_servers",
+        "test_drivers_js.py*",
+        "test_load_generator.py*",
+    ),
 }
 
 OWN_VAULTS = (

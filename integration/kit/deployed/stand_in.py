@@ -20,8 +20,8 @@ from integration.kit.deployed.site import sitecustomize
 from rewinddb.app.server_process import COMMAND, ServerProcess
 from rewinddb.dump.driver_client import get_socket
 
-CLUSTER_WIDE_FLAGS = {"--config", "--readers", "--no-http"}
-PROCESS_ATTRIBUTES = {"data_dir", "environment", "kill", "lines", "output", "pid", "stop", "wait"}
+CLUSTER_WIDE_FLAGS = {"--cache-bytes", "--config", "--log-level", "--readers", "--no-http"}
+PROCESS_ATTRIBUTES = {"data_dir", "environment", "kill", "lines", "pid", "stop", "wait"}
 
 
 def pytest_addoption(parser):
@@ -93,6 +93,10 @@ class StandIn:
     @property
     def is_running(self):
         return all(member.is_up for member in self._deployment.members)
+
+    @property
+    def output(self):
+        return self._deployment.output()
 
     def connect(self, **options):
         return r.connect("127.0.0.1", self.port, **options)

@@ -9,11 +9,13 @@ import os
 from inspect import signature
 from pathlib import Path
 
+PASSWORD = "the password of a deployment"
+
 
 def supply_logins(directory):
-    from rethinkdb import net
+    from rethinkdb import errors, net
 
-    plain = net.Connection.__init__
+    plain, plain_reconnect = net.Connection.__init__, net.Connection.reconnect
     parameters = signature(plain)
 
     @functools.wraps(plain)
@@ -28,7 +30,17 @@ def supply_logins(directory):
                 given["password"], given["auth_key"] = login["password"], None
         plain(*call.args, **call.kwargs)
 
-    net.Connection.__init__ = with_login
+    def reconnect(conn, *arguments, **options):
+        """A server that was restored from a deployment has its password, on a port that nobody has declared."""
+        try:
+            return plain_reconnect(conn, *arguments, **options)
+        except errors.ReqlAuthError:
+            if getattr(conn.handshake, "_password", None) != b"":
+                raise
+        conn._instance, conn.handshake._password = None, PASSWORD.encode()
+        return plain_reconnect(conn, *arguments, **options)
+
+    net.Connection.__init__, net.Connection.reconnect = with_login, reconnect
 
 
 if __name__ == "sitecustomize" and "DEPLOYED_LOGINS" in os.environ:
