@@ -6,6 +6,7 @@ Secrets are never arguments: options name files and environment variables on the
 from __future__ import annotations
 
 import base64
+import os
 import time
 from pathlib import Path
 from typing import Any, Final
@@ -27,6 +28,7 @@ from rewinddb.cli.vault_listing import format_state, format_status
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_size, plural
 from rewinddb.os_calls import sync_file
+from rewinddb.ownership import secret_mode
 from rewinddb.publishing import publish_file
 
 PROBE_TIMEOUT_S: Final = 15.0
@@ -242,6 +244,7 @@ def key(file: Path, is_rotation: bool, **flags: Any) -> None:
             _append_key(file, line)
         else:
             with publish_file(file, overwrite=False, mode=0o600) as handle:
+                os.fchmod(handle.fileno(), secret_mode(file))
                 handle.write(line)
         ids = [*old_ids, key_id(secret).hex()]
         output.done([f"{file}: key {ids[-1]}, {plural(len(ids), 'key')} in all"], {"file": str(file), "keys": ids})

@@ -2,7 +2,7 @@
 
 The destination is checked before the work begins, and symbolic links are followed. The result is written under a
 staging name on the destination's file system. A lock on that refuses a concurrent run, and lets a later run remove what
-a killed one left.
+a killed one left. What root publishes belongs to the owner of the destination's directory.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from typing import BinaryIO, Final
 
 from rewinddb.model.errors import BadSetting, FolderInUse, ToolFailed
 from rewinddb.os_calls import sync_file, sync_path
+from rewinddb.ownership import other_owner
 
 LOST_AND_FOUND: Final = "lost+found"  # in the root of every new ext4 file system
 _MOUNTS: Final = Path("/proc/self/mountinfo")
@@ -50,6 +51,8 @@ def publish_file(path: Path, *, overwrite: bool, mode: int = 0o666) -> Iterator[
     with _reporting_os_errors(path), _staged(staging, path, create, Path.unlink) as handle:
         with os.fdopen(handle, "w+b", closefd=False) as file:
             yield file
+        if owner := other_owner(target):
+            owner.take([staging])
         sync_file(handle)
         _check_still_staged(handle, staging)
         check_file(target, overwrite=overwrite)
@@ -84,6 +87,7 @@ def publish_directory(path: Path, suffix: str, *, is_private: bool = False, last
     target = check_directory(path, suffix)
     staging = target / suffix if target.exists() else target.with_name(target.name + suffix)
     new_parents = [parent for parent in target.parents if not parent.exists()]
+    owner = other_owner(target)
 
     def create() -> int:
         staging.mkdir(0o700 if is_private else 0o777, parents=True)
@@ -91,6 +95,8 @@ def publish_directory(path: Path, suffix: str, *, is_private: bool = False, last
 
     with _reporting_os_errors(path), _staged(staging, path, create, shutil.rmtree) as handle:
         yield staging
+        if owner:
+            owner.take(new_parents[-1:] or [staging])
         for entry in (*staging.rglob("*"), staging):
             sync_path(entry)
         _check_still_staged(handle, staging)
