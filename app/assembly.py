@@ -196,7 +196,7 @@ class Assembly:
         is_single = not self.inherited.is_branch and self.store.initial_state()[1].voters == (
             directory.identity.member_id,
         )
-        rocks = replace(self.rocks, compacts=not files.record.is_open and not (is_single and self.store.last_index()))
+        rocks = replace(self.rocks, compacts=not files.record.damage and not (is_single and self.store.last_index()))
         self.machine: Machine = open_storage(files.rows, rocks, self._machine_listeners(), watched.tables)
         limits = LiveLimits(settings.limits.live_rows, settings.limits.live_bytes, settings.limits.live_memory_bytes)
         self.feeds.live = self.live = LiveQueries(self.machine, watched, self.fibers, self.timers, limits)
@@ -213,6 +213,7 @@ class Assembly:
             machine=self.machine,
             store=self.store,
             log_time=self.log_time,
+            free_leftovers=lambda: self.cluster_service.snapshots.free_leftovers(),
             is_branch=self.inherited.is_branch,
         )
         self.recovered_from = self.machine.applied_index
@@ -245,7 +246,7 @@ class Assembly:
     def _create_replica(self) -> None:
         """Creates the Raft node and the replica that queries use."""
         settings, machine = self.settings, self.machine
-        self.cluster_service = ClusterService(
+        self.cluster_service: ClusterService = ClusterService(
             settings=settings,
             rocks=self.rocks,
             directory=self.directory,
@@ -253,6 +254,7 @@ class Assembly:
             store=self.store,
             reactor=self.reactor,
             timers=self.timers,
+            snapshot_checks=lambda: self.integrity,
             on_switch=self._state_replaced,
             now_ms=self.log_time.now_ms,
             on_fatal=self._on_fatal,
@@ -265,8 +267,11 @@ class Assembly:
             on_fatal=self._on_fatal,
             disk=self.inherited.disk,
             disk_name=self.inherited.disk_name,
+            wanted_bytes=self.cluster_service.snapshots.wanted_bytes,
         )
-        self.log_retention = LogRetention(self.store, settings.log.retain_bytes, self.space.log_limit)
+        self.log_retention = LogRetention(
+            self.store, settings.log.retain_bytes, self.space.log_limit, lambda: self.integrity.required_from()
+        )
         lagging = CatchUpRetention(self.log_retention, settings.log.catch_up_bytes, lambda: self.node.slowest_match)
         self.log_retention.needs += [self.cluster_service.snapshots.keep_from, lagging.first_index]
         self.node: Node = self._create_node()
@@ -540,7 +545,8 @@ class Assembly:
         rows_per_second = self.settings.limits.expiry_rows_per_second
         self._expiry = RowExpiry(self.replica, self.fibers, self.disk, self.log_time.retention_ms, rows_per_second)
 
-        self.integrity = self._create_integrity(context)
+        self.integrity: IntegrityService = self._create_integrity(context)
+        self.log_retention.needs.append(self.integrity.keep_from)
         context.cluster.is_out_of_space = lambda: self.space.is_short or self.store.is_out_of_space
 
         self.jobs_table = self._add_monitoring(context)
@@ -566,9 +572,9 @@ class Assembly:
 
         ports = IntegrityPorts(
             checkpoints=self.checkpoints,
-            retention=self.log_retention,
             vaults=lambda: [vault.access.as_plain() for vault in vaults()],
-            archived_index=lambda: min((vault.noted_index for vault in vaults()), default=0),
+            archived_index=lambda: min((vault.noted_index for vault in vaults()), default=None),
+            open_rows=lambda rows: open_storage(rows, replace(self.rocks, compacts=False)),
             close_past_states=self.time_travel.evict_all,
             stop_readers=(lambda: None) if self.readers is None else self.readers.restart,
             on_fatal=self._on_fatal,

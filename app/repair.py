@@ -1,4 +1,4 @@
-"""Rebuilds the rows of a stopped server from a checkpoint or a vault, and its own log.
+"""Rebuilds the rows of a stopped server from a checkpoint, a vault or what is readable of them, and its own log.
 
 Invariant: a sound log and the identity are only read. The new rows replace the old ones by one rename, after they have
 passed the full check at an entry from which the log continues. The next start applies the rest.
@@ -6,26 +6,28 @@ passed the full check at an entry from which the log continues. The next start a
 
 from __future__ import annotations
 
-import secrets
+import shutil
 import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import takewhile
 from pathlib import Path
 
+from rewinddb.app.salvage import UnreadableTables, salvage
 from rewinddb.app.storage_startup import restart_log, salvage_log
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.checkpoints import EMPTY_STATE, Checkpoint
 from rewinddb.backup.recovery.reading.history import local_history, vault_history
-from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
+from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalLogInfo
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_history, retry_with_older_image
 from rewinddb.backup.recovery.restore.index_build import build_indexes, rebuild_with_indexes
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult, rebuild, scratch_directory
-from rewinddb.backup.recovery.restore.restore_directory import check_space
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.vaults.format.access import VaultAccess, open_vault, stored_access
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.plan import LATEST, NoBaseImage
 from rewinddb.backup.vaults.format.vault_contents import list_contents, without_wrong_rows
 from rewinddb.backup.vaults.planning.forks import with_predecessors
@@ -33,15 +35,20 @@ from rewinddb.backup.vaults.planning.history_choice import common_prefix
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.planning.successors import base_url
 from rewinddb.backup.vaults.planning.url_resolution import resolve_url
+from rewinddb.consensus.messages import decode_conf_state
 from rewinddb.model.errors import BadSetting, Corrupt, DiskFull, RewindError, StorageDamaged, ToolFailed
-from rewinddb.model.storage_findings import Finding
-from rewinddb.os_calls import sync_path
+from rewinddb.model.formatting import format_size
+from rewinddb.model.storage_findings import DIVERGENT, MISCOUNTED, UNREADABLE, Finding
+from rewinddb.os_calls import monotonic_seconds, sync_path
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the terms of index functions)
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.cluster.snapshot_files import installed_snapshot
-from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.data.disk_space import spare_bytes
+from rewinddb.server.host.data_directory import REPAIRING, DataDirectory
+from rewinddb.server.host.leftovers import DAMAGED_DIR, delete_leftovers
 from rewinddb.server.integrity.check import Check, CheckStorage, Damage
-from rewinddb.server.integrity.records import DAMAGED_DIR, DamageRecord
+from rewinddb.server.integrity.read_errors import RETRY_S, ReadErrors
+from rewinddb.server.integrity.records import DamageRecord
 from rewinddb.storage.checking import stored_index
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.wal.inspection import scan
@@ -62,7 +69,7 @@ class Repaired:
 def repair(
     data_dir: Path, vault: VaultAccess | None, progress: Progress, warn: Callable[[str], None]
 ) -> Repaired | None:
-    """Returns None if the rows are sound. `vault` takes the place of the server's own. Raises RewindError."""
+    """Repairs the rows, or returns None if they are sound. `vault` replaces the server's own. Raises RewindError."""
     if not (data_dir / "identity.json").exists():
         raise BadSetting(f"{data_dir} is not a data directory: it has no identity.json.")
     try:
@@ -89,7 +96,7 @@ def _repair_log(directory: DataDirectory) -> str:
     try:
         last_index = scan(directory.log).log_state.last_index
     except Corrupt as error:
-        if not applied_index or not salvage_log(directory, checkpoints, DamageRecord.read(directory), error):
+        if not applied_index or not salvage_log(directory, checkpoints, DamageRecord(directory), error):
             raise
         return "The damaged start of the log was set aside."
     if applied_index <= last_index:
@@ -107,7 +114,7 @@ class _Repair:
         self._directory = directory
         self._progress = progress
         self._warn = warn
-        self._record = DamageRecord.read(directory)
+        self._record = DamageRecord(directory)
         opened = scan(directory.log)
         self._state = state = opened.log_state
         self._checkpoints = kept = CheckpointDirectory(directory)
@@ -130,21 +137,29 @@ class _Repair:
 
     def run(self, vault: VaultAccess | None, is_log_changed: bool) -> Repaired | None:
         directory = self._directory
-        self._record.finish_replacement(directory)
+        if not spare_bytes(directory.path):
+            self._delete_leftovers()
+        self._record.finish_replacement()
         with suppress(StorageDamaged):
             self._committed = max(self._committed, stored_index(directory.rows))
-        if (finding := self._record.damage_of(directory) or self._examine()) is None:
+        if (finding := self._find_damage()) is None:
             return None
-        failures = []
+        failures, hints = [], ["If another vault has them, name it with --vault URL."]
+        if finding.kind == MISCOUNTED:
+            hints.append("Dropping that table also ends the damage.")
         for source, build in self._sources(finding, vault):
-            with scratch_directory(directory.path / "rows-repairing") as scratch:
+            with scratch_directory(directory.path / REPAIRING) as scratch:
                 try:
-                    rebuilt = build(rows := scratch / "rows")
+                    rebuilt = self._build(build, rows := scratch / "rows")
                     self._check(rows, rebuilt.log_index)
-                except DiskFull:
-                    raise
+                except DiskFull as error:
+                    raise DiskFull(
+                        f"There is no room to rebuild the rows from {source}: {error.message}",
+                        "The rows and the log are unchanged. Free disk space, and run the command again.",
+                    ) from error
                 except RewindError as error:
                     failures.append(f"{source} cannot be used: {error.message}")
+                    hints += [error.hint] if isinstance(error, UnreadableTables) and error.hint else []
                     continue
                 self._replace(finding, rows, rebuilt.log_index)
             for failure in failures:
@@ -155,18 +170,52 @@ class _Repair:
         missing = f"The log begins at entry {first}, and no source covers all of the entries 1 to {first - 1}."
         raise ToolFailed(
             "\n".join([f"The rows are damaged ({finding}).", *failures, *([missing] if first > 1 else [])]),
-            f"Nothing {'else ' * is_log_changed}was changed. If another vault has them, name it with --vault URL.",
+            f"Nothing {'else ' * is_log_changed}was changed. {' '.join(hints)}",
         )
 
-    def _examine(self) -> Finding | None:
-        rows, data_dir = self._directory.rows, self._directory.path
+    def _find_damage(self) -> Finding | None:
+        """Checks the rows, and withdraws a recorded finding that no longer applies."""
+        known = self._record.damage
+        if known is not None and known.kind == DIVERGENT:  # only other members can tell
+            return known
+        damage = (known and self._examine(Path(known.file).name)) or self._examine()
+        if damage is None and known is not None:
+            self._record.close(known)
+            self._record.save()
+            self._warn(f"The recorded damage ({known}) is no longer there.")
+        return None if damage is None else damage.as_finding(self._directory.path)
+
+    def _examine(self, *only_files: str) -> Damage | None:
+        rows, errors = self._directory.rows, ReadErrors(monotonic_seconds)
         try:
             installed_snapshot(rows)
         except StorageDamaged as error:
-            return Damage.of(error, rows).as_finding(data_dir)
-        request = CheckStorage(rows=rows, log_index=self._state.first_index - 1, scratch=data_dir, is_live=True)
-        damage = Check(request).finish().rows
-        return None if damage is None else damage.as_finding(data_dir)
+            return Damage.of(error, rows)
+        request = CheckStorage(
+            rows=rows,
+            log_index=self._state.first_index - 1,
+            scratch=self._directory.scratch(),
+            is_live=True,
+            only_files=only_files or None,
+        )
+        while (result := Check(request).finish()).rows and not only_files and errors.take_unconfirmed(result):
+            time.sleep(RETRY_S)
+        return result.rows
+
+    def _build(self, build: Callable[[Path], RebuildResult], rows: Path) -> RebuildResult:
+        """Runs a rebuild, and repeats it if it lacks the space that the files of an earlier repair take."""
+        try:
+            return build(rows)
+        except DiskFull:
+            if not self._delete_leftovers():
+                raise
+        shutil.rmtree(rows.parent, ignore_errors=True)
+        return build(rows)
+
+    def _delete_leftovers(self) -> bool:
+        for path in (deleted := delete_leftovers(self._directory.path)):
+            self._warn(f"Deleted {path}, because disk space is short.")
+        return bool(deleted)
 
     def _check(self, rows: Path, log_index: int) -> None:
         if not self._committed <= log_index <= self._state.last_index:
@@ -175,17 +224,17 @@ class _Repair:
             raise Corrupt(f"{damage}.")
 
     def _replace(self, finding: Finding, rows: Path, log_index: int) -> None:
-        """After a crash, the next start or repair completes this or finds the old rows."""
+        """Swaps the rows. After a crash, the next start or repair completes this or finds the old rows."""
         directory, record = self._directory, self._record
-        record.finding, record.is_open = finding, True
-        record.write(directory)
+        record.open(finding)
+        record.save()
         self._checkpoints.set_aside(self._checkpoints.sharing(finding))
         for path in (*rows.iterdir(), rows):
             sync_path(path)
-        rows = rows.rename(directory.path / f"rows-{log_index}-{secrets.token_hex(4)}")
+        rows = rows.rename(directory.new_rows(log_index))
         sync_path(directory.path)
         directory.use_rows(rows.name)
-        record.finish_replacement(directory)
+        record.finish_replacement()
 
     # -- sources
 
@@ -204,6 +253,25 @@ class _Repair:
             self._warn("No vault was tried, because no readable file of the data directory names one.")
         for access in vaults:
             yield f"the vault {access.url}", partial(self._from_vault, access)
+        if finding.kind == UNREADABLE:
+            rows = self._directory.rows
+            yield "the damaged storage", partial(salvage, rows, self._entries_after, log.last_index, self._progress)
+
+    def _entries_after(self, log_index: int) -> Iterator[LogEntry]:
+        """Yields the committed entries. Nobody can replace a single server's later writes, so they count too."""
+        log, states = self._log, self._state.conf_states
+        if log_index < log.first_index - 1:
+            raise Corrupt(f"It holds the state at entry {log_index}, from which the log does not continue.")
+        conf = decode_conf_state(states[-1].payload) if states else None
+        is_alone = conf is not None and {*conf.voters, *conf.voters_outgoing} == {self._directory.identity.member_id}
+        for path in self._directory.log.glob("0*.wal"):  # the rows must not get ahead of the durable log
+            sync_path(path)
+        if log_index < log.last_index:
+            with closing(LocalLog(log).read(log_index + 1, log.last_index)) as entries:
+                # An entry without a payload may change the membership, which only a server can apply.
+                yield from takewhile(
+                    lambda one: one.log_index <= self._committed or (is_alone and one.payload), entries
+                )
 
     def _own_vaults(self) -> list[VaultAccess]:
         if self._record.vaults:
@@ -241,7 +309,8 @@ class _Repair:
             return plan_from_history(history.with_local_log(log), target)
 
         def build(planned: RestorePlan) -> RebuildResult:
-            check_space(rows, planned.stored_bytes)
+            if (missing := planned.stored_bytes - shutil.disk_usage(self._directory.path).free) > 0:
+                raise DiskFull(f"It takes at least {format_size(missing)} more.")
             return rebuild_with_indexes(planned.source, rows, self._progress)[0]
 
         return retry_with_older_image(plan, build, self._warn)[1]

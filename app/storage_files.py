@@ -18,6 +18,7 @@ from rewinddb.model.errors import RewindError, StorageDamaged
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.data.disk_space import disk_usage, memtable_bytes, reserved_bytes
 from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.host.leftovers import delete_leftovers
 from rewinddb.server.integrity.records import DamageRecord
 from rewinddb.storage.checking import stored_index
 from rewinddb.storage.machine import Machine, MachineListeners
@@ -69,12 +70,16 @@ def close_storage(machine: Machine) -> None:
 def free_disk_space(directory: DataDirectory) -> None:
     """Frees space on a full disk so that the server can start. Raises OSError or RewindError.
 
-    Checkpoints are deleted first, since only point-in-time recovery needs them. Then WAL segments that are durably
-    applied are deleted, oldest first and no more than startup needs. A vault that lacks them needs a new base backup,
-    and a member gets a snapshot. Neither is deleted if the rows are damaged, since their repair may need both.
+    Leftovers are deleted first, and then checkpoints, since only point-in-time recovery needs them. Last come the WAL
+    segments that are durably applied, oldest first and no more than startup needs. A vault that lacks them needs a new
+    base backup, and a member gets a snapshot. Damaged rows keep checkpoints and log, since their repair may need both.
     """
     free, disk_bytes = disk_usage(directory.path)
     if free >= reserved_bytes(disk_bytes):
+        return
+    for path in delete_leftovers(directory.path):
+        log.warning("the disk was full: deleted %s", path)
+    if disk_usage(directory.path)[0] >= reserved_bytes(disk_bytes):
         return
     files = OsFiles()
     for name in files.names(directory.log):
@@ -106,7 +111,7 @@ def free_disk_space(directory: DataDirectory) -> None:
 
 
 def _is_damaged(directory: DataDirectory) -> bool:
-    if DamageRecord.read(directory).damage_of(directory) is not None:
+    if DamageRecord(directory).damage is not None:
         return True
     try:
         applied_index = stored_index(directory.rows)

@@ -26,7 +26,8 @@ from rewinddb.os_calls import sync_path, write_atomically
 from rewinddb.server.cluster.members import LEARNER, VOTER, current_members
 from rewinddb.server.cluster.snapshot_files import installed_snapshot
 from rewinddb.server.host.data_directory import DataDirectory
-from rewinddb.server.integrity.check import Check, CheckStorage, Damage
+from rewinddb.server.integrity.check import Check, CheckStorage, Damage, describe_damage
+from rewinddb.server.integrity.read_errors import read_until_confirmed
 from rewinddb.server.integrity.records import PLACEHOLDER_DIR, DamageRecord, new_generation, repair_command
 from rewinddb.storage.checking import SETTINGS, manifest_name, read_replaced_rows, stored_index
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -52,26 +53,18 @@ class CheckedFiles:
 
 
 def check_files(directory: DataDirectory, checkpoints: CheckpointDirectory, open_log: OpenLog) -> CheckedFiles:
-    """Raises RewindError if the server cannot start."""
+    """Checks the rows and opens the log. Raises RewindError if the server cannot start."""
     try:
-        record = DamageRecord.read(directory)
+        record = DamageRecord(directory)
         shutil.rmtree(directory.path / PLACEHOLDER_DIR, ignore_errors=True)
         try:
-            store = _confirmed(partial(_open_log, directory, checkpoints, record, open_log))
+            store = read_until_confirmed(partial(_open_log, directory, checkpoints, record, open_log))
         except StorageDamaged as error:
             return _start_without_rows(directory, record, open_log, error)
-        record.finish_replacement(directory)
+        record.finish_replacement()
     except OSError as error:
         raise DiskFull(f"Cannot use the data directory {directory.path}: {error}.") from error
     return CheckedFiles(store, directory.rows, record)
-
-
-def _confirmed(read: Callable[[], LogStore]) -> LogStore:
-    """A finding takes two reads."""
-    try:
-        return read()
-    except StorageDamaged:
-        return read()
 
 
 def _open_log(
@@ -85,7 +78,7 @@ def _open_log(
         file = manifest_name(directory.rows) if has_database(directory.rows) else ""
         raise StorageDamaged(error.message, "", file) from error
     except Corrupt as error:
-        if not applied_index or record.damage_of(directory) or not salvage_log(directory, checkpoints, record, error):
+        if not applied_index or record.damage or not salvage_log(directory, checkpoints, record, error):
             raise
     return open_log(applied_index, installed, check_replay)
 
@@ -100,12 +93,12 @@ def salvage_log(
         salvage = plan_salvage(directory.log, rows.applied_index, partial(_is_membership, directory, rows.catalog))
     if salvage is None:
         return False
-    record.finish_replacement(directory)
+    record.finish_replacement()
     named = re.search(r"[0-9a-f-]{25}\.wal", error.message)
     damage = Damage(LOG, directory.log / (named[0] if named else ""), error.message.rstrip("."))
-    record.finding = record.damage_of(directory) or damage.as_finding(directory.path)
+    record.note(damage.as_finding(directory.path))
     kept = new_generation(directory.path, "log")
-    record.write(directory)
+    record.save()
     checkpoints.set_history_aside(salvage.first_index, kept)
     salvage.carry_out(kept)
     log.error(
@@ -127,7 +120,7 @@ def restart_log(directory: DataDirectory, checkpoints: CheckpointDirectory, appl
     with CheckpointReader(directory.rows) as rows:
         if VAULTS.all(rows.catalog) or not _is_membership(directory, rows.catalog, payload):
             return False
-    request = CheckStorage(rows=directory.rows, log_index=applied_index, scratch=directory.path)
+    request = CheckStorage(rows=directory.rows, log_index=applied_index, scratch=directory.scratch())
     if [*conf.voters, *conf.learners] != [directory.identity.member_id] or Check(request).finish().rows:
         return False
     kept = new_generation(directory.path, "log")
@@ -153,7 +146,7 @@ def _start_without_rows(
     directory: DataDirectory, record: DamageRecord, open_log: OpenLog, error: StorageDamaged
 ) -> CheckedFiles:
     """A member needs only its log to vote, to append and to be refilled. Any other server refuses to start."""
-    finding = Damage.of(error, directory.rows).as_finding(directory.path)
+    finding = describe_damage(error, directory.rows, directory.scratch()).as_finding(directory.path)
     state = inspection.scan(directory.log).log_state
     committed = 0 if state.hard_state is None else state.hard_state.log_index
     voters = decode_conf_state(state.conf_states[-1].payload).voters if state.conf_states else ()
@@ -163,9 +156,9 @@ def _start_without_rows(
             f"The storage in {directory.path} is damaged ({finding}).",
             f"Nothing was changed. To rebuild the rows, run {repair_command(directory.path)}.",
         ) from error
-    if record.damage_of(directory) is None:
-        record.finish_replacement(directory)
-        record.finding, record.is_open = finding, True
+    if record.damage is None:
+        record.finish_replacement()
+        record.open(finding)
     log.error("found damaged storage: %s. This member serves no queries until it has another's rows", finding)
     with closing(RocksEngine(placeholder := directory.path / PLACEHOLDER_DIR, SETTINGS)) as engine:
         engine.write(WriteSet(), committed)

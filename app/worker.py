@@ -6,6 +6,7 @@ the fork server, which forks one worker per job. A job's module is imported only
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import shutil
@@ -139,7 +140,7 @@ def run_job(request: dict[str, Any], send: Callable[[object], None], commands: S
         send(from_wire(error.as_plain(), Failed))
     except Exception as error:  # damaged data can cause any exception
         is_disk_full = isinstance(error, OSError) and error.errno in NO_SPACE  # neither a bug nor damage
-        if not is_disk_full:
+        if not is_disk_full and not (isinstance(error, OSError) and error.errno == errno.EIO):
             traceback.print_exc()
         send(Failed(f"{type(error).__name__}: {error}", kind=RewindError.__name__, is_of_source=not is_disk_full))
     else:

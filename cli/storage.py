@@ -12,7 +12,7 @@ from rewinddb.cli.click_classes import ExistingDataDir, SectionedCommand
 from rewinddb.cli.options import output_options, pop_connection_params
 from rewinddb.cli.output import EXIT_CODES, Output, RestoreProgressBar
 from rewinddb.cli.vault_arguments import VaultArguments, vault_options
-from rewinddb.model.errors import BadSetting
+from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_size, plural
 
 
@@ -23,15 +23,16 @@ from rewinddb.model.formatting import format_size, plural
 def repair(data_dir: Path, **flags: Any) -> None:
     """Rebuild the damaged rows of a stopped server, without losing an acknowledged write.
 
-    The rows come from a sound checkpoint or one of the server's vaults, and from its own log. Give --vault URL only if
-    the vault or its key has moved. If any log entry is missing, nothing is changed.
+    The rows come from a sound checkpoint, one of the server's vaults, or the damaged storage if all its tables are
+    readable, and from its own log. Give --vault URL only if the vault or its key has moved. If any row or log entry
+    is missing, nothing is changed.
     """
     from rewinddb.app.repair import repair as run_repair
 
     output, vault = Output(flags), VaultArguments.pop_from(flags)
     with output.errors(name_options=False), output.progress_bar("repairing") as bar:
         done = run_repair(data_dir, vault.access() if vault.is_given else None, RestoreProgressBar(bar), output.warn)
-    if done is None and output.warnings:  # about the log
+    if done is None and output.warnings:  # about the log, or a withdrawn finding
         output.done(["the rows are sound", "repair successful"], {"repaired": True, "warnings": output.warnings})
     if done is None:
         output.done(["The rows and the log are sound, so nothing was changed"], {"repaired": False})
@@ -46,13 +47,24 @@ def repair(data_dir: Path, **flags: Any) -> None:
     output.done(lines, {**document, "log_index": done.log_index, "kept": done.kept, "warnings": output.warnings})
 
 
+def _check_members(client: AdminClient) -> Any:
+    try:
+        return client.lookup("storage_checks", "now")
+    except ToolFailed as error:
+        if "`rethinkdb.storage_checks` does not exist" not in error.message:
+            raise
+    problems = ["not checked: the leader runs an older version, or is a branch"]
+    members = [{"name": one["name"], "read_bytes": 0, "problems": problems} for one in client.rows("members")]
+    return {"members": members, "compared_index": None, "problems": [] if members else problems}
+
+
 def verify_storage(flags: dict[str, Any], has_vault_options: bool) -> NoReturn:
     output = Output(flags)
     with output.errors(name_options=False):
         if VaultArguments.pop_from(flags).is_given or has_vault_options:
             raise BadSetting("--storage checks the servers, so it cannot be combined with options for vaults.")
         with AdminClient(pop_connection_params(flags)) as client:
-            report = client.lookup("storage_checks", "now")
+            report = _check_members(client)
     problems = [f"{one['name']}: {problem}" for one in report["members"] for problem in one["problems"]]
     for member in report["members"]:
         if not member["problems"]:

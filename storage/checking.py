@@ -9,18 +9,19 @@ from __future__ import annotations
 import struct
 from bisect import bisect_left
 from collections.abc import Generator, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager, suppress
 from hashlib import sha256
 from itertools import chain
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Final
 
+from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, decode_stored, packed_contents
 from rewinddb.model.effect_types import RawEffect
 from rewinddb.model.errors import StorageDamaged
-from rewinddb.storage.catalog_documents import INDEXES_HIGH, NEXT_ID_KEY, TABLES_HIGH, TABLES_LOW
+from rewinddb.storage.catalog_documents import INDEXES_HIGH, NEXT_ID_KEY, TABLES_HIGH, TABLES_LOW, load_catalog
 from rewinddb.storage.engine import scan
+from rewinddb.storage.frozen_copy import stand_in
 from rewinddb.storage.layout import PREFIX_BYTES, STARTUP_RANGES, count_key, prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.manifest import CURRENT, wrap_file
 from rewinddb.storage.rocks import RocksReader, damage_error, has_database
@@ -66,10 +67,14 @@ def stored_index(directory: Path) -> int:
     if not has_database(directory):
         return 0
     with closing(open_checked(directory, may_be_later=True)) as reader:
-        for low, high in STARTUP_RANGES:
-            for _ in scan(reader, low, high):
-                pass
+        _read_startup_ranges(reader)
         return reader.applied_index
+
+
+def _read_startup_ranges(reader: RocksReader) -> None:
+    for low, high in STARTUP_RANGES:
+        for _ in scan(reader, low, high):
+            pass
 
 
 def read_replaced_rows(directory: Path, payloads: Iterator[bytes]) -> None:
@@ -90,18 +95,58 @@ def read_replaced_rows(directory: Path, payloads: Iterator[bytes]) -> None:
 
 def check_file(file: Path, scratch: Path) -> Steps:
     """Reads one storage file, with the rows that newer files replace. Creates a temporary directory in `scratch`."""
-    with TemporaryDirectory(prefix="made-check-", dir=scratch) as directory:
+    with _opened_alone(file, scratch) as reader:
+        for _, size in _chunks(reader, b"", _END):
+            yield size
+
+
+@contextmanager
+def _opened_alone(file: Path, scratch: Path) -> Iterator[RocksReader]:
+    with stand_in(file.parent, scratch) as directory:
         try:
-            wrap_file(file, Path(directory))
-            with closing(RocksReader(Path(directory), SETTINGS)) as reader:
-                for _, size in _chunks(reader, b"", _END):
-                    yield size
+            wrap_file(file, directory)
+            with closing(RocksReader(directory, SETTINGS)) as reader:
+                yield reader
         except FileNotFoundError:
             if file.exists():
                 raise
             raise damage_error(file, "is missing") from None
         except StorageDamaged as error:
-            raise StorageDamaged(error.message.replace(directory, str(file.parent)), error.hint, file.name) from error
+            raise StorageDamaged(error.message, error.hint, file.name) from error
+
+
+def affected_objects(directory: Path, name: str, scratch: Path) -> Generator[int, None, list[str]]:
+    """Names the tables, and then the indexes, whose keys cannot be read from one file of a directory.
+
+    Raises StorageDamaged if the catalog or the row counts are unreadable too.
+    """
+    with closing(RocksReader(directory, SETTINGS)) as reader:
+        _read_startup_ranges(reader)
+        load_catalog(reader, catalog := Catalog())
+        spans = [(one.first_key[:PREFIX_BYTES], one.last_key) for one in reader.files() if one.name.lstrip("/") == name]
+    objects = {
+        prefix: text for prefix, text in _objects(catalog) if any(first <= prefix <= last for first, last in spans)
+    }
+    with suppress(StorageDamaged), _opened_alone(directory / name, scratch) as reader:
+        for prefix in list(objects):
+            with suppress(StorageDamaged):
+                for _, size in _chunks(reader, prefix, prefix_end(prefix)):
+                    yield size
+                del objects[prefix]
+    return list(objects.values())
+
+
+def table_name(catalog: Catalog, table: Table) -> str:
+    return f"{catalog.databases_by_uuid[table.database].name}.{table.name}"
+
+
+def _objects(catalog: Catalog) -> Iterator[tuple[bytes, str]]:
+    """Yields the key prefix and the description of each table and index."""
+    for table in catalog.tables.values():
+        yield table_prefix(table.table_id), f"the table {table_name(catalog, table)}"
+    for table in catalog.tables.values():
+        for index in table.indexes.values():
+            yield sindex_prefix(index.index_id), f"the index {index.name} of {table_name(catalog, table)}"
 
 
 def files_with_dropped_keys(reader: RocksReader) -> list[Path]:
@@ -160,7 +205,9 @@ class KeyScan:
             yield size
         if is_whole and count != (stored := int.from_bytes(reader.get(count_key(table_id)) or b"", "big")):
             self.position = low
-            raise Miscounted(f"the table with the ID {table_id} has {count} rows, but {stored} were counted")
+            load_catalog(reader, catalog := Catalog())
+            name = table_name(catalog, catalog.tables[table_id])
+            raise Miscounted(f"the table {name} has {count} rows, but {stored} were counted")
         if is_whole and self._with_digests:
             self.digests[table_id] = sha256(contents.digest() + lengths.digest()).hexdigest()
         self.position = max(self.position, prefix_end(low))

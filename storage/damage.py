@@ -32,6 +32,11 @@ def damaged_file(error_text: str) -> str | None:
     return file if "Corruption: " in error_text or (file and _READ_FAILED.search(error_text)) else None
 
 
+def is_io_error(error_text: str) -> bool:
+    """Whether the device has failed a read. Unlike a wrong checksum, that may pass, as when a volume reconnects."""
+    return "Input/output error" in error_text
+
+
 def named_file(text: str) -> str:
     named = _TABLE_FILE.search(text) or _METADATA_FILE.search(text)
     return named[0] if named else ""

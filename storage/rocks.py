@@ -682,6 +682,10 @@ class RocksEngine(RocksReader):
     def block_checkpoints(self) -> AbstractContextManager[object]:
         return self._lock
 
+    @property
+    def allows_compactions(self) -> bool:
+        return self._compacts
+
     def allow_compactions(self, is_allowed: bool) -> None:
         if is_allowed == self._compacts:
             return

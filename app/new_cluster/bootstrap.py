@@ -24,7 +24,7 @@ from rewinddb.backup.vaults.planning.url_resolution import CLUSTER_CHOICE
 from rewinddb.conf.settings import Bootstrap
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import BadSetting
-from rewinddb.server.host.data_directory import STAGING, DataDirectory
+from rewinddb.server.host.data_directory import RESTORING_SUFFIX, STAGING, DataDirectory
 
 WORKER_MODULE: Final = "rewinddb.app.new_cluster.bootstrap_job"
 INITIAL_BACKOFF_S: Final = 5.0
@@ -87,8 +87,9 @@ class Bootstrapper:
         self._discard_staged()
 
     def _discard_staged(self) -> None:
-        for path in self._staging.parent.glob(f"{STAGING}*"):
-            shutil.rmtree(path)
+        for path in (self._staging, self._staging.with_name(STAGING + RESTORING_SUFFIX)):
+            with suppress(FileNotFoundError):
+                shutil.rmtree(path)
 
     async def run_child(self, module: str) -> int:
         """Runs a module that stages a data directory, relays its output, and returns its exit code."""

@@ -15,6 +15,7 @@ from rewinddb.model.documents import replace
 from rewinddb.model.errors import RewindError, StorageDamaged
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.server.integrity.check import REPORT_INTERVAL_S, Check, CheckResult, CheckStorage
+from rewinddb.server.integrity.read_errors import ReadErrors, Unconfirmed
 from rewinddb.server.integrity.scrub import ScrubSchedule
 
 PROMOTION_CHECK_S: Final = 0.8  # so that a switchover takes less than a second longer; the server checks the rest
@@ -28,6 +29,7 @@ class RowChecks:
         self._say = say
         self.schedule = ScrubSchedule(files.path, bytes_per_s, monotonic_seconds)
         self._check: Check | None = None
+        self._read_errors = ReadErrors(monotonic_seconds)
         self._is_for_promotion = False
         self._next_step_s = self._saved_s = self._promotion_s = 0.0
         rows.on_replaced = self._restart
@@ -104,6 +106,10 @@ class RowChecks:
         return pause_s or 0.0
 
     def _report(self, result: CheckResult) -> bool:
+        """Records a finding, and returns whether there is one. A promotion cannot wait for an I/O error to pass."""
+        is_promoting = self._is_for_promotion or self._files.promotion.read() is not None
+        if not is_promoting and (unconfirmed := self._read_errors.take_unconfirmed(result)):
+            raise Unconfirmed(unconfirmed[0])
         saved = self._files.checkpoint.read()  # an earlier one was deleted on purpose
         current = (one for one in result.history if saved and saved.directory in one.path.parts)
         if damage := result.rows or next(current, None):

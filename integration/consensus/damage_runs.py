@@ -23,9 +23,9 @@ SETTINGS = {
 class Servers(Cluster):
     """Servers with a checkpoint, whose log no longer begins at its first entry."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, **options):
         self._settings = folder / "settings.yaml"
-        super().__init__(folder, "--readers", "0", "--config", str(self._settings), is_proxied=False)
+        super().__init__(folder, "--readers", "0", "--config", str(self._settings), is_proxied=False, **options)
         self.acknowledged = {row["id"]: row for row in make_rows(ROWS)}
         self._keys = itertools.count(ROWS)
 
@@ -41,7 +41,7 @@ class Servers(Cluster):
             for start in range(0, ROWS, 250):
                 TABLE.insert(r.json(json.dumps(make_rows(start, start + 250)))).run(conn)
         first.process.stop()
-        assert first.first_indexes()[0] > 1
+        assert first.disk or first.first_indexes()[0] > 1
         self.configure()
         first.start()
         if has_vault:
@@ -113,8 +113,8 @@ class Servers(Cluster):
 
 
 @contextmanager
-def running_servers(folder, count, has_vault=False):
-    servers = Servers(folder)
+def running_servers(folder, count, has_vault=False, **options):
+    servers = Servers(folder, **options)
     try:
         yield servers.found(count, has_vault)
     except BaseException as error:

@@ -5,10 +5,11 @@ import re
 import resource
 import shlex
 import shutil
+from pathlib import Path
 
 import psutil
 import pytest
-from rethinkdb import errors, r
+from rethinkdb import r
 
 from integration.consensus.damage_runs import ROWS, SETTINGS, running_servers
 from integration.kit.cli import run_cli
@@ -193,7 +194,7 @@ def test_nothing_is_replaced_without_a_majority_or_a_sound_member(tmp_path):
 
 
 @pytest.mark.extended
-def test_failed_compaction_leaves_reads_and_a_purge_deletes_the_old_files(tmp_path):
+def test_writes_resume_after_a_failed_compaction_and_a_purge_deletes_the_old_files(tmp_path):
     with running_servers(tmp_path, 1, has_vault=True) as servers:
         [member] = servers.members
         member.process.stop()
@@ -201,8 +202,11 @@ def test_failed_compaction_leaves_reads_and_a_purge_deletes_the_old_files(tmp_pa
         servers.configure(storage=SETTINGS["storage"] | {"flush_interval_ms": 100})
         with member.start().connect() as conn:
             wait_until(lambda: servers.damage_issues() or servers.write(conn))
-            with pytest.raises(errors.ReqlOpFailedError, match="rewinddb repair"):
-                wait_until(lambda: servers.write(conn), tolerate=errors.ReqlOpIndeterminateError)
+            wait_until(lambda: servers.write(conn) or "reopened the rows" in member.process.output)
+            for _ in range(20):
+                servers.write(conn)
+            [issue] = servers.damage_issues()
+            assert Path(issue["info"]["file"]).exists()
             assert TABLE.get(0).run(conn) == make_rows(1)[0]
         assert member.process.stop() == 0
         run_cli("repair", "--data-dir", member.folder)

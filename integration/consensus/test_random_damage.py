@@ -2,6 +2,8 @@
 
 Each round has a seed of its own. The rounds share their servers, which saves most of the starts, and lets each meet
 what earlier repairs have left. `--rounds 50` covers every pair of a kind of file and a kind of damage.
+
+On small volumes, each round has a cluster of its own, and `--rounds 30` runs 30 of them.
 """
 
 import itertools
@@ -11,10 +13,11 @@ import subprocess
 import time
 
 import pytest
+from rethinkdb import r
 
-from integration.consensus.damage_runs import running_servers
+from integration.consensus.damage_runs import SETTINGS, running_servers
 from integration.kit.cli import run_cli
-from integration.kit.damage import data_files, flip_bit, rows_directory
+from integration.kit.damage import data_files, flip_bit, largest_file, rows_directory
 from integration.kit.vaults import done
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND, StartupFailed
@@ -113,3 +116,66 @@ def test_answers_are_right_and_no_write_is_lost(tmp_path, rng, rounds, count):
                 with servers.any().connect() as conn:
                     done(conn)
         assert [(row["id"], row["server_id"]) for row in servers.rows()] == identities
+
+
+def write_through_each(servers):
+    """Writes may fail while a damaged leader steps down, but not afterwards."""
+    for member in servers.members:
+        with member.connect() as conn:
+            wait_until(lambda conn=conn: servers.write(conn) is None, f"a write through {member.name}")
+            for _ in range(5):
+                servers.write(conn)
+
+
+def lacks_space(servers):
+    return any("more disk space" in issue["description"] for issue in servers.damage_issues())
+
+
+def run_on_small_volume(servers, rng):
+    with servers.any().connect() as conn:
+        r.table_create("cold").run(conn)
+        for _ in range(12):
+            r.table("cold").insert([{"pad": rng.randbytes(50_000)} for _ in range(15)]).run(conn)
+    servers.configure(storage=SETTINGS["storage"] | {"flush_interval_ms": rng.choice([1000, 300_000])})
+    member = rng.choice(servers.members)
+    member.process.stop()
+    member.start()
+    folder = member.disk.visible(member.folder)
+    # A disk of this size counts as full from 90 % on. Other files make room for the writes just below that.
+    used_share = rng.uniform(0.4, 0.9)
+    with (folder.parent / "other").open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, 1 + (used_share > 0.7) * min(int(4e6 / (0.9 - used_share)), 700 << 20))
+    member.disk.resize(used_share)
+    for _ in range(3):
+        write_through_each(servers)
+        with servers.under_load():
+            wait_until(lambda: flip_somewhere(largest_file(rows_directory(folder)), rng))
+            servers.verify()
+            if rng.random() < 0.3:
+                member.kill()
+                member.start()
+            wait_until(lambda: lacks_space(servers) or servers.verify().exit_code == 0, pause_s=0.5)
+            wait_until(lambda: servers.leader() is not member or not servers.damage_issues())
+        print(f"  {used_share:.0%} of {member.name}: {'no room' if lacks_space(servers) else 'refilled'}")  # noqa: T201
+    write_through_each(servers)
+    member.kill()
+    member.start()
+    write_through_each(servers)
+    assert servers.row_of(member.name)["storage"]["finding"] is not None
+    member.disk.resize(0.2)
+    servers.wait_until_sound()
+
+
+def flip_somewhere(path, rng):
+    """Damages a page of rows, which lie between the catalog and the file's own index."""
+    flip_bit(path, int(path.stat().st_size * rng.uniform(0.4, 0.8)))
+    return path
+
+
+@pytest.mark.timeout(6000)
+def test_cluster_on_a_small_volume_keeps_writing(tmp_path, rng, rounds):
+    for _ in range(1 if rounds <= 3 else rounds):
+        print(f"round with the seed {(seed := rng.randrange(1 << 32))}")  # noqa: T201
+        (folder := tmp_path / str(seed)).mkdir()
+        with running_servers(folder, 2, disk_megabytes=1000) as servers:  # with two, each write needs the damaged one
+            run_on_small_volume(servers, random.Random(seed))

@@ -57,7 +57,7 @@ from rewinddb.server.cluster.peer_monitors import ForeignPeerMonitor, ScaleDownM
 from rewinddb.server.cluster.remote_tables import RemoteTables
 from rewinddb.server.cluster.slow_leader import SlowLeaderDetector
 from rewinddb.server.cluster.snapshot_files import FORMAT
-from rewinddb.server.cluster.snapshots import SnapshotManager
+from rewinddb.server.cluster.snapshots import SnapshotChecks, SnapshotManager
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.data.views import Views
 from rewinddb.server.host.data_directory import FIRST_MEMBER, DataDirectory
@@ -167,6 +167,7 @@ class ClusterService:
         store: LogStore,
         reactor: Any,
         timers: LoopTimers,
+        snapshot_checks: Callable[[], SnapshotChecks],
         on_switch: Callable[[], None],
         now_ms: Callable[[], int],
         on_fatal: Callable[[Exception], None],
@@ -191,6 +192,7 @@ class ClusterService:
             conf=lambda: self.cluster.conf,
             open_engine=lambda path: RocksEngine(path, rocks),
             switch=self._switch,
+            checks=snapshot_checks,
             needs_hashes=lambda: not self.links.all_have_feature(FORMAT),
             reactor=reactor,
         )

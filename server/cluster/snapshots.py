@@ -1,7 +1,8 @@
 """Creates Raft snapshots for lagging members, and receives and installs those of the leader.
 
 Invariant: the applied state is replaced atomically by a complete, synced directory. The file `rows.current` names the
-active directory and is replaced by a rename, so a crash leaves either the old or the new state.
+active directory and is replaced by a rename, so a crash leaves either the old or the new state. A snapshot is
+received only if it fits. A refill must also leave room for writes, since its member could go on without it.
 
     snapshots/made-<number>/     a checkpoint (hard links) that is being sent
     snapshots/in-<shipment>/     a partly received snapshot; survives restarts
@@ -10,20 +11,22 @@ active directory and is replaced by a rename, so a crash leaves either the old o
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
-import secrets
 import shutil
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
-from twisted.internet.defer import Deferred, succeed
+from twisted.internet.defer import Deferred
+from twisted.internet.threads import deferToThread
 from twisted.python.failure import Failure
 
 from rewinddb.consensus.logstore import LogStore
@@ -31,7 +34,9 @@ from rewinddb.consensus.messages import ConfState, Snapshot
 from rewinddb.consensus.ports import Done, Reactor
 from rewinddb.consensus.raftlog import SnapshotUnavailable
 from rewinddb.consensus.snapshot_transfer import transfer_id_of
-from rewinddb.model.errors import Corrupt, Overloaded, RewindError
+from rewinddb.model.errors import Corrupt, DiskFull, Overloaded, RewindError
+from rewinddb.model.formatting import format_size
+from rewinddb.model.issue import Issue
 from rewinddb.server.cluster.snapshot_files import (
     MARKER_NAME,
     IncomingSnapshot,
@@ -39,7 +44,9 @@ from rewinddb.server.cluster.snapshot_files import (
     SnapshotReader,
     list_files,
 )
+from rewinddb.server.data.disk_space import disk_usage, margin_bytes
 from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.host.leftovers import leftovers
 from rewinddb.server.host.work_threads import in_daemon_thread
 from rewinddb.storage.engine import Engine
 from rewinddb.storage.machine import Machine
@@ -49,6 +56,7 @@ log = logging.getLogger("rewinddb.server")
 
 OUTGOING_TTL_S: Final = 60.0  # an outgoing snapshot is deleted after this time without readers
 PARTIAL_TTL_S: Final = 86_400.0  # an abandoned partial snapshot is deleted after this time
+REFUSAL_TTL_S: Final = 120.0  # a snapshot that did not fit is forgotten unless it is offered again
 NICENESS: Final = 10  # priority of the threads that read, hash and check whole snapshots
 
 T = TypeVar("T")
@@ -72,6 +80,16 @@ def in_low_priority_thread(reactor: Reactor) -> InThread[Any]:
     return lambda call: in_daemon_thread(reactor.callFromThread, "snapshot", lambda: run(call))
 
 
+class SnapshotChecks(Protocol):
+    """The required parts of `server.integrity.service.IntegrityService`."""
+
+    def check_snapshot(self, rows: Path, log_index: int) -> Deferred[None]:
+        """Reads all rows of a received snapshot, and fails if they are damaged."""
+
+    def take_replaced(self, engine: Engine, rows: Path) -> bool:
+        """May take over the replaced engine and its directory, which are otherwise deleted."""
+
+
 class _CachedSnapshot:
     """An outgoing snapshot and its reader count."""
 
@@ -89,11 +107,11 @@ class SnapshotManager:
         conf: returns the applied Raft configuration. Call `conf_changed` when it changes.
         open_engine: opens a storage directory.
         switch: activates an engine and returns the previous one.
+        checks: returns the checks, which are created after this object.
         needs_hashes: returns whether a member runs an earlier version, for which all files must be hashed in advance.
 
     Attributes:
-        check_rows: reads all rows of a received snapshot, given its log index, and fails if they are damaged.
-        take_replaced: may take over the replaced engine and its directory, which are otherwise deleted.
+        refused_s: when a snapshot was last refused for lack of space.
         is_refilling: the snapshot that is being installed leaves the log as it is.
     """
 
@@ -106,6 +124,7 @@ class SnapshotManager:
         conf: Callable[[], ConfState],
         open_engine: Callable[[Path], Engine],
         switch: Callable[[Engine], Engine],
+        checks: Callable[[], SnapshotChecks],
         reactor: Reactor,
         needs_hashes: Callable[[], bool] = lambda: False,
         in_thread: InThread[Any] | None = None,
@@ -120,16 +139,18 @@ class SnapshotManager:
         self._needs_hashes = needs_hashes
         self._numbers = count()
         self._in_thread = in_thread or in_low_priority_thread(reactor)
-        self._directory = data_directory.path / "snapshots"
-        self._directory.mkdir(exist_ok=True, mode=0o700)
+        # An exit has to wait for an engine that is being closed, or RocksDB aborts the process.
+        self._in_joined_thread: InThread[Any] = in_thread or deferToThread
+        self._directory = data_directory.scratch()
         self._cached: _CachedSnapshot | None = None
         self._creating_at: int | None = None
         self._conf_changes = 0
         self._receiving: dict[IncomingSnapshot, bytes] = {}  # with their transfer IDs
         self._verifying: set[bytes] = set()
         self._verified: dict[bytes, tuple[int, Path]] = {}  # (log index, directory) by transfer ID
-        self.check_rows: Callable[[Path, int], Deferred[None]] = lambda rows, log_index: succeed(None)
-        self.take_replaced: Callable[[Engine, Path], bool] = lambda engine, rows: False
+        self._checks = checks
+        self._wanted_bytes, self.refused_s = 0, 0.0
+        self._deleting: set[Path] = set()
         self.is_refilling = self._is_withheld = False
         self._remove_leftovers()
 
@@ -137,7 +158,8 @@ class SnapshotManager:
 
     def withhold(self, is_withheld: bool) -> None:
         """Stops or resumes offering snapshots, because the rows are damaged or sound again."""
-        self._is_withheld = is_withheld
+        if is_withheld != self._is_withheld:
+            self._is_withheld, self._wanted_bytes = is_withheld, 0
         self.release()
 
     def newest(self, least_index: int = 0) -> Snapshot:
@@ -224,6 +246,56 @@ class SnapshotManager:
     def _discard(self, directory: Path) -> None:
         self._in_thread(lambda: shutil.rmtree(directory, ignore_errors=True))
 
+    # -- disk space
+
+    def wanted_bytes(self) -> int:
+        """Returns the free space that a refused snapshot needs, or 0 if none is waiting."""
+        return self._wanted_bytes if self._reactor.seconds() - self.refused_s < REFUSAL_TTL_S else 0
+
+    def missing_bytes(self) -> int:
+        """Returns how much of `wanted_bytes` is not free."""
+        return max(0, wanted - disk_usage(self._directory)[0]) if (wanted := self.wanted_bytes()) else 0
+
+    def issues(self) -> Iterator[Issue]:
+        if missing := self.missing_bytes():
+            path = str(self._data_directory.path)
+            text = f"It needs {format_size(missing)} more disk space in {path} to catch up from a snapshot."
+            info = {"free_bytes": self._wanted_bytes - missing, "folder": path}
+            yield Issue("disk_full", str(self._directory), True, text, info)
+
+    def free_leftovers(self) -> bool:
+        """Starts to delete interrupted transfers and old damaged files. Returns whether space is being freed."""
+        for path in leftovers(self._data_directory.path):
+            if path.name not in self._running_transfers():
+                try:  # so that its name can be used again at once
+                    gone = path.rename(self._directory / f"made-{next(self._numbers)}")
+                except OSError:
+                    self._discard(path)
+                    continue
+                log.warning("deleting %s, because disk space is short", path)
+                self._deleting.add(gone)
+                deleted = self._in_thread(partial(shutil.rmtree, gone, ignore_errors=True))
+                deleted.addBoth(lambda _, path: self._deleting.discard(path), gone)
+        return bool(self._deleting)
+
+    def has_room(self, size: int) -> bool:
+        """Whether this many more bytes of a snapshot may be written."""
+        free_bytes, disk_bytes = disk_usage(self._directory)
+        return not disk_bytes or free_bytes >= size + self._margin_bytes(disk_bytes)
+
+    def refuse(self, incoming: IncomingSnapshot, size: int) -> DiskFull:
+        """Gives up a transfer that needs room for `size` bytes, and returns the error for its sender."""
+        self.stop_receiving(incoming)
+        if not incoming.offset:
+            incoming.discard()
+        self._wanted_bytes = size + self._margin_bytes(disk_usage(self._directory)[1])
+        self.refused_s = self._reactor.seconds()
+        self.free_leftovers()
+        return DiskFull(f"It needs {format_size(self._wanted_bytes)} of free disk space for the snapshot.")
+
+    def _margin_bytes(self, disk_bytes: int) -> int:
+        return margin_bytes(disk_bytes) if self._is_withheld else 0
+
     # -- the port `SnapshotStore` of consensus/snapshot_transfer
 
     def open(self, snapshot: Snapshot) -> SnapshotReader:
@@ -253,12 +325,17 @@ class SnapshotManager:
             return SnapshotSink(self, ship, None, size)
         self._discard_interrupted(ship)
         incoming = IncomingSnapshot(self._directory / f"in-{ship.hex()}", snapshot, size)
-        self._receiving[incoming] = ship
+        if not self.has_room(size - incoming.offset):
+            raise self.refuse(incoming, size)
+        self._receiving[incoming], self._wanted_bytes = ship, 0
         return SnapshotSink(self, ship, incoming, size)
 
+    def _running_transfers(self, *resumed: bytes) -> set[str]:
+        return {f"in-{ship.hex()}" for ship in (*resumed, *self._receiving.values(), *self._verifying)}
+
     def _discard_interrupted(self, *resumed: bytes) -> None:
-        """Spares running transfers: two members can send at once, and would otherwise keep restarting each other."""
-        kept = {f"in-{ship.hex()}" for ship in (*resumed, *self._receiving.values(), *self._verifying)}
+        """Deletes all transfers but the running ones: two senders would otherwise keep restarting each other."""
+        kept = self._running_transfers(*resumed)
         for directory in self._directory.glob("in-*"):
             if directory.name not in kept:
                 self._discard(directory)
@@ -269,7 +346,7 @@ class SnapshotManager:
 
     def check(self, ship: bytes, incoming: IncomingSnapshot, done: Done) -> None:
         """Verifies a fully received snapshot, then calls `done` with None or the error."""
-        verified = self._data_directory.path / f"rows-{incoming.snapshot.index}-{secrets.token_hex(4)}"
+        verified = self._data_directory.new_rows(incoming.snapshot.index)
         self._verifying.add(ship)
         del self._receiving[incoming]
 
@@ -286,12 +363,19 @@ class SnapshotManager:
             done(_as_exception(failure))
 
         received = self._in_thread(lambda: incoming.seal(verified))
-        received.addCallback(lambda _: self.check_rows(verified, incoming.snapshot.index)).addCallbacks(sealed, failed)
+        received.addCallback(lambda _: self._checks().check_snapshot(verified, incoming.snapshot.index))
+        received.addCallbacks(sealed, failed)
 
     # -- installing
 
     def refill(self, snapshot: Snapshot, done: Done) -> None:
         self.install(snapshot, done, is_refill=True)
+
+    def use_reopened(self, engine: Engine, directory: Path) -> None:
+        """Durably switches to another engine with the same rows. Raises RewindError or OSError."""
+        self.is_refilling, before = True, self._data_directory.rows
+        self._data_directory.use_rows(directory.name)
+        self._in_joined_thread(partial(_close_and_remove, self._switch(engine), before))
 
     def discard(self, snapshot: Snapshot) -> None:
         if verified := self._verified.pop(transfer_id_of(snapshot), None):
@@ -320,8 +404,8 @@ class SnapshotManager:
                 done(error)
                 return
             log.info("installed a snapshot at log index %d", snapshot.index)
-            if not self.take_replaced(old, before):
-                self._in_thread(lambda: _close_and_remove(old, before))
+            if not self._checks().take_replaced(old, before):
+                self._in_joined_thread(lambda: _close_and_remove(old, before))
             self._discard_up_to(snapshot.index)
             self._discard_interrupted()
             done(None)
@@ -342,12 +426,13 @@ class SnapshotManager:
         """Deletes what an earlier process left. Incomplete snapshots stay for a day."""
         oldest_s = time.time() - PARTIAL_TTL_S
         for directory in self._directory.iterdir():
-            if directory.name.startswith("made-") or directory.stat().st_mtime < oldest_s:
+            is_abandoned = directory.name.startswith("in-") and directory.stat().st_mtime < oldest_s
+            if is_abandoned or directory.name.startswith("made-"):
                 shutil.rmtree(directory, ignore_errors=True)
         if self._machine.applied_index and not has_database(self._data_directory.rows):
             return  # `rows.current` was lost, so any of them may be the last copy
-        for directory in self._data_directory.path.glob("rows*"):
-            if directory.is_dir() and directory != self._data_directory.rows:
+        for directory in self._data_directory.rows_directories():
+            if directory != self._data_directory.rows:
                 shutil.rmtree(directory, ignore_errors=True)
 
 
@@ -357,13 +442,24 @@ class SnapshotSink:
     def __init__(self, snapshots: SnapshotManager, ship: bytes, incoming: IncomingSnapshot | None, size: int) -> None:
         self._snapshots = snapshots
         self._ship = ship
+        self._size = size
         self._incoming = incoming  # None if an earlier attempt received everything
         self.offset = size if incoming is None else incoming.offset
 
     def write(self, data: bytes) -> None:
-        assert self._incoming is not None
-        self._incoming.write(data)
-        self.offset = self._incoming.offset
+        """Appends bytes. If other writes have taken the room, deletes what was received and raises DiskFull."""
+        incoming = self._incoming
+        assert incoming is not None
+        try:
+            if self._snapshots.has_room(len(data)):
+                incoming.write(data)
+                self.offset = incoming.offset
+                return
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise
+        shortfall = self._size - self.offset  # the next attempt has to expect as much from other writes
+        raise self._snapshots.refuse(incoming, self._size + shortfall)
 
     def finish(self, done: Done) -> None:
         """Verifies the complete snapshot, then calls `done`."""

@@ -1,8 +1,8 @@
 """Monitors free space on the data directory's disk, handles shortages and limits log retention.
 
-A full disk does not stop a running server. As space runs low, retained history is deleted and log is released; writes
-are rejected only if that is not enough. A write that still finds no space waits, in the WAL (`wal.space`) or here for
-the storage engine. Reads continue.
+A full disk does not stop a running server. As space runs low, leftovers and then history are deleted, and log is
+released; writes are rejected only if that is not enough. A write that still finds no space waits, in the WAL
+(`wal.space`) or here for the storage engine. Reads continue.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import logging
 import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -23,6 +24,7 @@ from rewinddb.model.issue import Issue
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.machine import Machine
+from rewinddb.wal.segment import is_spare
 
 log = logging.getLogger("rewinddb.server")
 
@@ -47,10 +49,15 @@ def reserved_bytes(disk_bytes: int) -> int:
     return min(MAX_RESERVED_BYTES, disk_bytes // RESERVED_DIVISOR)
 
 
+def margin_bytes(disk_bytes: int) -> int:
+    """The free space that maintenance has to leave on a disk of this size."""
+    return int(reserved_bytes(disk_bytes) * RESUME_FACTOR)
+
+
 def spare_bytes(directory: Path) -> int:
     """The space that maintenance may use on the disk of `directory` without causing a shortage. Raises OSError."""
     free_bytes, disk_bytes = disk_usage(directory)
-    return max(0, free_bytes - int(reserved_bytes(disk_bytes) * RESUME_FACTOR)) if disk_bytes else sys.maxsize
+    return max(0, free_bytes - margin_bytes(disk_bytes)) if disk_bytes else sys.maxsize
 
 
 def memtable_bytes(directory: Path) -> int:
@@ -70,6 +77,9 @@ class RetainedHistory(Protocol):
 
     @property
     def has_just_freed_space(self) -> bool: ...
+
+    @property
+    def size_bytes(self) -> int: ...
 
 
 class RetryOnFullDisk:
@@ -105,7 +115,10 @@ class RetryOnFullDisk:
 
 
 class DiskSpaceMonitor:
-    """The disk space monitor. After `begin`, `tick` must be called every second."""
+    """The disk space monitor. After `begin`, `tick` must be called every second.
+
+    `wanted_bytes` returns the free space for which a snapshot is waiting, or 0.
+    """
 
     def __init__(
         self,
@@ -116,6 +129,7 @@ class DiskSpaceMonitor:
         on_fatal: Callable[[Exception], None],
         disk: Callable[[Path], tuple[int, int]] = disk_usage,
         disk_name: str = DISK_NAME,
+        wanted_bytes: Callable[[], int] = lambda: 0,
     ) -> None:
         self._data_directory = directory
         self._path = directory.path
@@ -125,6 +139,8 @@ class DiskSpaceMonitor:
         self.machine = RetryOnFullDisk(machine)
         self._disk = disk
         self._disk_name = disk_name
+        self._wanted_bytes = wanted_bytes
+        self._is_making_room = False
         self._node: Node
         self._replica: Replica
         self.free_bytes, self._disk_bytes = disk(directory.path)
@@ -142,7 +158,7 @@ class DiskSpaceMonitor:
     def log_limit(self) -> int:
         """How many bytes of log may be retained for archiving, lagging members and reads of past states."""
         free_bytes, _ = self._disk(self._path)  # the last tick's value may be hundreds of megabytes too high
-        return (free_bytes + self._log_bytes()) // LOG_DIVISOR
+        return 0 if self._is_making_room else (free_bytes + self._log_bytes()) // LOG_DIVISOR
 
     def tick(self) -> None:
         """Checks that the data directory exists and how much space is free, and reacts to a shortage."""
@@ -170,6 +186,7 @@ class DiskSpaceMonitor:
             self._store.drop_spares()
             flusher.release()
             flusher.flush_early(self._node.applied_index)
+        self._make_room()
         if self.is_short or self._log_bytes() > self.log_limit():
             flusher.release()
         if self.is_short:
@@ -177,6 +194,23 @@ class DiskSpaceMonitor:
         elif was_short:
             log.warning("disk has free space again (%s); accepting writes", format_size(self.free_bytes))
             self._replica.shortage = ""
+
+    def _make_room(self) -> None:
+        """Gives up history and log for a snapshot that does not fit, but only if it fits without them."""
+        missing, was_making_room = self._wanted_bytes() - self.free_bytes, self._is_making_room
+        self._is_making_room = missing > 0 and not self._node.is_leader and missing <= self._expendable_bytes()
+        if self._is_making_room:
+            self._history.reclaim()
+            if not was_making_room:
+                self._store.drop_spares()
+                self._node.flusher.flush_early(self._node.applied_index)
+
+    def _expendable_bytes(self) -> int:
+        total = self._history.size_bytes + sum(segment.end for segment in self._store.segments[:-1])
+        for path in self._store.directory.iterdir():
+            with suppress(FileNotFoundError):
+                total += path.stat().st_size if is_spare(path.name) else 0
+        return total
 
     def _is_about_to_recover(self, reserved: int) -> bool:
         """Whether deleting history ends the shortage. Meanwhile writes use the reserve or wait; none is refused."""

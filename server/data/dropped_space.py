@@ -44,8 +44,10 @@ class DroppedSpaceCollector:
             self._due_s = now_s + DELAY_S
         if self._due_s is None or now_s < max(self._due_s, self._idle_from_s) or machine.has_partial_entry:
             return
-        self._due_s = None
-        self._engine = engine = cast(RocksEngine, machine.engine)
+        engine = cast(RocksEngine, machine.engine)
+        if not engine.allows_compactions:  # one that met damage would stop all writes
+            return
+        self._due_s, self._engine = None, engine
         dead = {prefix for prefix, rows in machine.dropped.items() if rows >= MIN_ROWS}
         machine.dropped.clear()
         # File boundaries also reveal drops from before a restart or a snapshot.

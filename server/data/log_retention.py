@@ -14,12 +14,18 @@ class LogRetention:
     It retains no more than `limit()` bytes, because new log needs disk space too, except from the entry `required()`.
     """
 
-    def __init__(self, store: LogStore, retain_bytes: int, limit: Callable[[], int] = lambda: sys.maxsize) -> None:
+    def __init__(
+        self,
+        store: LogStore,
+        retain_bytes: int,
+        limit: Callable[[], int] = lambda: sys.maxsize,
+        required: Callable[[], int | None] = lambda: None,
+    ) -> None:
         self._store = store
         self._limit = limit
         self._retain_bytes = retain_bytes
         self.needs: list[Callable[[], int | None]] = []  # each returns the first entry needed, or None
-        self.required: Callable[[], int | None] = lambda: None
+        self._required = required
         self.discard_before = 0  # `retain_bytes` does not cover earlier entries
 
     def newest(self, size: int) -> int | None:
@@ -38,7 +44,7 @@ class LogRetention:
         needed = (self._retained(), *(need() for need in self.needs))
         first = min((index for index in needed if index is not None), default=None)
         limited = None if first is None else max(first, self.newest(self._limit()) or 0)
-        return min((index for index in (limited, self.required()) if index is not None), default=None)
+        return min((index for index in (limited, self._required()) if index is not None), default=None)
 
     def _retained(self) -> int | None:
         first = self.newest(self._retain_bytes) if self._retain_bytes else None

@@ -1,12 +1,13 @@
 """The data directory: its layout, its exclusive lock and the server's persistent identity.
 
-The lock is held for the lifetime of the process, and the kernel releases it even after `kill -9`.
+The lock is held for the lifetime of the process, and the kernel releases it even after `kill -9`. What root writes
+here belongs to the directory's owner once the directory is closed.
 
     lock            locked with flock; contains the process ID
     identity.json   format, server and cluster IDs, creation time, secrets; readable only by the owner
     converted.json  only after a conversion: the state of RethinkDB's files (migration/directories)
     log_file        the server log of a daemon that has no other destination
-    log/            the write-ahead log (wal)
+    log/            the write-ahead log (wal); may be a link to another disk
     rows/           applied rows and indexes (storage), until a snapshot from another server replaces them
     rows.current    after that, the name of the current rows directory
     snapshots/      snapshots sent to or received from other servers (server/cluster/snapshots)
@@ -21,6 +22,8 @@ from __future__ import annotations
 import fcntl
 import json
 import os
+import re
+import secrets
 import shutil
 import time
 from collections.abc import Collection, Iterator, Mapping
@@ -33,7 +36,9 @@ from uuid import uuid4
 
 from rewinddb.model.errors import Corrupt, DiskFull, FolderGone, FolderInUse
 from rewinddb.os_calls import sync_path, write_atomically
+from rewinddb.ownership import other_owner
 from rewinddb.publishing import LOST_AND_FOUND
+from rewinddb.server.host.leftovers import DAMAGED_DIR, SNAPSHOTS_DIR
 from rewinddb.server.host.rethinkdb_files import LOG_FILE, is_rethinkdb_directory
 
 FORMAT = 1
@@ -48,6 +53,7 @@ OPTIONAL_FIELDS = (
     "doubt",
 )  # unknown to earlier versions, so written only when set
 STAGING = "staging"
+RESTORING_SUFFIX = ".restoring"  # of a data directory that a restore has not completed
 _INCOMING = "incoming"
 _OUTGOING = "outgoing"
 _SUPERSEDED = "superseded-"
@@ -56,6 +62,9 @@ _CURRENT = "rows.current"
 _REQUESTED_NAME = "asked_name"
 _PEERS = "peers.json"
 _ALERTS = "alerts.json"
+REPAIRING = "rows-repairing"
+_ROWS_NAME = re.compile(rf"{_ROWS}(-\d+-[0-9a-f]{{8}})?|{REPAIRING}")
+_DATA_NAMES = ("lock", "identity.json", "log", _CURRENT, SNAPSHOTS_DIR, "checkpoints", "damage.json", DAMAGED_DIR)
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +109,10 @@ class DataDirectory:
         self.path = path.absolute()
         self._not_data = _names_without_data(path, own_files)
         with self._reporting_os_errors():
+            self._owner = other_owner(self.path)
+            self._created = [one for one in (self.path, *self.path.parents) if not one.exists()][-1:]
             self.path.mkdir(parents=True, exist_ok=True, mode=0o700)
+            self._found = self._entry_times() if self._owner else set()
             if not (self.path / "identity.json").exists():
                 refuse_foreign_files(self.path, own_files)  # before creating any file there
             self._lock = self._take_lock()
@@ -125,7 +137,7 @@ class DataDirectory:
             yield
         except OSError as error:
             raise DiskFull(
-                f"Cannot use the data directory {self.path}: {error.strerror}.", "It must be writable and have space."
+                f"Cannot use the data directory {self.path}: {error}.", "It must be writable and have space."
             ) from error
 
     def adopt_staged(self) -> None:
@@ -153,9 +165,7 @@ class DataDirectory:
             sync_path(self.path)
             (incoming / "lock").unlink(missing_ok=True)
             for entry in list(incoming.iterdir()):
-                if (self.path / entry.name).is_dir():
-                    shutil.rmtree(self.path / entry.name)
-                entry.replace(self.path / entry.name)
+                _move_in(entry, self.path / entry.name)
             incoming.rmdir()
             sync_path(self.path)
         if outgoing.exists():
@@ -178,9 +188,23 @@ class DataDirectory:
     def rows(self) -> Path:
         return self.path / self._rows_name
 
+    def scratch(self) -> Path:
+        """Returns the directory for temporary links, from which a start deletes `made-*`. Raises OSError."""
+        (path := self.path / SNAPSHOTS_DIR).mkdir(exist_ok=True, mode=0o700)
+        return path
+
+    def new_rows(self, log_index: int) -> Path:
+        """Returns an unused path for a rows directory."""
+        return self.path / f"{_ROWS}-{log_index}-{secrets.token_hex(4)}"
+
+    def rows_directories(self) -> list[Path]:
+        """Lists the rows directories that a server or a repair has made, but not an operator's copies of them."""
+        return [one for one in self.path.iterdir() if _ROWS_NAME.fullmatch(one.name) and one.is_dir()]
+
     def use_rows(self, name: str) -> None:
         """Durably makes the subdirectory `name` the current rows directory."""
-        self._replace_file(_CURRENT, f"{name}\n")
+        self.give_to_owner()
+        self.replace_file(_CURRENT, f"{name}\n")
         self._rows_name = name
 
     def restore_rows_name(self) -> bool:
@@ -231,7 +255,7 @@ class DataDirectory:
 
     def store_requested_name(self, name: str) -> None:
         """Stores the name that the server was started with, once the cluster has accepted it."""
-        self._replace_file(_REQUESTED_NAME, name)
+        self.replace_file(_REQUESTED_NAME, name)
 
     @property
     def requested_name(self) -> str:
@@ -240,7 +264,7 @@ class DataDirectory:
 
     def store_peer_state(self, text: str) -> None:
         """Stores the state of discovery between this server and the others in `cluster.peers`."""
-        self._replace_file(_PEERS, text)
+        self.replace_file(_PEERS, text)
 
     @property
     def peer_state(self) -> str:
@@ -249,7 +273,7 @@ class DataDirectory:
 
     def store_alert_state(self, text: str) -> None:
         """Stores the alerts that this server sent while the cluster had no leader."""
-        self._replace_file(_ALERTS, text)
+        self.replace_file(_ALERTS, text)
 
     @property
     def alert_state(self) -> str:
@@ -301,7 +325,26 @@ class DataDirectory:
 
     def close(self) -> None:
         """Releases the lock."""
+        self.give_to_owner()
         os.close(self._lock)
+
+    def give_to_owner(self) -> None:
+        """Gives the directory's owner what root has written, also in an earlier command that was killed."""
+        if self._owner is None or not self.path.exists():
+            return
+        changed = (path for path, _ in self._entry_times() - self._found)
+        paths = {*changed, *self.rows_directories(), *(self.path / name for name in _DATA_NAMES)}
+        if self.log.is_symlink() and (log := self.log.resolve()).is_dir() and log.stat().st_uid == self._owner.user_id:
+            paths.update(path for path in log.iterdir() if path.is_file())
+        self._owner.take(self._created or paths)
+
+    def _entry_times(self) -> set[tuple[Path, int]]:
+        """Returns each entry with the time of its last change."""
+        found = set()
+        for path in self.path.iterdir():
+            with suppress(FileNotFoundError):
+                found.add((path, path.lstat().st_ctime_ns))
+        return found
 
     def _take_lock(self) -> int:
         lock = os.open(self.path / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -331,11 +374,13 @@ class DataDirectory:
 
     def _write_identity(self, identity: Identity) -> None:
         document = {name: value for name, value in asdict(identity).items() if name not in OPTIONAL_FIELDS or value}
-        self._replace_file("identity.json", json.dumps(document, indent=2))
+        self.replace_file("identity.json", json.dumps(document, indent=2))
 
-    def _replace_file(self, name: str, text: str) -> None:
+    def replace_file(self, name: str, text: str) -> None:
         """Atomically and durably replaces a small file."""
         write_atomically(self.path / name, text.encode(), mode=0o600)
+        if self._owner:
+            self._owner.take([self.path / name])
         for directory in (self.path, self.path.parent):
             sync_path(directory)
 
@@ -344,12 +389,11 @@ class DataDirectory:
         return path.read_text(encoding="utf-8", errors="replace").strip() if path.exists() else _ROWS
 
     def _read_current(self) -> str:
-        """If that file is damaged or lost, a sole storage directory is taken. A start checks any against the log."""
+        """Returns the name of the rows directory. If its file is damaged or lost, a sole storage directory is taken."""
         name = self._stored_rows_name()
-        names = [one.name for one in self.path.glob(f"{_ROWS}*") if one.is_dir()]
-        if name in names:
+        if any(one.name == name and one.is_dir() for one in self.path.glob(f"{_ROWS}*")):
             return name
-        databases = [one for one in names if (self.path / one / "CURRENT").exists()]
+        databases = [one.name for one in self.rows_directories() if (one / "CURRENT").exists()]
         return databases[0] if len(databases) == 1 else _ROWS
 
     def _read_identity(self) -> Identity:
@@ -366,6 +410,23 @@ class DataDirectory:
                 "Start the version that wrote it.",
             )
         return identity
+
+
+def _move_in(source: Path, target: Path) -> None:
+    """Moves a file or directory over one without data. A directory on another disk stays, and receives the files."""
+    if target.is_dir() and (target.is_symlink() or target.is_mount()):
+        for path in list(source.iterdir()):
+            if path.is_dir():
+                shutil.copytree(path, target / path.name, dirs_exist_ok=True)
+            else:
+                shutil.copy(path, target)
+        for path in (*source.rglob("*"), source):
+            sync_path(target / path.relative_to(source))
+        shutil.rmtree(source)
+        return
+    if target.is_dir():
+        shutil.rmtree(target)
+    source.replace(target)
 
 
 def _lock_file(fd: int) -> bool:

@@ -1,7 +1,7 @@
 """The full check of rows, checkpoints and log, which scrubs, comparisons, snapshots, standbys and repairs share.
 
-It reads the flushed state of a directory that may be in use, so a compaction can delete a file under it. Damage
-therefore counts only if a new reader fails on the same file again.
+Rows that are in use are read through a frozen copy. Damage is reported only if a new reader fails
+on the same file again.
 """
 
 from __future__ import annotations
@@ -10,14 +10,16 @@ import errno
 import fcntl
 import os
 import re
+import shutil
 import time
-from collections.abc import Callable, Generator
-from contextlib import closing, suppress
+from collections.abc import Callable, Generator, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import ClassVar, Final, Never
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from rewinddb.model.errors import RewindError, StorageDamaged
 from rewinddb.model.storage_findings import CHECKPOINT, LOG, MISCOUNTED, UNREADABLE, Finding
@@ -28,15 +30,21 @@ from rewinddb.storage.checking import (
     KeyScan,
     Miscounted,
     Steps,
+    affected_objects,
     check_file,
     files_with_dropped_keys,
     open_checked,
 )
 from rewinddb.storage.damage import ENGINE_FAILED
+from rewinddb.storage.frozen_copy import frozen_copy, retained_bytes
+from rewinddb.storage.rocks import RocksReader
 from rewinddb.wal.record import decode_prefix
 from rewinddb.wal.segment import PAGE_BYTES, decode_header, parse_name
 
 SLICE_S: Final = 600.0  # then a scrub opens the rows again, which frees the files that compactions have deleted
+RETAINED_SHARE: Final = 10  # it does so earlier if those files take 1/N of the free space
+MEASURE_INTERVAL_S: Final = 1.0
+MAX_NAMED_OBJECTS: Final = 5
 REPORT_INTERVAL_S: Final = 10.0
 MAX_ATTEMPTS: Final = 1000
 BYTES_PER_CPU_S: Final = 256 << 20  # a step is charged at least this for its CPU time: 3 % of a core at 8 MiB/s
@@ -85,7 +93,8 @@ class CheckStorage(WorkerRequest[CheckResult, Position, Never], tag="check_stora
     """What to check.
 
     Attributes:
-        log_index: The state that `rows` must hold. If it `is_live`, that may be a later one.
+        log_index: The state that `rows` must hold.
+        is_live: The rows may be written meanwhile, and may hold a later state.
         checkpoints: Each with its log index, oldest first.
         segments: Each with the end of its records, oldest first. For 0, the next segment's header has that.
         only_files: Read these storage files instead of every key.
@@ -115,6 +124,8 @@ class Check:
         self._keys = KeyScan(request.start.key, request.with_digests)
         self._checkpoint, self._segment = request.start.checkpoint, request.start.segment
         self._sound: set[tuple[str, int]] = set()  # the name and inode of each file that was read
+        self._rate = request.bytes_per_s
+        self._has_read_rows = False
         self._steps = self._run()
 
     @property
@@ -123,7 +134,7 @@ class Check:
 
     def step(self) -> float | None:
         """Returns the pause before the next step, or None at the end. Raises RewindError or OSError."""
-        began_s, rate = time.thread_time(), self._request.bytes_per_s
+        began_s, rate = time.thread_time(), self._rate
         if (size := next(self._steps, None)) is None:
             return None
         self.result.read_bytes += size
@@ -147,7 +158,11 @@ class Check:
     def _run(self) -> Steps:
         request, result = self._request, self.result
         if error := (yield from _confirmed(self._read_rows)):
-            result.rows = Damage.of(error, request.rows)
+            damage = Damage.of(error, request.rows)
+            if damage.kind == UNREADABLE:
+                affected = yield from self._find_affected(damage.path)
+                damage = replace(damage, message=f"{damage.message}; this affects {affected}")
+            result.rows = damage
             return
         result.digests = self._keys.digests
         for path, log_index in request.checkpoints:
@@ -163,24 +178,55 @@ class Check:
                     result.history.append(Damage.of(error, path.parent, LOG))
                 self._segment = self._segment if result.history else path.name
 
+    def _stable_rows(self) -> AbstractContextManager[Path]:
+        request = self._request
+        return frozen_copy(request.rows, request.scratch) if request.is_live else nullcontext(request.rows)
+
     def _read_rows(self) -> Steps:
         request = self._request
         while True:
-            with closing(open_checked(request.rows, request.log_index, request.is_live)) as reader:
-                files = [request.rows / file.name.lstrip("/") for file in reader.files()]
+            with self._stable_rows() as rows, closing(open_checked(rows, request.log_index, request.is_live)) as reader:
+                files = [rows / file.name.lstrip("/") for file in reader.files()]
                 if request.only_files is not None:
                     yield from self._read_files(files)
                     return
-                skipped = [] if request.with_digests else files_with_dropped_keys(reader)
-                identities, until_s = set(map(_identity, {*files} - {*skipped})), time.monotonic() + SLICE_S
-                for size in self._keys.read(reader):
-                    yield size
-                    if request.is_live and request.bytes_per_s and time.monotonic() >= until_s:
-                        break
-            if self._keys.is_complete:
-                self._sound |= identities
-                yield from self._read_files(skipped)
-                return
+                yield from self._slice(rows, self._read_keys(reader, files))
+                if self._has_read_rows:
+                    return
+
+    def _read_keys(self, reader: RocksReader, files: list[Path]) -> Steps:
+        skipped = [] if self._request.with_digests else files_with_dropped_keys(reader)
+        yield from self._keys.read(reader)
+        self._sound.update(map(_identity, {*files} - {*skipped}))
+        yield from self._read_files(skipped)
+        self._has_read_rows = True
+
+    def _slice(self, rows: Path, steps: Steps) -> Steps:
+        """Takes steps until a paced check should replace its copy of the rows."""
+        request = self._request
+        began_s = measured_s = time.monotonic()
+        with closing(steps):
+            for size in steps:
+                yield size
+                if not request.is_live or not request.bytes_per_s:
+                    continue
+                now_s = time.monotonic()
+                if now_s - began_s >= SLICE_S and not self._keys.is_complete:  # a file is only read as a whole
+                    return
+                if now_s - measured_s >= MEASURE_INTERVAL_S:
+                    measured_s = now_s
+                    if RETAINED_SHARE * retained_bytes(rows, request.rows) > shutil.disk_usage(rows).free:
+                        return
+
+    def _find_affected(self, file: Path) -> Generator[int, None, str]:
+        """Says what an unreadable file of the rows puts at stake."""
+        if file.suffix == ".sst":
+            with suppress(StorageDamaged), self._stable_rows() as rows:
+                self._rate = 0  # compactions continue until the damage is reported
+                names = yield from affected_objects(rows, file.name, self._request.scratch)
+                more = f" and {len(names) - MAX_NAMED_OBJECTS} more" if len(names) > MAX_NAMED_OBJECTS else ""
+                return ", ".join(names[:MAX_NAMED_OBJECTS]) + more or "no existing table or index"
+        return "all tables"
 
     def _read_checkpoint(self, path: Path, log_index: int) -> Steps:
         try:
@@ -202,6 +248,15 @@ class Check:
             if (only is None or file.name in only) and (identity := _identity(file)) not in self._sound:
                 yield from check_file(file, self._request.scratch)
                 self._sound.add(identity)
+
+
+def describe_damage(error: StorageDamaged, rows: Path, scratch: Path) -> Damage:
+    """Adds what is at stake to an error from the rows of a stopped server, as far as a check can tell."""
+    with suppress(RewindError, OSError):
+        request = CheckStorage(rows=rows, log_index=0, scratch=scratch, is_live=True, only_files=(error.file,))
+        if damage := Check(request).finish().rows:
+            return damage
+    return Damage.of(error, rows)
 
 
 def check_storage(request: CheckStorage, pipe: WorkerPipe[Position, Never]) -> CheckResult:
@@ -236,25 +291,31 @@ def _number(segment: Path) -> int:
 
 
 def _previous_end(segment: Path | None) -> int:
-    """Returns 0 if the segment is unreadable, which its own check reports."""
+    """Returns where the records of the previous segment end, or 0 if this one is damaged, as its own check reports."""
     if segment is not None:
-        with suppress(FileNotFoundError), segment.open("rb") as file:
-            for record in decode_prefix(file.read(PAGE_BYTES), _number(segment))[0][:1]:
+        with suppress(StorageDamaged), _opened_segment(segment) as handle:
+            for record in decode_prefix(os.pread(handle, PAGE_BYTES, 0), _number(segment))[0][:1]:
                 return decode_header(record, str(segment)).previous_end
     return 0
 
 
 def _read_segment(path: Path, end: int) -> Steps:
     offset, size = 0, STEP_BYTES
+    with _opened_segment(path) as handle:
+        while offset < end:
+            data = os.pread(handle, min(size, end - offset), offset)
+            _, _, used, needed = decode_prefix(data, _number(path), keep_payloads=False)
+            if not used and not size < needed <= end - offset:
+                raise StorageDamaged(f"the record at offset {offset} does not match its checksum", "", path.name)
+            offset, size = offset + used, STEP_BYTES if used else needed
+            yield used
+
+
+@contextmanager
+def _opened_segment(path: Path) -> Iterator[int]:
     try:
         with path.open("rb", buffering=0) as file:
-            while offset < end:
-                data = os.pread(file.fileno(), min(size, end - offset), offset)
-                _, _, used, needed = decode_prefix(data, _number(path), keep_payloads=False)
-                if not used and not size < needed <= end - offset:
-                    raise StorageDamaged(f"the record at offset {offset} does not match its checksum", "", path.name)
-                offset, size = offset + used, STEP_BYTES if used else needed
-                yield used
+            yield file.fileno()
     except OSError as error:
         if error.errno not in (errno.ENOENT, errno.EIO):
             raise

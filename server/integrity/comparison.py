@@ -23,6 +23,7 @@ from rewinddb.server.context import ServerContext
 from rewinddb.server.integrity.health import ISSUE
 from rewinddb.server.integrity.member_checks import MemberChecks, Outcome, Request
 from rewinddb.server.integrity.tasks import Task
+from rewinddb.storage.checking import table_name
 from rewinddb.storage.machine import BARRIER_COLLECTION
 
 log = logging.getLogger("rewinddb.storage")
@@ -209,7 +210,7 @@ class Comparisons:
     def _table_names(self, table_ids: Collection[int]) -> str:
         catalog = self._server.machine.catalog
         tables = [catalog.tables[table_id] for table_id in table_ids if table_id in catalog.tables]
-        names = sorted(f"{catalog.databases_by_uuid[table.database].name}.{table.name}" for table in tables)
+        names = sorted(table_name(catalog, table) for table in tables)
         named = names[:MAX_NAMED_TABLES]
         return ", ".join([*named, *(["other tables"] if len(named) < len(table_ids) else [])])
 

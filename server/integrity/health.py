@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import shutil
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -16,15 +17,17 @@ from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
 
 from rewinddb.model.documents import Row
-from rewinddb.model.errors import RewindError
+from rewinddb.model.errors import RewindError, StorageDamaged
 from rewinddb.model.issue import Issue
-from rewinddb.model.storage_findings import DIVERGENT, Finding
+from rewinddb.model.storage_findings import DIVERGENT, LOG, Finding
 from rewinddb.server.context import ServerContext
 from rewinddb.server.integrity.check import CheckResult, CheckStorage, Damage, Position
 from rewinddb.server.integrity.history import LocalHistory
-from rewinddb.server.integrity.records import PLACEHOLDER_DIR, DamageRecord, repair_command, set_rows_aside
+from rewinddb.server.integrity.read_errors import ReadErrors, Unconfirmed
+from rewinddb.server.integrity.records import PLACEHOLDER_DIR, DamageRecord, set_rows_aside
 from rewinddb.server.integrity.runner import CheckRunner
 from rewinddb.server.integrity.tasks import Task
+from rewinddb.storage.damage import is_io_error
 from rewinddb.storage.engine import Engine
 
 log = logging.getLogger("rewinddb.storage")
@@ -35,10 +38,15 @@ ANY_SEGMENT: Final = "*.wal"
 START: Final = Position()
 RECHECK_S: Final = 2.0  # the least time between two checks of suspicions
 RECHECK_FACTOR: Final = 10  # and its least ratio to the duration of the first
+RECOVERY_POLL_S: Final = 15.0  # between two reads of a file whose I/O error has become a finding
 
 
 class StorageHealth:
-    """`on_change` is called when the rows become damaged or sound."""
+    """`on_change` is called when the rows become damaged or sound.
+
+    Attributes:
+        passed_failure: The error that has paused the node, once a check has found the files sound after it.
+    """
 
     def __init__(
         self,
@@ -57,32 +65,24 @@ class StorageHealth:
         self._suspects: set[str] = set()
         self._confirming = Task("a check of suspected damage")
         self._retiring = Task("setting damaged history aside")
-        self._is_saved = not record.is_open
+        self._read_errors = ReadErrors(server.launcher.seconds)
         self._is_stopped = False
-        self.scratch = server.directory.path / "snapshots"
+        self.passed_failure: StorageDamaged | None = None
+        self.scratch = server.directory.scratch()
 
     @property
     def damage(self) -> Finding | None:
         """The finding about the current rows."""
-        return self._record.damage_of(self._directory)
+        return self._record.damage
 
     @property
     def last_finding(self) -> Finding | None:
         return self._record.finding
 
-    def issues(self, has_source: bool) -> Iterator[Issue]:
-        """`has_source` says that another member can supply the rows."""
+    def issues(self, remedy: str) -> Iterator[Issue]:
         if (finding := self.damage) is not None:
-            remedy = "It is taking the rows from a sound member." if has_source else self.remedy
             info = {"kind": finding.kind, "file": str(self._directory.path / finding.file)}
             yield Issue(ISSUE, "", True, f"Its storage is damaged ({finding}). {remedy}", info)
-
-    @property
-    def remedy(self) -> str:
-        command = f"stop this server and run {repair_command(self._directory.path)}."
-        if self._server.node.core.others and not self._server.cluster.is_sole_voter:
-            return f"No sound member of this version is reachable. Start one, or {command}"
-        return f"To rebuild the rows, {command}"
 
     def stop(self) -> None:
         self._is_stopped = True
@@ -108,9 +108,10 @@ class StorageHealth:
             except (RewindError, OSError) as error:
                 log.warning("could not check suspected damage yet: %s", error)
                 self._suspects |= suspects
+                if node.damage is not None and node.is_leader and not self._server.cluster.is_sole_voter:
+                    self._server.cluster.step_down("it cannot read its storage")
             else:
-                if failure is not None and failure is node.damage and self.damage is None:
-                    node.fail(failure)  # the files are sound, but only a restart can apply the log again
+                self.passed_failure = failure if self.damage is None else None
             if self.damage is None:
                 await self._runner.sleep(max(RECHECK_S, RECHECK_FACTOR * (seconds() - began_s)))
         self._suspects.clear()
@@ -141,63 +142,84 @@ class StorageHealth:
         self._directory.check()
         if request.rows != self._directory.rows:
             raise RewindError("A snapshot replaced the rows during the check.")
+        unconfirmed = self._read_errors.take_unconfirmed(result)
+        for damage in unconfirmed:
+            self.suspect(ANY_SEGMENT if damage.kind == LOG else damage.path.name if damage.path.suffix else ANY_FILE)
         if result.rows is not None:
             self.report(result.rows)
-        elif known is not None and known.kind != DIVERGENT and only_files is None and start == START:
+        elif (
+            known is not None and known.kind != DIVERGENT and only_files is None and start == START and not unconfirmed
+        ):
             await self._withdraw(known)
+        self._restore_records()
+        if result.history and self.damage is None and not self._retiring.is_running:
+            for damage in result.history:
+                self._store(self._record.note, damage)
+            self._retiring.start(self._history.set_aside(result.history))
+        if unconfirmed:
+            raise Unconfirmed(unconfirmed[0])
+        return result
+
+    def _restore_records(self) -> None:
         if self._directory.restore_identity():
             log.warning("identity.json was damaged, and has been written again")
         if self.damage is None and self._directory.restore_rows_name():
             log.warning("rows.current was damaged, and has been written again")
-        if self._is_saved and self._record.restore(self._directory):
+        if self._record.restore():
             log.warning("damage.json was damaged, and has been written again")
-        if result.history and self.damage is None and not self._retiring.is_running:
-            for damage in result.history:
-                self._note(damage, is_open=False)
-            self._retiring.start(self._history.set_aside(result.history))
-        return result
+
+    async def await_recovery(self, finding: Finding) -> None:
+        """Withdraws a finding about an I/O error once the device works again."""
+        while self.damage is finding and is_io_error(finding.message):
+            await self._runner.sleep(RECOVERY_POLL_S)
+            with suppress(RewindError, OSError):  # the finding stands
+                if (await self.check(only_files=(Path(finding.file).name,))).rows is None and (await self.check()).rows:
+                    return  # there is other damage
 
     async def _withdraw(self, finding: Finding) -> None:
-        """The file may have been put back, or deleted with its table."""
-        result = await self.check(only_files=(Path(finding.file).name,))
-        if result.rows is None and self.damage is finding and not self._server.node.is_paused:
+        """Closes a finding if its file is sound too. It may have been put back, or deleted with its table."""
+        result, node = await self.check(only_files=(Path(finding.file).name,)), self._server.node
+        if result.rows is None and self.damage is finding and not node.is_refilling:
             log.warning("the storage has passed a full check, and no longer counts as damaged")
-            self._record.is_open = self._is_saved = False
+            self._record.close(finding)
             self.save()
+            self.passed_failure = node.damage
+            node.resume_applying()
             self._on_change()
 
     def report(self, damage: Damage) -> None:
         """Records confirmed damage of the current rows."""
         if self.damage is None:
-            self._note(damage, is_open=True)
+            self._store(self._record.open, damage)
             self._on_change()
 
-    def _note(self, damage: Damage, is_open: bool) -> None:
-        self._record.finding, self._record.is_open = damage.as_finding(self._directory.path), is_open
-        log.error("found damaged storage: %s", self._record.finding)
-        self._is_saved = False
+    def _store(self, transition: Callable[[Finding], None], damage: Damage) -> None:
+        transition(finding := damage.as_finding(self._directory.path))
+        log.error("found damaged storage: %s", finding)
         self.save()
 
     # -- files
 
     def remember_vaults(self, vaults: list[Row]) -> None:
-        if vaults != self._record.vaults:
-            self._record.vaults, self._is_saved = vaults, False
+        self._record.remember_vaults(vaults)
         self.save()
 
     def save(self) -> None:
-        """After a failure, as on a full disk, the next call tries again."""
-        if not self._is_saved:
-            try:
-                self._record.write(self._directory)
-                self._is_saved = True
-            except OSError as error:
-                log.debug("could not record the state of the storage: %s", error)
+        """Saves the record. After a failure, as on a full disk, the next call tries again."""
+        try:
+            self._record.save()
+        except OSError as error:
+            log.debug("could not record the state of the storage: %s", error)
+
+    def rows_reopened(self, before: Path) -> None:
+        self._record.carry_over(before)
+        self.save()
+        self._on_change()
 
     def take_replaced(self, engine: Engine, rows: Path) -> bool:
         """Called when a snapshot has replaced `rows`. If they are damaged, sets them aside and returns True."""
-        finding, data_dir = self._record.finding, self._directory.path
-        if not self._record.is_open or finding is None or finding.directory != rows.name:
+        finding, data_dir = self._record.damage_of(rows), self._directory.path
+        if finding is None:
             return False
 
         def move() -> None:
@@ -208,9 +230,8 @@ class StorageHealth:
         async def finish(moved: Deferred[None]) -> None:
             await moved
             log.warning("replaced the damaged rows by those of a sound member; the old files are in damaged/rows")
-            if self._record.finding is finding:
-                self._record.is_open = self._is_saved = False
-                self.save()
+            self._record.close(finding)
+            self.save()
 
         Task("setting the damaged rows aside").start(finish(deferToThread(move)))
         self._on_change()

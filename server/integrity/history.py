@@ -28,6 +28,7 @@ class Checkpoints(Protocol):
     """The required parts of `backup.service.checkpoints.lifecycle.CheckpointManager`."""
 
     is_frozen: bool
+    is_expendable: bool
 
     @property
     def is_deleting(self) -> bool: ...

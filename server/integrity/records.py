@@ -2,7 +2,7 @@
 
 damage.json    the latest finding, and the vaults that a repair can use if the catalog is unreadable
 scrub.json     the position of the scrub, and the end of its last complete pass
-damaged/       the latest generation of replaced `rows`, `checkpoints` and `log`, which only a purge deletes
+damaged/       the latest generation of replaced `rows`, `checkpoints` and `log`, until a purge or a lack of space
 """
 
 from __future__ import annotations
@@ -15,17 +15,18 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from rewinddb.model.documents import Row
 from rewinddb.model.storage_findings import Finding
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.os_calls import sync_path, write_atomically
 from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.host.leftovers import DAMAGED_DIR
 from rewinddb.server.integrity.check import Position
 
 log = logging.getLogger("rewinddb.storage")
 
-DAMAGED_DIR: Final = "damaged"
 DAMAGE_FILE: Final = "damage.json"
 SCRUB_FILE: Final = "scrub.json"
 PLACEHOLDER_DIR: Final = "placeholder"  # empty storage, on which a member with unreadable rows runs until its refill
@@ -33,44 +34,95 @@ PLACEHOLDER_DIR: Final = "placeholder"  # empty storage, on which a member with 
 T = TypeVar("T")
 
 
-class DamageRecord(msgspec.Struct, kw_only=True):
-    """`is_open` says that the rows of `finding` are not set aside yet. `vaults` holds no secrets."""
+class _Stored(msgspec.Struct, frozen=True, kw_only=True):
+    """The contents of damage.json. `is_open` says that the rows of `finding` are not set aside yet."""
 
     cluster_id: str = ""
     finding: Finding | None = None
     is_open: bool = False
     vaults: list[Row] = []
 
-    @classmethod
-    def read(cls, directory: DataDirectory) -> DamageRecord:
-        """Ignores the record of a cluster from which this one was separated."""
-        record, cluster_id = _read(directory.path / DAMAGE_FILE, cls), directory.identity.cluster_id
-        return record if record.cluster_id == cluster_id else cls(cluster_id=cluster_id)
 
-    def write(self, directory: DataDirectory) -> None:
+class DamageRecord:
+    """The only owner of damage.json. A change applies at once, even on a full disk, and `save` makes it durable.
+
+    A finding about the rows is opened by `open`, and closed once they are replaced or prove sound.
+    """
+
+    def __init__(self, directory: DataDirectory) -> None:
         """Raises OSError."""
-        write_atomically(directory.path / DAMAGE_FILE, msgspec.json.encode(self), mode=0o600)
-        sync_path(directory.path)
+        self._directory = directory
+        self._state = self._saved = self._read()
 
-    def restore(self, directory: DataDirectory) -> bool:
+    @property
+    def finding(self) -> Finding | None:
+        """The latest finding, which may be repaired."""
+        return self._state.finding
+
+    @property
+    def damage(self) -> Finding | None:
+        """The open finding about the current rows."""
+        return self.damage_of(self._directory.rows)
+
+    @property
+    def vaults(self) -> list[Row]:
+        """The settings of the vaults, which hold no secrets."""
+        return self._state.vaults
+
+    def damage_of(self, rows: Path) -> Finding | None:
+        finding = self.finding
+        return finding if self._state.is_open and finding and finding.directory == rows.name else None
+
+    def open(self, finding: Finding) -> None:
+        """Records damage of the current rows."""
+        self._state = replace(self._state, finding=finding, is_open=True)
+
+    def note(self, finding: Finding) -> None:
+        """Records damage of the history, unless that would hide an open finding."""
+        if not self._state.is_open:
+            self._state = replace(self._state, finding=finding)
+
+    def close(self, finding: Finding) -> None:
+        """Records that a finding no longer applies, unless a later one has taken its place."""
+        if self.finding == finding:
+            self._state = replace(self._state, is_open=False)
+
+    def carry_over(self, rows: Path) -> None:
+        """Moves the open finding about `rows` to the current directory, which links the same files."""
+        if (finding := self.damage_of(rows)) is not None:
+            self.open(replace(finding, file=self._directory.rows.name + finding.file.removeprefix(rows.name)))
+
+    def remember_vaults(self, vaults: list[Row]) -> None:
+        self._state = replace(self._state, vaults=vaults)
+
+    def finish_replacement(self) -> None:
+        """Sets the damaged rows aside if others have replaced them, and closes the finding. Raises OSError."""
+        if self._state.is_open and self.finding is not None and self.damage is None:
+            set_rows_aside(self._directory.path, self._directory.path / self.finding.directory)
+            self.close(self.finding)
+            self.save()
+
+    def save(self) -> None:
+        """Writes the changes, if there are any. Raises OSError."""
+        if self._state != self._saved:
+            self._write()
+
+    def restore(self) -> bool:
         """Rewrites the file if it is damaged or lost, and returns whether it was. Raises OSError."""
         with suppress(OSError):
-            if self.read(directory) == self:
+            if self._read() == self._saved:
                 return False
-        self.write(directory)
+        self._write()
         return True
 
-    def damage_of(self, directory: DataDirectory) -> Finding | None:
-        """Returns the finding if it concerns the current rows."""
-        finding = self.finding
-        return finding if self.is_open and finding and finding.directory == directory.rows.name else None
+    def _read(self) -> _Stored:
+        """Reads the file, but ignores that of a cluster from which this one was separated."""
+        stored, cluster_id = _read(self._directory.path / DAMAGE_FILE, _Stored), self._directory.identity.cluster_id
+        return stored if stored.cluster_id == cluster_id else _Stored(cluster_id=cluster_id)
 
-    def finish_replacement(self, directory: DataDirectory) -> None:
-        """Sets the damaged rows aside if others have replaced them, and closes the finding. Raises OSError."""
-        if self.is_open and self.finding is not None and self.damage_of(directory) is None:
-            set_rows_aside(directory.path, directory.path / self.finding.directory)
-            self.is_open = False
-            self.write(directory)
+    def _write(self) -> None:
+        self._directory.replace_file(DAMAGE_FILE, msgspec.json.encode(self._state).decode())
+        self._saved = self._state
 
 
 class ScrubRecord(msgspec.Struct, kw_only=True):
@@ -82,7 +134,7 @@ class ScrubRecord(msgspec.Struct, kw_only=True):
         return _read(directory / SCRUB_FILE, cls)
 
     def write(self, directory: Path) -> None:
-        """Only logs a failure, after which a restart repeats some work."""
+        """Writes the file. It only logs a failure, after which a restart repeats some work."""
         try:
             write_atomically(directory / SCRUB_FILE, msgspec.json.encode(self), mode=0o600, sync=False)
         except OSError as error:

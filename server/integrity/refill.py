@@ -1,7 +1,8 @@
 """Both sides of a refill, in which a damaged member takes its rows from a sound one and keeps its log and its votes.
 
 The member stops applying, and repeats its request until a snapshot at or beyond its applied index has arrived. The
-snapshot travels like any other, and `Node` swaps the rows. Without a sound member, nothing is replaced.
+snapshot travels like any other, and `Node` swaps the rows. Without a sound member, or without room for a second
+copy, nothing is replaced and the member keeps applying.
 """
 
 from __future__ import annotations
@@ -16,12 +17,13 @@ import msgspec
 from rewinddb.consensus.messages import REFILL_CONTEXT, Kind, Message
 from rewinddb.consensus.raftlog import SnapshotUnavailable
 from rewinddb.model.errors import Corrupt
+from rewinddb.model.formatting import format_size
 from rewinddb.model.storage_findings import DIVERGENT, UNREADABLE, Finding
 from rewinddb.server.cluster.member_status import CONTROL_PREFIX
 from rewinddb.server.cluster.service import CHECKS_STORAGE, ClusterService
 from rewinddb.server.context import ServerContext
-from rewinddb.server.integrity.health import StorageHealth
 from rewinddb.server.integrity.history import LocalHistory
+from rewinddb.server.integrity.records import repair_command
 from rewinddb.server.integrity.tasks import Task
 from rewinddb.server.jobs.sleeper import Sleeper
 
@@ -31,6 +33,7 @@ REQUEST: Final = CONTROL_PREFIX + b"r"  # followed by the least log index of the
 POLL_S: Final = 0.1
 RESEND_S: Final = 3.0  # after a transfer, since requests from before its end may still arrive
 ADVICE_AFTER_S: Final = 5.0
+PROBE_S: Final = 30.0  # between requests for rows that did not fit, since they may have shrunk
 
 
 class Refills:
@@ -40,14 +43,12 @@ class Refills:
         self,
         server: ServerContext,
         cluster: ClusterService,
-        health: StorageHealth,
         history: LocalHistory,
         stop_readers: Callable[[], None],
         on_fatal: Callable[[Exception], None],
     ) -> None:
         self._server = server
         self._links, self._snapshots = cluster.links, cluster.snapshots
-        self._health = health
         self._history = history
         self._stop_readers = stop_readers
         self._on_fatal = on_fatal
@@ -70,36 +71,62 @@ class Refills:
         best = max(sound, key=lambda one: (sound[one], one == self._source, one == cluster.leader_id), default=None)
         return None if cluster.is_sole_voter else best
 
+    @property
+    def is_possible(self) -> bool:
+        return self.source() is not None and not self._snapshots.missing_bytes()
+
+    @property
+    def remedy(self) -> str:
+        """What is being done about the damage, or what the operator has to do."""
+        server = self._server
+        command = f"stop this server and run {repair_command(server.directory.path)}."
+        if self.source() is None:
+            if server.node.core.others and not server.cluster.is_sole_voter:
+                return f"No sound member of this version is reachable. Start one, or {command}"
+            return f"To rebuild the rows, {command}"
+        if missing := self._snapshots.missing_bytes():
+            return (
+                f"Taking the rows from a sound member needs {format_size(missing)} more disk space in "
+                f"{server.directory.path}. Free that space, or replace this member."
+            )
+        return "It is taking the rows from a sound member."
+
     async def run(self, finding: Finding) -> None:
-        """Runs until it is cancelled, when the rows are sound again."""
+        """Requests rows in place of the damaged ones. It is cancelled when the rows are sound again."""
         server, node, sleep = self._server, self._server.node, Sleeper(self._server.timers).sleep
         retiring: Task | None = None
         advice_s = server.launcher.seconds() + (0 if server.cluster.is_sole_voter else ADVICE_AFTER_S)
         while True:
             self._source = source = self.source() or 0
-            self._restrict(finding)
+            is_possible = self.is_possible
+            self._restrict(finding, is_possible)
             if node.damage is not None and server.cluster.is_sole_voter and not node.can_serve:
-                self._on_fatal(
-                    Corrupt(f"The log cannot be applied to damaged storage ({finding}).", self._health.remedy)
-                )
+                self._on_fatal(Corrupt(f"The log cannot be applied to damaged storage ({finding}).", self.remedy))
                 return
-            if source and node.is_paused and not node.is_leader:
+            if is_possible and node.is_paused and not node.is_leader:
                 if retiring is None:
                     log.warning("requesting the rows from member %d", source)
                     retiring = Task("setting damaged checkpoints aside")
                     retiring.start(self._history.retire_sharing(finding))
-                if not retiring.is_running and not node.is_refilling:
-                    server.cluster.send(source, REQUEST + msgspec.msgpack.encode(server.machine.applied_index))
-            elif not source and server.launcher.seconds() >= advice_s:
-                advice_s = float("inf")
-                log.error("the storage is damaged (%s). %s", finding, self._health.remedy)
+                if not retiring.is_running:
+                    self._request(source)
+            elif not is_possible:
+                if server.launcher.seconds() >= advice_s:
+                    advice_s = float("inf")
+                    log.error("the storage is damaged (%s). %s", finding, self.remedy)
+                if source and server.launcher.seconds() - self._snapshots.refused_s >= PROBE_S:
+                    self._request(source)
             await sleep(POLL_S)
 
-    def _restrict(self, finding: Finding) -> None:
-        """A member with unreadable rows serves the others if nobody else can. One with wrong rows does not."""
+    def _request(self, source: int) -> None:
+        if not self._server.node.is_refilling:
+            self._server.cluster.send(source, REQUEST + msgspec.msgpack.encode(self._server.machine.applied_index))
+
+    def _restrict(self, finding: Finding, can_refill: bool) -> None:
+        """Pauses or resumes applying. Without a refill, a member serves what is readable, but no wrong rows."""
         server, node = self._server, self._server.node
         is_outvoted = finding.kind == DIVERGENT and not server.cluster.is_sole_voter
-        if not node.is_leader and (self._source or is_outvoted):
+        if not node.is_leader and (can_refill or is_outvoted):
             node.pause_applying()
         elif not is_outvoted:
             node.resume_applying()
@@ -109,7 +136,7 @@ class Refills:
         if server.machine.checkpoint_refusal and not was_refused:
             self._stop_readers()
         is_stuck = node.is_paused and not self._source
-        server.replica.damage = f"{reason} {self._health.remedy}" if is_stuck else ""
+        server.replica.damage = f"{reason} {self.remedy}" if is_stuck else ""
 
     # -- the sound member
 

@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable
 from contextlib import closing, suppress
+from pathlib import Path
+from tempfile import mkdtemp
 from typing import Final
+
+from msgspec.structs import replace
+from twisted.internet.threads import deferToThread
 
 from rewinddb.server.integrity.check import Check, CheckResult, CheckStorage, Position
 from rewinddb.server.jobs.launcher import WorkerLauncher
@@ -22,9 +28,13 @@ class CheckRunner:
     async def run(
         self, request: CheckStorage, on_position: Callable[[Position], object] = lambda position: None
     ) -> CheckResult:
-        """Raises RewindError or OSError if the check cannot be completed. It may be cancelled."""
+        """Runs a check. Raises RewindError or OSError if it cannot be completed. It may be cancelled."""
         if self._is_disk_slow() or not _is_small(request):
-            return await self._launcher.start(request, on_position).done
+            scratch = Path(mkdtemp(prefix="made-check-", dir=request.scratch))
+            try:
+                return await self._launcher.start(replace(request, scratch=scratch), on_position).done
+            finally:  # a killed worker leaves its links
+                deferToThread(shutil.rmtree, scratch, ignore_errors=True)
         with closing(Check(request)) as check:
             while (pause_s := check.step()) is not None:
                 await self.sleep(pause_s)

@@ -12,14 +12,13 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred
 
 from rewinddb.model.documents import Row, to_datum
-from rewinddb.model.errors import BadSetting, Corrupt, StorageDamaged
+from rewinddb.model.errors import BadSetting, Corrupt, DiskFull, RewindError, StorageDamaged
 from rewinddb.model.issue import Issue
-from rewinddb.model.storage_findings import StorageStatus
+from rewinddb.model.storage_findings import UNREADABLE, StorageStatus
 from rewinddb.reql.context.env import Env
 from rewinddb.server.cluster.service import ClusterService
 from rewinddb.server.cluster.snapshot_files import DAMAGED_SNAPSHOT, suggests_damage
 from rewinddb.server.context import ServerContext
-from rewinddb.server.data.log_retention import LogRetention
 from rewinddb.server.integrity.check import CheckResult, CheckStorage
 from rewinddb.server.integrity.comparison import Comparisons
 from rewinddb.server.integrity.health import ANY_FILE, ANY_SEGMENT, StorageHealth
@@ -27,6 +26,7 @@ from rewinddb.server.integrity.history import Checkpoints, LocalHistory
 from rewinddb.server.integrity.member_checks import MemberChecks
 from rewinddb.server.integrity.records import DamageRecord
 from rewinddb.server.integrity.refill import Refills
+from rewinddb.server.integrity.reopening import reopen_rows
 from rewinddb.server.integrity.runner import CheckRunner
 from rewinddb.server.integrity.scrub import ScrubSchedule
 from rewinddb.server.integrity.tasks import Task
@@ -34,11 +34,14 @@ from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.server.system_tables import SystemTable
 from rewinddb.server.system_tables.table import refuse_writes
 from rewinddb.storage.damage import SUSPICIONS, named_file
+from rewinddb.storage.engine import Engine
+from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 
 log = logging.getLogger("rewinddb.storage")
 
 TABLE: Final = "storage_checks"
+REOPEN_RETRY_S: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,14 +50,15 @@ class IntegrityPorts:
 
     Attributes:
         vaults: Returns the settings of each vault.
-        archived_index: Returns the last entry that all vaults are known to have, or 0 without a vault.
+        archived_index: Returns the last entry that all vaults are known to have, or None without a vault.
+        open_rows: Opens a storage directory with compactions disabled.
         close_past_states: Closes the copies that were made from checkpoints.
     """
 
     checkpoints: Checkpoints
-    retention: LogRetention
     vaults: Callable[[], list[Row]]
-    archived_index: Callable[[], int]
+    archived_index: Callable[[], int | None]
+    open_rows: Callable[[Path], Machine]
     close_past_states: Callable[[], None]
     stop_readers: Callable[[], None]
     on_fatal: Callable[[Exception], None]
@@ -72,28 +76,26 @@ class IntegrityService:
         self._runner = CheckRunner(server.launcher, Sleeper(server.timers), lambda: self._engine.latency.is_slow)
         history = LocalHistory(server, ports.checkpoints, ports.close_past_states)
         self._health = health = StorageHealth(server, record, self._runner, history, self._health_changed)
-        self._refills = Refills(server, cluster, health, history, ports.stop_readers, ports.on_fatal)
+        self._refills = Refills(server, cluster, history, ports.stop_readers, ports.on_fatal)
         self._checks = MemberChecks(server, health, self._runner, ports.checkpoints, self._scrub_now)
         self._comparisons = Comparisons(server, self._checks)
         rate = server.settings.storage.scrub_bytes_per_second
         self._schedule = ScrubSchedule(server.directory.path, rate, server.launcher.seconds)
         self._scrubbing, self._refilling = Task("the scrub"), Task("the refill")
+        self._recovering, self._reopening = Task("the wait for the disk"), Task("reopening the rows")
+        self._reopened_index = -1
         self._background_errors = 0
         self._is_running = False
 
     def start(self, unreadable: StorageDamaged | None) -> None:
         """Call before the Raft node starts. `unreadable` is why the server runs on a placeholder, if it does."""
-        server, health, snapshots = self._server, self._health, self._cluster.snapshots
+        server, health = self._server, self._health
         self._is_running = True
         SUSPICIONS.listener = partial(server.reactor.callFromThread, health.suspect)
         server.log_store.on_unreadable = partial(SUSPICIONS.report, ANY_SEGMENT)
         server.node.on_damage = lambda error: health.suspect(error.file)
         server.cluster.storage_status = self.status
-        snapshots.check_rows = lambda rows, log_index: Deferred.fromCoroutine(self._check_snapshot(rows, log_index))
-        snapshots.take_replaced = health.take_replaced
         self._cluster.links.on_snapshot_rejected = self._snapshot_rejected
-        self._ports.retention.needs.append(lambda: None if health.damage is None else 0)
-        self._ports.retention.required = self._first_unarchived
         server.issues.add(self._comparisons.issues)
         server.system_tables.add(
             SystemTable(TABLE, lambda env, _: (), self._verify, refuse_writes(TABLE, "system table"), admin_only=True)
@@ -111,18 +113,23 @@ class IntegrityService:
         SUSPICIONS.listener = lambda file: None
         for stop in (self._scrubbing.cancel, self._refilling.cancel, self._comparisons.stop, self._checks.cancel):
             stop()
+        self._recovering.cancel()
+        self._reopening.cancel()
         self._health.stop()
 
     def tick(self) -> None:
         if not self._is_running:
             return
         self._health.save()
+        self._ports.checkpoints.is_expendable = self._health.damage is not None and self._refills.source() is not None
         if self._schedule.is_due and not self._scrubbing.is_running and not self._server.node.is_paused:
             self._scrubbing.start(self._scrub())
         errors, known = self._engine.sizes()["background_errors"], self._background_errors
         self._background_errors = errors
         if errors > known:
             self._engine.report_background_error()
+        if not self._reopening.is_running and self._should_reopen():
+            self._reopening.start(self._reopen())
         self._checks.tick()
         self._comparisons.tick()
 
@@ -136,7 +143,9 @@ class IntegrityService:
 
     def issues(self) -> Iterator[Issue]:
         if self._health.damage is not None:
-            yield from self._health.issues(self._refills.source() is not None)
+            yield from self._health.issues(self._refills.remedy)
+        else:
+            yield from self._cluster.snapshots.issues()
 
     # -- events
 
@@ -171,11 +180,62 @@ class IntegrityService:
             server.machine.checkpoint_refusal = server.replica.damage = ""
         else:
             self._refilling.start(self._refills.run(finding))
+            self._recovering.start(self._health.await_recovery(finding))
         server.timers.callLater(0, server.cluster.fitness_changed)
 
-    def _first_unarchived(self) -> int | None:
-        """A repair needs the log from there on, however little space is left."""
-        return None if self._health.damage is None else self._ports.archived_index() + 1
+    # -- a stopped storage engine
+
+    def _should_reopen(self) -> bool:
+        """Whether applying has failed, and may succeed with a new engine. It will not if it needs a damaged row."""
+        node, finding = self._server.node, self._health.damage
+        if node.damage is None or node.is_refilling or node.flusher.in_progress is not None:
+            return False
+        if finding is None:
+            return node.damage is self._health.passed_failure
+        has_rows = finding.kind == UNREADABLE and self._engine.directory == self._server.directory.rows
+        return has_rows and node.applied_index > self._reopened_index and not self._refills.is_possible
+
+    async def _reopen(self) -> None:
+        server, health, node = self._server, self._health, self._server.node
+        before, self._reopened_index = server.directory.rows, node.applied_index
+        try:
+            is_reopened = await reopen_rows(server, self._cluster.snapshots, self._ports.open_rows)
+        except StorageDamaged as error:
+            health.passed_failure = None
+            health.suspect(error.file)
+            raise
+        except (DiskFull, OSError) as error:
+            log.warning("could not reopen the rows yet: %s", error)
+            self._reopened_index = -1
+            await self._runner.sleep(REOPEN_RETRY_S)
+        except RewindError as error:
+            if health.damage is None and node.damage is not None:
+                node.fail(error)  # the files are sound, so a restart can apply the log
+            raise
+        else:
+            if is_reopened:
+                health.rows_reopened(before)
+                node.resume_applying()
+
+    # -- the ports of the log's retention and of snapshots
+
+    def keep_from(self) -> int | None:
+        """The first entry that a repair could use."""
+        return None if self._health.damage is None else 0
+
+    def required_from(self) -> int | None:
+        """The first entry that must stay for a repair, however little space is left."""
+        if self._health.damage is None:
+            return None
+        if (archived := self._ports.archived_index()) is not None:
+            return archived + 1
+        return 1 if self._refills.source() is None else None
+
+    def check_snapshot(self, rows: Path, log_index: int) -> Deferred[None]:
+        return Deferred.fromCoroutine(self._check_snapshot(rows, log_index))
+
+    def take_replaced(self, engine: Engine, rows: Path) -> bool:
+        return self._health.take_replaced(engine, rows)
 
     # -- checks
 

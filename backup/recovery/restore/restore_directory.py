@@ -30,13 +30,12 @@ from rewinddb.model.errors import DiskFull
 from rewinddb.model.formatting import format_size
 from rewinddb.publishing import check_directory, publish_directory
 from rewinddb.server.cluster.new_log import copy_effects, create_log
-from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.host.data_directory import RESTORING_SUFFIX, DataDirectory
 from rewinddb.storage.catalog_documents import load_catalog
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
 
 MIN_FREE_BYTES: Final = 256 << 20
-STAGING_SUFFIX: Final = ".restoring"
 
 FirstEffects = Callable[[Catalog, str, int], list[Effect]]
 """Returns the effects of a new cluster's first entry, given the restored catalog, its ID and the restored log index."""
@@ -63,7 +62,7 @@ class NewCluster:
 
 def check_destination(data_dir: Path) -> None:
     """Raises BadSetting unless `data_dir` is absent or empty, or ToolFailed if it cannot be written."""
-    check_directory(data_dir, STAGING_SUFFIX)
+    check_directory(data_dir, RESTORING_SUFFIX)
 
 
 def restore_to_directory(
@@ -80,7 +79,7 @@ def restore_to_directory(
     began_s = time.monotonic()
     data_dir = data_dir.absolute()
     with (
-        publish_directory(data_dir, STAGING_SUFFIX, is_private=True, last="identity.json") as staging,
+        publish_directory(data_dir, RESTORING_SUFFIX, is_private=True, last="identity.json") as staging,
         closing(DataDirectory(staging)) as directory,
     ):
         check_space(data_dir, planned.stored_bytes)

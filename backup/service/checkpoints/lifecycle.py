@@ -95,11 +95,13 @@ class RetainedHistory(NamedTuple):
 class CheckpointManager:
     """The checkpoints of one server. Call `tick` once per second on the reactor thread.
 
-    `disk` returns (free bytes, total bytes), and `in_thread` runs blocking calls.
+    `disk` returns (free bytes, total bytes), and `in_thread` runs blocking calls. `free_leftovers` starts to delete
+    the files that give way before any checkpoint, and returns whether space is being freed.
 
     Attributes:
         generation: incremented before each forced deletion of all history, so that readers can detect it.
         is_frozen: the rows are damaged, so no checkpoint is taken, and none that a repair may need is deleted.
+        is_expendable: another member has sound rows, so a full disk deletes the history although it is frozen.
     """
 
     def __init__(
@@ -112,7 +114,9 @@ class CheckpointManager:
         limits: CheckpointLimits,
         disk: Callable[[], tuple[int, int]],
         in_thread: Callable[..., Deferred[Any]],
+        free_leftovers: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._free_leftovers = free_leftovers
         self._directory = directory
         self._rows = rows
         self._store = store
@@ -122,7 +126,7 @@ class CheckpointManager:
         self._in_thread = in_thread
         self._is_taking = self._is_deleting = self._is_stopped = self._has_delete_failed = False
         self.generation = 0
-        self.is_frozen = False
+        self.is_frozen = self.is_expendable = False
         self.check_links = directory.check_links
         self._row_bytes = 0  # size of the files that only checkpoints link, as last measured
         self._freed_s = float("-inf")
@@ -206,7 +210,9 @@ class CheckpointManager:
 
     def reclaim(self) -> bool:
         """Deletes all history, because writes would otherwise be refused. Returns whether space is being freed."""
-        if self.is_frozen:
+        if self._is_freeing_leftovers():
+            return True
+        if self.is_frozen and not self.is_expendable:
             return False
         self._directory.retains_log = False
         if not self._is_deleting and not self._has_delete_failed and self._has_files():
@@ -215,7 +221,17 @@ class CheckpointManager:
             return True
         return self._is_deleting
 
-    async def restart_history(self, sleep: Callable[[float], Awaitable[None]]) -> None:
+    def _is_freeing_leftovers(self) -> bool:
+        if is_freeing := not self._is_deleting and self._free_leftovers():
+            self._freed_s = self._clocks.seconds()
+        return is_freeing
+
+    @property
+    def size_bytes(self) -> int:
+        """The disk space that only the history takes, as last measured."""
+        return self._row_bytes + self._directory.log_bytes
+
+    async def restart_history(self, sleep: Callable[[float], Awaitable[None]], takes_checkpoint: bool = True) -> None:
         """Deletes all history, even if it is being read, and takes a new checkpoint. Raises OSError or RewindError."""
         while self._is_taking or self._is_deleting:
             await sleep(BUSY_POLL_S)
@@ -223,7 +239,7 @@ class CheckpointManager:
         try:
             await self._prune(everything=True)
             self._taken_s = self._clocks.seconds()
-            if self._limits.disk_percent and self._spare_bytes() >= 0:
+            if takes_checkpoint and self._limits.disk_percent and self._spare_bytes() >= 0:
                 await self._take()
         finally:
             self._is_deleting = False
@@ -286,7 +302,7 @@ class CheckpointManager:
 
     def tick(self) -> None:
         now_s = self._clocks.seconds()
-        if self._is_deleting or self.is_frozen:
+        if (self._spare_bytes() < 0 and self._is_freeing_leftovers()) or self._is_deleting or self.is_frozen:
             return
         if self._is_over_limit():  # does not wait for a new checkpoint, whose flush may itself be waiting for space
             self._start_pruning()
@@ -302,7 +318,7 @@ class CheckpointManager:
         """Whether history exceeds its share of the disk, or leaves too little free. Lists no directory."""
         if self._spare_bytes() < 0:
             return self._has_files() or self._directory.retains_log
-        return self._has_files() and self._row_bytes + self._directory.log_bytes > self._max_bytes()
+        return self._has_files() and self.size_bytes > self._max_bytes()
 
     def _has_files(self) -> bool:
         return self._directory.has_files
@@ -451,6 +467,7 @@ def create_checkpoint_manager(
     machine: Machine,
     store: LogStore,
     log_time: LogTime,
+    free_leftovers: Callable[[], bool],
     is_branch: bool = False,
 ) -> CheckpointManager:
     """Builds a server's checkpoint manager."""
@@ -465,4 +482,5 @@ def create_checkpoint_manager(
         limits=CheckpointLimits(settings.disk_percent, settings.keep_ms, is_branch),
         disk=lambda: disk_usage(data.path),
         in_thread=deferToThread,
+        free_leftovers=free_leftovers,
     )

@@ -1,10 +1,11 @@
-"""A disk whose reads can be delayed or paused, for the processes that are started with it. Needs Linux and `cc`."""
+"""A disk whose reads can be delayed, paused or failed, for the processes started with it. Needs Linux and `cc`."""
 
 import struct
 import subprocess
 from pathlib import Path
 
 PAUSED = 0xFFFFFFFF
+FAILING = PAUSED - 1
 
 
 class SlowDisk:
@@ -21,6 +22,10 @@ class SlowDisk:
     def pause(self):
         """Blocks all reads until the next `set_latency`."""
         self._write(PAUSED)
+
+    def fail(self):
+        """Fails the reads of rows and log with EIO until the next `set_latency`."""
+        self._write(FAILING)
 
     def _write(self, microseconds):
         with self._file.open("r+b") as file:  # not truncated, because the servers have mapped it

@@ -9,6 +9,7 @@ import json
 import shutil
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -53,6 +54,15 @@ class SmallDisk:
     @property
     def free_bytes(self):
         return json.loads(subprocess.check_output([*self.inside, sys.executable, "-c", FREE, str(self.folder)]))
+
+    def visible(self, path):
+        """The path by which this process reaches a file on the disk."""
+        return Path(f"/proc/{self._holder.pid}/root{path}")
+
+    def resize(self, used_share):
+        """Changes the size of the disk, so that this share of it is in use."""
+        size = int(shutil.disk_usage(self.visible(self.folder)).used / used_share)
+        self.run("mount", "--options-mode", "ignore", "-o", f"remount,size={size}", str(self.folder))
 
     def fill(self, leave_bytes=0):
         """Fills the free space, leaving the given number of bytes (rounded to a megabyte)."""

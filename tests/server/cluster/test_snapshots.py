@@ -8,7 +8,7 @@ from queue import Queue
 from types import SimpleNamespace
 
 import pytest
-from twisted.internet.defer import maybeDeferred
+from twisted.internet.defer import maybeDeferred, succeed
 from twisted.internet.task import Clock
 
 from rewinddb.consensus.messages import ConfState, Kind, Message, Snapshot
@@ -16,7 +16,7 @@ from rewinddb.consensus.raftlog import SnapshotUnavailable
 from rewinddb.consensus.snapshot_transfer import SnapshotReceiver, SnapshotSender, decode_transfer_message
 from rewinddb.model.effect import PUT_ROW, encode
 from rewinddb.model.effect import Kind as Effects
-from rewinddb.model.errors import Corrupt, Overloaded
+from rewinddb.model.errors import Corrupt, DiskFull, Overloaded
 from rewinddb.server.cluster.snapshot_files import (
     CHECKSUMS_NAME,
     IncomingSnapshot,
@@ -68,10 +68,17 @@ class Server:
             conf=lambda: self.conf,
             open_engine=lambda path: RocksEngine(path, SMALL),
             switch=self.machine.switch,
+            checks=lambda: self,
             reactor=self.clock,
             needs_hashes=lambda: self.needs_hashes,
             in_thread=maybeDeferred,
         )
+
+    def check_snapshot(self, rows, log_index):
+        return succeed(None)
+
+    def take_replaced(self, engine, rows):
+        return False
 
     def fill(self, rows, width=1000, table_id=1):
         rng = random.Random(rows)
@@ -510,3 +517,39 @@ def test_failure_to_lower_priority_is_ignored(monkeypatch):
     callback, value = calls.get()
     callback(value)
     assert results == ["checked"]
+
+
+def test_start_deletes_only_the_servers_own_directories(tmp_path):
+    Server(tmp_path).close()
+    own, foreign = ["rows-7-0123abcd", "rows-repairing", "snapshots/in-00"], ["rows.bak", "rows-old", "snapshots/mine"]
+    for name in own + foreign:
+        (tmp_path / name).mkdir()
+        os.utime(tmp_path / name, (0, 0))
+    Server(tmp_path).close()
+    assert [name for name in own + foreign if (tmp_path / name).exists()] == foreign
+
+
+def test_snapshot_is_received_only_while_it_fits(pair, monkeypatch):
+    leader, follower = pair
+    leader.fill(100)
+    snapshots, source = follower.snapshots, leader.snapshots.open(snapshot := leader.newest())
+    disk = [source.size - 10, 10 << 20]
+    monkeypatch.setattr("rewinddb.server.cluster.snapshots.disk_usage", lambda path: disk)
+    (old := follower.directory.path / "damaged/rows").mkdir(parents=True)
+    with pytest.raises(DiskFull):
+        snapshots.create_sink(snapshot, source.size)
+    assert snapshots.missing_bytes() == 10 and len(list(snapshots.issues())) == 1 and not old.exists()
+
+    disk[0] = source.size
+    sink = snapshots.create_sink(snapshot, source.size)
+    sink.write(source.read(0, 10))
+    assert not list(snapshots.issues())
+    disk[0] = 0
+    with pytest.raises(DiskFull):
+        sink.write(source.read(10, 10))
+    assert not list(follower.directory.scratch().iterdir())
+
+    disk[0] = source.size
+    snapshots.withhold(True)  # a refill must also leave room for writes
+    with pytest.raises(DiskFull):
+        snapshots.create_sink(snapshot, source.size)

@@ -12,7 +12,7 @@ from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
 from tests.storage.storage_log import NEW_DATABASE, AppliedLog, index_function, new_index, new_table, put
 
-SETTINGS = RocksSettings(cache_bytes=64 << 20, compacts=False)
+SETTINGS = RocksSettings(cache_bytes=64 << 20)
 
 
 class Server:
@@ -60,6 +60,16 @@ def test_dropped_tables_are_freed_at_a_limited_rate(server):
     assert server.compactions == 1
     server.wait(INTERVAL_S)
     assert server.size < 0.05 * before and server.machine.store.get(4, b"a") == b"{}"
+
+
+def test_drop_waits_while_compactions_are_not_allowed(server):
+    server.machine.engine.allow_compactions(False)
+    server.log.add((Kind.DROP_TABLE, 2))
+    server.wait(INTERVAL_S)
+    assert server.compactions == 0
+    server.machine.engine.allow_compactions(True)
+    server.wait(1)
+    assert server.compactions == 1
 
 
 def test_dropped_index_is_freed(server):

@@ -163,3 +163,16 @@ def test_set_aside_survives_a_crash(tmp_path, monkeypatch, after_renames):
     assert kept.identity == before and (kept.log / "segment").exists() and (kept.rows / "file").exists()
     for one in (folder, kept):
         one.close()
+
+
+def test_staged_log_is_moved_through_a_link(tmp_path):
+    for name in ("data", "disk"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "data/log").symlink_to(tmp_path / "disk")
+    directory, staged = DataDirectory(tmp_path / "data"), DataDirectory(tmp_path / "data/staging")
+    (staged.log / "0.wal").write_text("entries")
+    staged.close()
+    directory.adopt_staged()
+    directory.close()
+    assert directory.log.is_symlink() and (tmp_path / "disk/0.wal").read_text() == "entries"
+    assert directory.identity.cluster_id == staged.identity.cluster_id

@@ -10,10 +10,14 @@ from rewinddb.model.effect import encode
 from rewinddb.model.effect_types import CreateDatabase, CreateTable, DropTable, PutRow, PutSystem
 from rewinddb.model.errors import StorageDamaged
 from rewinddb.server.integrity import check
-from rewinddb.server.integrity.check import Check, CheckStorage
+from rewinddb.server.integrity.check import Check, CheckResult, CheckStorage, Damage
 from rewinddb.server.integrity.comparison import find_difference
 from rewinddb.server.integrity.member_checks import Outcome
+from rewinddb.server.integrity.read_errors import LASTING_S, ReadErrors
+from rewinddb.storage import frozen_copy as frozen
+from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.engine import WriteSet
+from rewinddb.storage.frozen_copy import frozen_copy
 from rewinddb.storage.layout import table_prefix
 from rewinddb.storage.machine import BARRIER_COLLECTION, Machine
 from rewinddb.storage.rocks import RocksEngine
@@ -60,6 +64,44 @@ def test_damage_under_a_dropped_table_is_found(machine):
     assert start(machine).finish().rows is None
     flip(path)
     assert start(machine).finish().rows.path == path
+
+
+def test_finding_names_what_is_at_stake(machine):
+    flip(next(machine.engine.directory.glob("*.sst")))
+    assert start(machine).finish().rows.message.endswith("affects the table test.t1")
+    apply(machine, DropTable(1))
+    assert start(machine).finish().rows.message.endswith("affects no existing table or index")
+    (machine.engine.directory / "CURRENT").unlink()
+    assert start(machine).finish().rows.message.endswith("affects all tables")
+
+
+def test_copy_is_whole_if_a_compaction_runs_while_it_is_made(machine, tmp_path, monkeypatch):
+    link, rows, compactions = frozen._link_files, machine.engine.directory, [(b"a", b"z")]
+
+    def compact_and_link(directory, copy):
+        if compactions:
+            apply(machine, PutRow(1, b"new", b"{}"))
+            machine.engine.compact([compactions.pop()], rewrites_all=True)
+        link(directory, copy)
+
+    monkeypatch.setattr(frozen, "_link_files", compact_and_link)
+    with frozen_copy(rows, tmp_path) as copy:
+        machine.engine.compact([(b"a", b"z")], rewrites_all=True)
+        with CheckpointReader(copy) as reader:
+            assert sum(len(block.keys) for block in reader.blocks(1)) == 801
+    assert list(tmp_path.iterdir()) == [rows]
+
+
+def test_io_error_counts_only_if_it_lasts(tmp_path):
+    failed, wrong = Damage("log", tmp_path / "a", "Input/output error"), Damage("log", tmp_path / "b", "checksum")
+    errors = ReadErrors(iter([0, 5, LASTING_S, 2 * LASTING_S - 1, 2 * LASTING_S]).__next__)
+
+    def confirmed(*damages):
+        errors.take_unconfirmed(result := CheckResult(history=list(damages)))
+        return result.history
+
+    assert confirmed(failed, wrong) == [wrong]
+    assert [confirmed(), confirmed(failed), confirmed(failed), confirmed(failed)] == [[], [], [], [failed]]
 
 
 def test_file_of_a_checkpoint_is_read_once_and_blames_no_rows(machine, tmp_path):

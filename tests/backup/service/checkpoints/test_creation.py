@@ -22,7 +22,13 @@ def test_new_server_window_starts_at_creation(tmp_path):
     time = SimpleNamespace(retention_ms=lambda: began_ms + 7_000_000)
     settings = CheckpointSettings(disk_percent=5, keep_ms=3_000_000)
     checkpoints = create_checkpoint_manager(
-        settings, data=data, directory=folder, machine=Machine(MemoryEngine()), store=store, log_time=time
+        settings,
+        data=data,
+        directory=folder,
+        machine=Machine(MemoryEngine()),
+        store=store,
+        free_leftovers=lambda: False,
+        log_time=time,
     )
     assert (checkpoints.since_ms, checkpoints.desired_since_ms) == (began_ms, began_ms + 4_000_000)
     store.close()

@@ -1,0 +1,147 @@
+"""The response to damage costs less than the damage, and leads out of it without a vault."""
+
+import os
+import shutil
+import time
+
+import pytest
+from rethinkdb import r
+
+from integration.consensus.damage_runs import ROWS, SETTINGS, running_servers
+from integration.kit.cli import run_cli
+from integration.kit.damage import TABLE, data_files, flip_bit, largest_file, make_rows, rows_directory
+from integration.kit.faults.patches import patched
+from integration.kit.faults.slow_disk import SlowDisk
+from integration.kit.waiting import wait_until
+from rewinddb.app.server_process import COMMAND
+
+SERVICE = 65534
+needs_compiler = pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler, to fail a server's reads")
+
+
+def stop_without_checkpoints(servers):
+    [member] = servers.members
+    member.process.stop()
+    servers.configure(checkpoints={"disk_percent": 0})
+    shutil.rmtree(member.folder / "checkpoints")
+    return member
+
+
+def test_damaged_index_is_named_and_rebuilt_from_its_table(tmp_path):
+    with running_servers(tmp_path, 1) as servers:
+        with servers.any().connect() as conn:
+            r.table_create("other").run(conn)
+            r.table("other").insert(make_rows(200)).run(conn)
+            TABLE.index_create("code", r.row["text"].slice(0, 100).upcase()).run(conn)
+            TABLE.index_wait().run(conn)
+        member = stop_without_checkpoints(servers)
+        codes = sorted(row["text"][:100].upper() for row in make_rows(ROWS))
+        needle = codes[ROWS // 2][40:52].encode()
+        for path in rows_directory(member.folder).glob("*.sst"):
+            if (offset := path.read_bytes().find(needle)) > 0:
+                flip_bit(path, offset)
+        output = run_cli("repair", "--data-dir", member.folder).stdout
+        assert "this affects the index code of test.t\n" in output and "from the damaged storage" in output
+        with member.start().connect() as conn:
+            assert TABLE.get_all(*codes, index="code").count().run(conn) == ROWS
+            assert r.table("other").order_by("id").run(conn) == make_rows(200)
+        servers.wait_until_sound()
+
+
+def test_dropping_the_damaged_table_permits_the_repair(tmp_path):
+    with running_servers(tmp_path, 1) as servers:
+        with servers.any().connect() as conn:
+            r.table_create("junk").run(conn)
+            r.table("junk").insert([{"pad": os.urandom(50_000)} for _ in range(80)]).run(conn)
+        member = stop_without_checkpoints(servers)
+        flip_bit(largest_file(rows_directory(member.folder)))
+        before = data_files(member.folder)
+        assert "Dropping test.junk permits" in run_cli("repair", "--data-dir", member.folder, expect=1).stderr
+        assert data_files(member.folder) == before
+        with member.start().connect() as conn:
+            assert "this affects the table test.junk" in servers.verify(expect=1).stderr
+            wait_until(lambda: servers.write(conn) is None)  # a compaction may have met the damage first
+            r.table_drop("junk").run(conn)
+        member.kill()  # so that only the log has the drop
+        run_cli("repair", "--data-dir", member.folder)
+        member.start()
+        servers.wait_until_sound()
+
+
+@pytest.mark.extended
+def test_repair_withdraws_a_finding_whose_file_was_put_back(tmp_path):
+    with running_servers(tmp_path, 1) as servers:
+        member = stop_without_checkpoints(servers)
+        flip_bit(path := largest_file(rows_directory(member.folder)))
+        member.start()
+        servers.verify(expect=1)
+        member.process.stop()
+        flip_bit(rows_directory(member.folder) / path.name)
+        assert "no longer there" in run_cli("repair", "--data-dir", member.folder).stderr
+        member.start()
+        assert not servers.damage_issues() and not (member.folder / "damaged").exists()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can write for another user")
+def test_files_of_roots_commands_belong_to_the_directorys_owner(tmp_path):
+    with running_servers(tmp_path, 1, has_vault=True) as servers:
+        member = stop_without_checkpoints(servers)
+        flip_bit(largest_file(rows_directory(member.folder)))
+        (empty := tmp_path / "home/empty").mkdir(parents=True)
+        for path in (home := empty.parent, empty, member.folder, *member.folder.rglob("*")):
+            os.chown(path, SERVICE, SERVICE)
+        (private := member.folder / "root.key").touch()
+        run_cli("repair", "--data-dir", member.folder)
+        run_cli("vault", "key", home / "vault.key")
+        run_cli("create", "-d", home / "created")
+        for target in (empty, home / "new/data"):
+            run_cli("restore", "--to", "latest", "--vault", (tmp_path / "vault").as_uri(), "--data-dir", target)
+        member.start().process.stop()
+        paths = (*member.folder.rglob("*"), *home.rglob("*"))
+        assert [path for path in paths if (path.stat().st_uid, path.stat().st_gid) != (SERVICE, SERVICE)] == [private]
+
+
+def restart_on(disk, servers, member, *flags, patches=()):
+    member.process.stop()
+    servers.configure(storage=SETTINGS["storage"] | {"flush_interval_ms": 100})
+    variables = (f"{name}={value}" for name, value in disk.environment.items())
+    member.start(*flags, command=["env", *variables, *patched(COMMAND, *patches)])
+
+
+@needs_compiler
+@pytest.mark.parametrize(
+    ("count", "readers"),
+    [(1, "0"), pytest.param(1, "1", marks=pytest.mark.extended), pytest.param(3, "0", marks=pytest.mark.extended)],
+)
+def test_brief_read_error_under_writes_is_no_finding(tmp_path, count, readers):
+    with running_servers(tmp_path, count) as servers:
+        member, disk = servers.any(), SlowDisk(tmp_path)
+        restart_on(disk, servers, member, "--readers", readers)
+        for _ in range(2):
+            with servers.under_load():
+                disk.fail()
+                wait_until(lambda: "Input/output error" in servers.verify(expect=1).stderr)
+                time.sleep(2)
+                disk.set_latency(0)
+                with member.connect() as conn:
+                    wait_until(lambda conn=conn: servers.write(conn) is None)
+            servers.wait_until_sound()
+        assert "reopened the rows" in member.process.output
+        assert servers.row_of(member.name)["storage"]["finding"] is None and not (member.folder / "damaged").exists()
+
+
+@needs_compiler
+@pytest.mark.extended
+def test_lasting_read_error_is_a_finding_until_it_ends(tmp_path):
+    with running_servers(tmp_path, 1) as servers:
+        member, disk = servers.any(), SlowDisk(tmp_path)
+        restart_on(disk, servers, member, patches=["hasty_findings"])
+        with servers.under_load():
+            disk.fail()
+            assert "not checked" in servers.verify(expect=1).stderr
+            wait_until(servers.damage_issues)
+            disk.set_latency(0)
+            wait_until(lambda: not servers.damage_issues())
+        with member.connect() as conn:
+            wait_until(lambda: servers.write(conn) is None)
+        servers.wait_until_sound()

@@ -1,0 +1,73 @@
+"""Reopens the rows of a running server whose storage engine has stopped at a read error.
+
+RocksDB refuses all writes after a compaction or a flush has met one. This does what a restart would: it opens the
+flushed state and replays the log. The old engine serves reads meanwhile, so the new one works on hard links.
+"""
+
+from __future__ import annotations
+
+import logging
+import shutil
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final
+
+from twisted.internet.threads import deferToThread
+
+from rewinddb.consensus.messages import EntryKind
+from rewinddb.model.errors import Overloaded, RewindError
+from rewinddb.server.cluster.snapshots import SnapshotManager
+from rewinddb.server.context import ServerContext
+from rewinddb.server.jobs.sleeper import Sleeper
+from rewinddb.storage.checking import open_checked
+from rewinddb.storage.frozen_copy import make_lasting_copy
+from rewinddb.storage.machine import Machine
+
+log = logging.getLogger("rewinddb.storage")
+
+STEP_BYTES: Final = 128 << 10
+POLL_S: Final = 0.002
+
+
+async def reopen_rows(server: ServerContext, snapshots: SnapshotManager, open_rows: Callable[[Path], Machine]) -> bool:
+    """Replaces the engine, or returns False for a snapshot. The node stays paused. Raises RewindError or OSError."""
+    node, old = server.node, server.directory.rows
+    last_index = server.machine.applied_index + server.machine.has_partial_entry  # the files may hold a part of that
+    rows = server.directory.new_rows(last_index)
+
+    def open_copy() -> Machine:
+        make_lasting_copy(old, rows, server.directory.scratch())
+        open_checked(rows, node.flusher.policy.durable_index, may_be_later=True).close()
+        return open_rows(rows)
+
+    with ExitStack() as on_failure:
+        on_failure.callback(shutil.rmtree, rows, ignore_errors=True)
+        machine: Machine = await deferToThread(open_copy)
+        on_failure.callback(machine.close)
+        await _replay(server, machine, last_index)
+        await deferToThread(machine.flush)
+        if node.is_refilling or server.directory.rows != old:
+            return False
+        if node.flusher.in_progress is not None or machine.applied_index != last_index:
+            raise RewindError("The rows have changed meanwhile.")
+        on_failure.pop_all()
+    try:
+        snapshots.use_reopened(machine.engine, rows)
+    except Exception as error:  # only a start can tell which directory is the current one
+        node.fail(error)
+        raise
+    node.damage = None
+    log.warning("reopened the rows at log index %d, because a read error had stopped the storage engine", last_index)
+    return True
+
+
+async def _replay(server: ServerContext, machine: Machine, last_index: int) -> None:
+    sleep = Sleeper(server.timers).sleep
+    while (first := machine.applied_index + 1) <= last_index:
+        entries = await deferToThread(server.log_store.read_synced, first, last_index + 1, STEP_BYTES)
+        while machine.applied_index < entries[-1].index:
+            try:
+                machine.apply([(one.index, one.data if one.kind is EntryKind.NORMAL else b"") for one in entries])
+            except Overloaded:
+                await sleep(POLL_S)
