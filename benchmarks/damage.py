@@ -13,7 +13,7 @@ import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -35,6 +35,7 @@ from rewinddb.app.server_process import COMMAND, ServerProcess
 TITLE: Final = "Damaged storage"
 TURN_S: Final = 0.125
 MAX_TURNS: Final = 320
+SETTLE_S: Final = 5.0
 TIMEOUT_S: Final = 180.0
 MEMBERS: Final = SYSTEM.table("members", read_mode="outdated")
 
@@ -57,7 +58,7 @@ def _start(loaded: LoadedServer, directory: Path, *flags: str) -> ServerProcess:
 def _find_scrub(server: ServerProcess) -> psutil.Process | None:
     for child in psutil.Process(server.pid).children(recursive=True):
         with suppress(psutil.NoSuchProcess):
-            if any(Path(file.path).parent == rows_directory(server.data_dir) for file in child.open_files()):
+            if any(Path(file.path).parent.name.startswith("made-check-") for file in child.open_files()):
                 return child
     return None
 
@@ -118,6 +119,63 @@ def _time_refill(loaded: LoadedServer, servers: list[ServerProcess]) -> Times:
         yield "of that, until it has yielded", yielded_s - found_s
 
 
+def _cpu_seconds(servers: Sequence[ServerProcess]) -> float:
+    """Includes their workers, whether these still run or not."""
+    total = 0.0
+    for parent in (psutil.Process(server.pid) for server in servers):
+        for process in (parent, *parent.children(recursive=True)):
+            with suppress(psutil.NoSuchProcess):
+                total += sum(process.cpu_times()[:4])
+    return total
+
+
+@contextmanager
+def _refills(folder: Path, size_mb: int, label: str, program: Sequence[str]) -> Iterator[Callable[[], Times]]:
+    """Yields a turn that damages one of two members, and measures the CPU time of both until it is refilled."""
+    with loaded_server(folder, size_mb, program) as loaded:
+        (settings := loaded.work_dir / "no-scrub.yaml").write_text("storage: {scrub_bytes_per_second: 0}")
+
+        def start(directory: Path, *flags: str) -> ServerProcess:
+            flags = ("--readers", "0", "--config", str(settings), *flags)
+            return loaded.cleanup.enter_context(ServerProcess(directory, *flags, command=program, deadline_s=TIMEOUT_S))
+
+        loaded.server.stop()
+        loaded.server = start(loaded.server.data_dir)
+        member = start(loaded.work_dir / "second", "--join", loaded.command("member", "invite")[1]["token"])
+
+        def turn() -> Times:
+            time.sleep(SETTLE_S)
+            with member.connect() as conn:
+                flip_bit(largest_file(damaged := rows_directory(member.data_dir)))
+                with suppress(ReqlAvailabilityError):
+                    ROWS.count(r.row["owner"] < 0).run(conn, read_mode="outdated")
+            start_s = _cpu_seconds([loaded.server, member])
+            _wait_for(lambda: not damaged.exists())
+            yield label, _cpu_seconds([loaded.server, member]) - start_s
+
+        yield turn
+
+
+def measure_refills(folder: Path, size_mb: int, rounds: int, baseline: str | None) -> dict[str, str]:
+    programs = {
+        "a refill's CPU time": COMMAND,
+        **({"its CPU time in the previous release": [baseline]} if baseline else {}),
+    }
+    with ExitStack() as stack:
+        turns = [
+            stack.enter_context(_refills(folder / f"refills-{at}", size_mb, *one))
+            for at, one in enumerate(programs.items())
+        ]
+        return _medians(turns, rounds)
+
+
+def _medians(turns: Sequence[Callable[[], Times]], rounds: int) -> dict[str, str]:
+    times = defaultdict(list)
+    for label, seconds in (one for _ in range(rounds) for turn in turns for one in turn()):
+        times[label].append(seconds)
+    return {label: f"{statistics.median(samples):.2f} s" for label, samples in times.items()}
+
+
 def _time_switchover(loaded: LoadedServer, label: str, program: Sequence[str]) -> Times:
     old = loaded.server
     loaded.server, _, pause_s = switch_over(loaded, old, loaded.vault_uri, program)
@@ -127,11 +185,8 @@ def _time_switchover(loaded: LoadedServer, label: str, program: Sequence[str]) -
 
 def _measure(folder: Path, size_mb: int, rounds: int, baseline: str | None) -> dict[str, str]:
     def report(*turns: Callable[[], Times]) -> None:
-        times = defaultdict(list)
-        for label, seconds in (one for _ in range(rounds) for turn in turns for one in turn()):
-            times[label].append(seconds)
-        for label, samples in times.items():
-            loaded.report(label, f"{statistics.median(samples):.2f} s")
+        for label, figure in _medians(turns, rounds).items():
+            loaded.report(label, figure)
 
     with loaded_server(folder / "current", size_mb) as loaded:
         loaded.title = TITLE
@@ -163,7 +218,7 @@ def _measure(folder: Path, size_mb: int, rounds: int, baseline: str | None) -> d
     type=click.Path(exists=True),
     envvar="REWINDDB_PREVIOUS",
     show_envvar=True,
-    help="Another build's `rewinddb`, whose switchover is also timed.",
+    help="Another build's `rewinddb`, whose switchover and refill are also measured.",
 )
 def main(sizes: str, rounds: int, baseline: str | None) -> None:
     if not all(size.isdecimal() and int(size) >= 50 for size in sizes.split(",")):
@@ -172,6 +227,7 @@ def main(sizes: str, rounds: int, baseline: str | None) -> None:
     for size_mb in map(int, sizes.split(",")):
         with tempfile.TemporaryDirectory() as name:
             columns[f"{size_mb:,} MB"] = figures = _measure(Path(name), size_mb, rounds, baseline)
+            figures |= measure_refills(Path(name), size_mb, rounds, baseline)
     print_columns(TITLE, *columns)
     for label in figures:
         print_row(label, *(column[label] for column in columns.values()))
