@@ -287,13 +287,26 @@ def test_purge_without_room_is_refused_before_it_erases(start, config, small_dis
     conn = start(*config, data_dir=small_disk.folder / "data", command=small_disk.server).connect()
     create_people(conn)
     PEOPLE.insert([{"pad": random.Random(at).randbytes(100_000)} for at in range(60)]).run(conn)
+    make(conn, "copy")  # which needs more than deleting the history can free
     small_disk.fill(leave_bytes=14_000_000)
 
     assert "can spare only" in erase(conn, purge=True)
 
     assert PEOPLE.get(KEY).update({"n": 1}).run(conn)["replaced"] == 1
+    SYSTEM.table("branches").delete().run(conn)
     small_disk.free()
     assert erase(conn, purge=True) is None
+
+
+def test_purge_uses_the_space_of_the_history_that_it_deletes(start, config, small_disk):
+    conn = start(*config, data_dir=small_disk.folder / "data", command=small_disk.server).connect()
+    create_people(conn)
+    PEOPLE.insert([{"pad": random.Random(at).randbytes(100_000)} for at in range(90)]).run(conn)
+    small_disk.fill(leave_bytes=22_000_000)
+
+    assert erase(conn, purge=True) is None
+
+    assert PEOPLE.get(KEY).run(conn) is None and PEOPLE.has_fields("pad").count().run(conn) == 90
 
 
 def test_purge_needs_room_for_each_branch(start, config, tmp_path):

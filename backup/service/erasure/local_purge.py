@@ -18,21 +18,28 @@ from typing import Final
 from rewinddb.backup.recovery.reading.checkpoints import CHECKPOINTS_DIR, FILTERS_DIR
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.documents import VAULTS
+from rewinddb.backup.service.erasure.request import ERASURES
 from rewinddb.backup.service.service import BackupService
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.erasure import ERASURE_LIST
-from rewinddb.model.errors import RewindError
+from rewinddb.model.errors import DiskFull, RewindError
 from rewinddb.server.context import ServerContext
-from rewinddb.server.data.disk_space import spare_bytes
+from rewinddb.server.data.disk_space import disk_usage, margin_bytes, spare_bytes
 from rewinddb.server.data.log_retention import LogRetention
+from rewinddb.server.host.leftovers import DAMAGED_DIR, SNAPSHOTS_DIR, exclusive_bytes
 from rewinddb.server.integrity.records import delete_damaged_files
+from rewinddb.server.integrity.tasks import Task
 from rewinddb.storage.layout import UNUSED_PREFIX, prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.replaced_rows import REPLACED_NAME
 from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks_options import MAX_MANIFEST_BYTES
 from rewinddb.storage.wiping import rewrite_bytes, wipe_deleted
 
 POLL_S: Final = 0.2
+RELEASE_WAIT_S: Final = 60.0  # for compactions, readers and backups to give up the files that they still hold
+RETRY_S: Final = 1.0
+RENEWAL_BYTES: Final = 6 * MAX_MANIFEST_BYTES  # a new manifest briefly takes this much, whatever the size of the rows
 NOT_SEARCHED: Final = ("branches", "superseded-")  # directories with other data sets
 
 
@@ -60,21 +67,49 @@ class LocalPurge:
         self._ports = ports
         self.phase = ""
         self.log_start = 0
+        self._room_bytes = 0
+        self._measuring = Task("measuring the room for a purge")
+
+    def tick(self) -> None:
+        """Keeps `spare_bytes` up to date while a purge is requested."""
+        if not any(job.purge and not job.finished for job in self._server.documents.all(ERASURES).values()):
+            self._room_bytes = 0
+        elif not self._measuring.is_running:
+            self._measuring.start(self._measure_and_pause())
+
+    async def _measure_and_pause(self) -> None:
+        await self._measure_room()
+        await self._context.sleeper.sleep(RETRY_S / 2)
+
+    async def _measure_room(self) -> int:
+        """Returns the spare disk space, and that of the files which a purge deletes or a compaction is replacing."""
+        directory, engine = self._server.directory, self._server.machine.engine
+        assert isinstance(engine, RocksEngine)
+        others = [directory.path / name for name in (CHECKPOINTS_DIR, SNAPSHOTS_DIR, DAMAGED_DIR)]
+        kept, (free_bytes, disk_bytes) = engine.file_inodes(), disk_usage(directory.path)
+        with os.scandir(directory.rows) as entries:
+            kept.update(entry.inode() for entry in entries if not entry.name.endswith(".sst"))
+        free_bytes -= engine.sizes()["memtable_bytes"]  # they are flushed first
+        held: int = await self._context.in_thread(
+            exclusive_bytes, directory.path, [directory.rows, directory.log, *others], kept
+        )
+        self._room_bytes = min(free_bytes, disk_usage(directory.path)[0]) + held - margin_bytes(disk_bytes)
+        return self._room_bytes
 
     def spare_bytes(self) -> int:
+        """Returns the disk space that a purge can use."""
         try:
-            return spare_bytes(self._server.directory.path)
+            return max(spare_bytes(self._server.directory.path), self._room_bytes)
         except OSError:  # the data directory is gone, and the server about to stop
             return 0
 
     async def run(self) -> None:
-        """Raises RewindError or OSError."""
+        """Purges the data directory. Raises RewindError or OSError."""
         server, in_thread = self._server, self._context.in_thread
-        self.phase, self.log_start = "rewriting the storage files", 0
-        self._require_sound_rows()
+        self.log_start = 0
         engine = server.machine.engine
         assert isinstance(engine, RocksEngine)
-        await in_thread(wipe_deleted, engine, affected_ranges(server.machine.catalog), spare_bytes)
+        await self._rewrite(engine)
         rewritten_ns = await in_thread(_file_time_ns, server.directory.path)
         current = await in_thread(engine.file_inodes)
         server.machine.replaced.restart(server.machine.applied_index + 1)
@@ -96,6 +131,44 @@ class LocalPurge:
                 return
             self.phase = f"waiting for a query, backup or snapshot that still reads {old}"
             await self._context.sleeper.sleep(POLL_S)
+
+    async def _rewrite(self, engine: RocksEngine) -> None:
+        """Rewrites the storage files. The history is deleted first only if that needs its space.
+
+        Otherwise it stays for a repair, in case the rewrite meets damage.
+        """
+        server, until_s = self._server, float("inf")
+        peak_bytes = required_bytes(server.machine, ()) + engine.sizes()["memtable_bytes"] + RENEWAL_BYTES
+        if peak_bytes > spare_bytes(server.directory.path):
+            await self._make_room()
+        while True:
+            self.phase = "rewriting the storage files"
+            self._require_sound_rows()
+            try:
+                await self._context.in_thread(
+                    wipe_deleted, engine, affected_ranges(server.machine.catalog), spare_bytes
+                )
+                return
+            except DiskFull:
+                until_s = min(until_s, server.launcher.seconds() + RELEASE_WAIT_S)
+                if server.launcher.seconds() > until_s or not await self._make_room():
+                    raise
+
+    async def _make_room(self) -> bool:
+        """Deletes the history if the rewrite fits without it, and returns whether it does."""
+        server, sleep = self._server, self._context.sleeper.sleep
+        if required_bytes(server.machine, ()) > await self._measure_room():
+            return False
+        self._require_sound_rows()
+        await self._context.in_thread(delete_damaged_files, server.directory.path)
+        if not self.log_start:
+            await self._replace_log()
+        self.phase = "waiting for disk space"
+        self._require_sound_rows()
+        await self._ports.checkpoints.restart_history(sleep, takes_checkpoint=False)
+        self._ports.unlink_copies()
+        await sleep(RETRY_S)
+        return True
 
     def _require_sound_rows(self) -> None:
         if self._ports.checkpoints.is_frozen:

@@ -122,6 +122,7 @@ class MemberErasures:
             self._close_snapshots()
 
     def tick(self) -> None:
+        self._purge.tick()
         if self._server.launcher.seconds() < self._retry_s:
             return
         request = self._server.documents.get(PURGES, PURGE_KEY)

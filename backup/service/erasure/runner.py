@@ -43,6 +43,7 @@ from rewinddb.server.jobs.queue import SUCCESSFUL, Job
 from rewinddb.storage.wiping import COMPACTION_WAIT_S, DELETION_S
 
 POLL_S: Final = 0.1
+REPORT_DELAY_S: Final = 3.0  # until each member has measured its room for a purge, and reported it
 MEMBER_TIMEOUT_S: Final = 10.0  # without a status report
 KEYS_LOST: Final = "Nothing was erased: the leader that had the keys stopped or stepped down."
 
@@ -254,7 +255,7 @@ class ErasureRunner:
                 if state is not None and (problem := _shortage(name, state, needed))
             ]
             compacted_s = seconds() if is_compacting(machine) else compacted_s
-            if not problems or seconds() > min(compacted_s + DELETION_S, began_s + COMPACTION_WAIT_S):
+            if not problems or seconds() > min(compacted_s + DELETION_S + REPORT_DELAY_S, began_s + COMPACTION_WAIT_S):
                 return problems
             job.check_cancelled()
             await self._backups.context.sleeper.sleep(POLL_S)
