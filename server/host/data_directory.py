@@ -136,8 +136,9 @@ class DataDirectory:
         try:
             yield
         except OSError as error:
+            reason = f"{error.strerror} ({error.filename})" if error.filename else error.strerror or error
             raise DiskFull(
-                f"Cannot use the data directory {self.path}: {error}.", "It must be writable and have space."
+                f"Cannot use the data directory {self.path}: {reason}.", "It must be writable and have space."
             ) from error
 
     def adopt_staged(self) -> None:
