@@ -1,15 +1,19 @@
 """Checks that a vault which a server reports as healthy restores what a driver reads from that server.
 
-The check only reads from the server and the vault. `recovery_plugin` runs it after every test.
+An encrypted vault must also yield no row without its key. The check only reads from the server and the vault.
+`recovery_plugin` runs it after every test.
 """
 
 import json
+import os
 import re
 import subprocess
 import sys
 import tempfile
 from collections import ChainMap
+from contextlib import suppress
 from pathlib import Path
+from unittest import mock
 
 from rethinkdb import r
 
@@ -17,6 +21,11 @@ from integration import DEADLINE_S
 from integration.kit.vaults import SYSTEM
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
+from rewinddb.backup.vaults.format.key_filters import FILTERS
+from rewinddb.backup.vaults.format.vault import NotInVault, Vault
+from rewinddb.backup.vaults.format.vault_contents import IMAGES, LOG
+from rewinddb.backup.vaults.planning.successors import base_url, nested_locations
+from rewinddb.model.errors import UnfitArchive
 
 RESTORE = (sys.executable, "-m", "rewinddb", "restore", "--to", "latest")
 RAW = {"time_format": "raw", "binary_format": "raw"}
@@ -137,6 +146,20 @@ def _access_flags(vault, variables, directory):
     return [f"{flag}={value}" for flag, value in flags.items() if value]
 
 
+def _check_needs_key(vault, variables, options_file):
+    """Tries to open every object that can hold rows or keys, in all locations, with the credentials alone."""
+    exposed = []
+    with mock.patch.dict(os.environ, variables or {}):
+        base = Vault(base_url(vault["url"]), json.loads(options_file.read_text()))
+        for location in (base, *map(base.at, nested_locations(base.url, base.at))):
+            for name in (name for one in (IMAGES, LOG, FILTERS) for name, _ in location.names(one)):
+                with suppress(UnfitArchive, NotInVault):  # it needs the key, or has just been deleted
+                    exposed += [name] if location.get(name) else []
+    assert not exposed, (
+        f"The encrypted vault {vault['name']} is readable without its key: {exposed[:REPORTED_DIFFERENCES]}"
+    )
+
+
 def _restored_state(server, vault, password):
     variables = server.environment  # may have the store's address and credentials
     with tempfile.TemporaryDirectory(prefix="rewinddb-recovery-") as name:
@@ -144,5 +167,7 @@ def _restored_state(server, vault, password):
         command = [*RESTORE, *_access_flags(vault, variables, directory), "--data-dir", directory / "data"]
         done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
         assert done.returncode == 0, f"The healthy vault {vault['name']} does not restore:\n{done.stdout}{done.stderr}"
+        if vault.get("key_file") or vault.get("passphrase_file"):
+            _check_needs_key(vault, variables, directory / "options.json")
         with ServerProcess(directory / "data", "--no-http") as restored, restored.connect(password=password) as conn:
             return read_state(conn)

@@ -1,14 +1,17 @@
 """A pytest plugin: with `--check-recovery`, every test that has a healthy vault also tests its recovery.
 
 The check (`recovery.py`) covers the servers that run when a test returns, and those that the test closes as a whole
-before that: a `Cluster`, or a `ServerProcess` at the end of its `with`. A test opts out with a reason:
+before that: a `Cluster`, or a `ServerProcess` at the end of its `with`. If no member of a cluster that has had a vault
+answers, the test fails. It opts out with a reason:
 
     @pytest.mark.no_recovery_check("it damages the vault, and runs no verification")
 """
 
 import sys
+import time
 from collections import Counter
 from inspect import signature
+from pathlib import Path
 
 import psutil
 import pytest
@@ -21,6 +24,7 @@ from integration.kit.vaults import SYSTEM
 from rewinddb.app.server_process import ServerProcess
 
 PROPERTY = "recovery"
+ELECTION_S = 20  # a test may end just after it has killed a leader
 NO_LOGIN = {"password": "", "ssl": {}}
 
 _logins = {}  # by port: how tests have connected as admin
@@ -79,26 +83,47 @@ def pytest_runtest_call(item):
 
 
 def _check_servers(servers):
-    """Yields an outcome for each cluster with a vault, and for each server that cannot say whether it has one."""
-    checked = []
-    for server in servers:
-        if not (server and server.is_running and server.port):
-            continue
-        conn, password = _connect(server)
-        if conn is None:
-            yield "no connection"
-            continue
-        with conn:
-            try:
-                urls = sorted(SYSTEM.table("vaults", read_mode="outdated")["url"].run(conn))
-                if not urls or urls in checked:
-                    continue
-                SYSTEM.table("vaults").count().run(conn)
-            except (errors.ReqlAvailabilityError, errors.ReqlDriverError):
-                yield "no answer"
-                continue
-            checked.append(urls)
-            yield "restored and equal" if check_recovery(server, conn, password=password) else "no healthy vault"
+    """Yields an outcome for each cluster with a vault, and why each silent server needs no check. Fails if it does."""
+    silent = dict.fromkeys(server for server in servers if server and server.is_running and server.port)
+    checked, answered, until_s = [], set(), time.monotonic() + ELECTION_S
+    while silent:
+        for server in list(silent):
+            silent[server] = yield from _check_server(server, checked)
+            if not silent[server]:
+                answered |= _vault_records(server)
+                del silent[server]
+        for server in list(silent):
+            if not (records := _vault_records(server)):
+                yield f"{silent.pop(server)}, but it has never had a vault"
+            elif records <= answered:
+                yield f"{silent.pop(server)}, but another member has answered"
+        if silent and time.monotonic() > until_s:
+            found = "; ".join(f"{server.data_dir}: {outcome}" for server, outcome in silent.items())
+            pytest.fail(f"The recovery check could not run ({found}). State the reason with `no_recovery_check`.")
+        time.sleep(0.5 * bool(silent))
+
+
+def _check_server(server, checked):
+    """Yields the outcome for vaults that are not `checked` yet. Returns how the server was silent, or ""."""
+    conn, password = _connect(server)
+    if conn is None:
+        return "no connection"
+    with conn:
+        try:
+            urls = sorted(SYSTEM.table("vaults", read_mode="outdated")["url"].run(conn))
+            if not urls or urls in checked:
+                return ""
+            SYSTEM.table("vaults").count().run(conn)
+        except (errors.ReqlAvailabilityError, errors.ReqlDriverError):
+            return "no answer"
+        checked.append(urls)
+        yield "restored and equal" if check_recovery(server, conn, password=password) else "no healthy vault"
+    return ""
+
+
+def _vault_records(server):
+    """Identifies the vaults to which a server's cluster has archived, by the lease tokens that each member records."""
+    return {file.name.partition(".")[0] for file in Path(server.data_dir).glob("writers/*.json")}
 
 
 def _connect(server):
@@ -117,6 +142,3 @@ def pytest_terminal_summary(terminalreporter):
     outcomes = [(value, one.nodeid) for one in reports for name, value in one.user_properties if name == PROPERTY]
     for outcome, count in Counter(outcome for outcome, _ in outcomes).most_common():
         terminalreporter.write_line(f"RECOVERY {outcome}: {count}")
-        if outcome in ("no connection", "no answer"):
-            for test in sorted({test for one, test in outcomes if one == outcome}):
-                terminalreporter.write_line(f"  {test}")
