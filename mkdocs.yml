@@ -51,6 +51,7 @@ nav:
   - Protect data:
       - Continuous backup: docs/backup.md
       - Vaults: docs/vaults.md
+      - Protection against ransomware: docs/ransomware.md
       - Incremental backups: docs/incremental-backups.md
       - Retention: docs/retention.md
       - Verification: docs/verification.md

@@ -29,9 +29,6 @@ from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.vaults.format.access import VaultAccess, open_vault, stored_access
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.plan import LATEST, NoBaseImage
-from rewinddb.backup.vaults.format.vault_contents import list_contents, without_wrong_rows
-from rewinddb.backup.vaults.planning.forks import with_predecessors
-from rewinddb.backup.vaults.planning.history_choice import common_prefix
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.planning.successors import base_url
 from rewinddb.backup.vaults.planning.url_resolution import resolve_url
@@ -296,13 +293,10 @@ class _Repair:
             vault = open_vault(resolve_url(own, parse_recovery_target(LATEST, log.now_ms), None, log.now_ms).access)
 
         def plan(without: Collection[str]) -> RestorePlan:
-            contents = without_wrong_rows(with_predecessors(vault, common_prefix(list_contents(vault)))).without(
-                without
-            )
-            indexes = [one.log_index for one in contents.images if one.log_index <= log.last_index]
+            history = vault_history(vault, without=without, with_later_erasures=False)
+            indexes = [one.log_index for one in history.contents.images if one.log_index <= log.last_index]
             if not indexes:
                 raise NoBaseImage("It has no usable base backup.")
-            history = vault_history(vault, replace(contents, erasing={}))  # a successor's erasures are not this one's
             if log.cluster_id not in history.cluster_ids[-1:]:
                 raise NoBaseImage("It belongs to another cluster.")
             target = parse_recovery_target(f"index:{max(self._committed, *indexes)}", log.now_ms)

@@ -56,7 +56,7 @@ from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.format.manifest import ImageSummary, image_name, summarize_image
 from rewinddb.backup.vaults.format.sealing import digest
 from rewinddb.backup.vaults.format.vault import Label, Vault, VaultUnavailable
-from rewinddb.backup.vaults.format.vault_contents import IMAGES, finished_name, list_contents, manifest_name
+from rewinddb.backup.vaults.format.vault_contents import finished_name, list_contents, manifest_name
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.inheritance.history_copy import copy_history
 from rewinddb.backup.vaults.inheritance.predecessors import Predecessors, find_predecessors
@@ -148,7 +148,7 @@ def probe(request: ProbeVault, pipe: SimplePipe) -> None:
 
 
 def look(request: ListVault, pipe: SimplePipe) -> VaultListing:
-    return list_vault(request.vault.open())
+    return list_vault(request.vault.open(is_patient=False), request.known_mark)
 
 
 def find_deleted(request: FindDeleted, pipe: SimplePipe) -> list[str]:
@@ -254,7 +254,7 @@ def _locate_images(
 ) -> list[tuple[WritableVault, list[str]]]:
     """Groups the named base backups by location. `check` is called for each predecessor that has one."""
     names = list(dict.fromkeys(request.images))
-    missing = [name for name in names if not vault.names(f"{IMAGES}/{name}")]
+    missing = [name for name in names if not holds.has_traces(vault, name)]
     inherited: dict[ClusterArchive, list[str]] = {}
     located = []
     if missing and (predecessors := find_predecessors(vault)) is not None:

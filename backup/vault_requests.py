@@ -13,6 +13,7 @@ from rewinddb.backup.vaults.archiving.writers import ServerJob, Writer
 from rewinddb.backup.vaults.format.access import VaultRef
 from rewinddb.backup.vaults.format.claims import NewestClaim
 from rewinddb.backup.vaults.format.manifest import CaptureRequest, ImageSummary
+from rewinddb.backup.vaults.format.plan import IdleMark
 from rewinddb.backup.vaults.format.vault import Label
 from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
 from rewinddb.backup.vaults.planning.inventory import VaultListing
@@ -46,11 +47,28 @@ class LogEnd(Command, tag="log_end", frozen=True):
 
 
 class ArchiveReady(Event, tag="ready", frozen=True):
-    """The lease is held, and the vault has the log up to `index`. `warning` is a non-fatal problem, or ""."""
+    """The lease is held, and the vault has the log up to `index`. `warning` is a non-fatal problem, or "".
+
+    `lacks_predecessor` says that the vault does not have `ArchiveLog.predecessor_label`.
+    """
 
     index: int
     label: Label | None = None
     warning: str = ""
+    lacks_predecessor: bool = False
+
+
+class LocationFound(Event, tag="location", frozen=True):
+    """The URL is that of a vault in which this cluster's location is `url`."""
+
+    url: str
+
+
+class DeletionsChecked(Event, tag="deletions", frozen=True):
+    """Why the store refuses deletions, or "" once it allows them again. Listings may skip the marks before `mark`."""
+
+    refusal: str
+    mark: IdleMark | None = None
 
 
 class SegmentArchived(Event, tag="archived", frozen=True):
@@ -130,6 +148,8 @@ ArchiveEvent = (
     | LeaseRenewed
     | LeaseDenied
     | ClaimChanged
+    | LocationFound
+    | DeletionsChecked
 )
 
 
@@ -139,6 +159,9 @@ class ArchiveLog(WorkerRequest[None, ArchiveEvent, LogEnd], tag="ship", frozen=T
     Attributes:
         start_after: the entry after which a new vault starts.
         older_labels: the labels of the vaults that were added earlier, by name, whose locations must not be reused.
+        noted_index: see `VaultDocument`.
+        claim: the newest claim that this cluster has written.
+        predecessor_label, lacked_predecessor: see `ExpectedLabel`.
     """
 
     is_long_running = True
@@ -149,6 +172,10 @@ class ArchiveLog(WorkerRequest[None, ArchiveEvent, LogEnd], tag="ship", frozen=T
     start_after: int
     older_labels: dict[str, Label] = {}
     ancestry: Ancestry | None = None
+    noted_index: int = 0
+    claim: NewestClaim | None = None
+    predecessor_label: Label | None = None
+    lacked_predecessor: bool = False
 
 
 # -- base backups
@@ -304,7 +331,7 @@ class ImagesRequest(WriteRequest[ResultT], frozen=True, kw_only=True):
 
 
 class ListVault(VaultRequest[VaultListing], tag="look", frozen=True, kw_only=True):
-    pass
+    known_mark: IdleMark | None = None
 
 
 class ProbeVault(VaultRequest[None], tag="probe", frozen=True, kw_only=True):

@@ -7,7 +7,6 @@ the writes between two targets are applied, and only to rows that the other serv
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
@@ -17,7 +16,6 @@ from typing import Final, NoReturn
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_vault, retry_with_older_image
 from rewinddb.backup.service.restore.request import Affixes, rename_tables
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
-from rewinddb.backup.vaults.planning.proved_states import UnprovedState
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.cli.admin_client import AdminClient, Row, system_table
@@ -43,7 +41,6 @@ from rewinddb.model.keys import key_from_bytes, primary_key_bytes
 from rewinddb.model.selection import Selection
 
 MAX_LISTED_CONFLICTS: Final = 20
-PROOF_WAIT_S: Final = 5.0  # the proof of a recent target may be on its way to the vault
 
 Position = str | RestorePlan
 """A recovery target as it was resolved on a server or in a vault."""
@@ -66,20 +63,13 @@ def restore_into_remote(
     if keys is not None and (len(request["tables"]) != 1 or request["databases"]):
         raise BadSetting("--key needs exactly one table: name it with -i DB.TABLE.")
     destination = find_reachable_server(remote.url, remote.password_file, remote.tls_ca_file)
-    until_s = time.monotonic() + PROOF_WAIT_S
-    while True:
-        try:
-            with _open_past_tables(output, vault_args, server, request) as (tables, _):
-                if not tables:
-                    raise ToolFailed("There were no tables at that time.")
-                affixes = Affixes(*(request.get(name, "") for name in Affixes._fields))
-                names = rename_tables([table.name for table in tables], request["as"], affixes)
-                with closing(RemoteRestore(destination, list(zip(tables, names, strict=True)), keys)) as writer:
-                    _write(output, writer, remote.url, tables, request)
-        except UnprovedState as error:
-            if not error.is_pending or time.monotonic() > until_s:
-                raise
-        time.sleep(1)
+    with _open_past_tables(output, vault_args, server, request) as (tables, _):
+        if not tables:
+            raise ToolFailed("There were no tables at that time.")
+        affixes = Affixes(*(request.get(name, "") for name in Affixes._fields))
+        names = rename_tables([table.name for table in tables], request["as"], affixes)
+        with closing(RemoteRestore(destination, list(zip(tables, names, strict=True)), keys)) as writer:
+            _write(output, writer, remote.url, tables, request)
 
 
 def rescue_into_remote(

@@ -80,7 +80,7 @@ def promote(data_dir: Path, to: str | None, without_vault: bool, **flags: Any) -
         f"The server is ready, with the data as of log index {done.log_index} ({time})",
         f"It has every write of the cluster {predecessor}"
         if done.is_lossless
-        else f"Any later writes of the cluster {predecessor} are not included",
+        else f"Any later writes of the cluster {done.left_behind or predecessor} are not included",
         "promotion successful",
     ]
     document = {"state": "promoted", "log_index": done.log_index, "time": time, "predecessor": predecessor}

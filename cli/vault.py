@@ -191,7 +191,22 @@ def _check_server_vault(client: AdminClient, row: Row) -> list[Check]:
         contents = client.row("vault_contents", name) or {}
     except ToolFailed as error:
         return [*checks, (f"{name}: can be read", error.message)]
-    return checks + _check_contents(name, contents)
+    return [*checks, *_check_contents(name, contents), *_check_promises(client, name)]
+
+
+def _check_promises(client: AdminClient, name: str) -> list[Check]:
+    """Returns a failed check for each thing that the server knows the vault to lack."""
+    labels = {"backup_lost": "keeps its history", "backup_vault_unconfirmed": "is the place that was named"}
+    try:
+        issues = client.rows("rewinddb_issues")
+    except ToolFailed as error:  # the other checks need fewer permissions
+        click.echo(f"Warning: vault {name} is not compared with its policy. {error.message}", err=True)
+        return []
+    return [
+        (f"{name}: {labels[issue['type']]}", issue["description"])
+        for issue in issues
+        if issue["type"] in labels and issue["info"].get("vault") == name
+    ]
 
 
 def _check_contents(name: str, contents: Row) -> list[Check]:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import shlex
+import signal
+import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -154,6 +156,8 @@ def _open(access: VaultAccess) -> Vault:
     from rewinddb.backup.vaults.format.access import open_vault
 
     vault = open_vault(access)
+    if not vault.traits.is_local and threading.current_thread() is threading.main_thread():
+        _end_retries_on_interrupt()
     try:
         problem = "" if vault.label() is not None else f"{LABEL} in {vault.url} is missing."
     except DamagedLabel as error:
@@ -163,6 +167,20 @@ def _open(access: VaultAccess) -> Vault:
     if problem:
         click.echo(f"Warning: {problem} Its backups are used anyway.", err=True)
     return vault
+
+
+@cache
+def _end_retries_on_interrupt() -> None:
+    """Lets an interrupted command exit although its threads are waiting for a busy store."""
+    from rewinddb.backup.stores.connection import interrupted
+
+    def interrupt(handler: Callable[..., object], *arguments: object) -> None:
+        interrupted.set()
+        handler(*arguments)
+
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        if callable(handler := signal.getsignal(number)):
+            signal.signal(number, partial(interrupt, handler))
 
 
 def _wait_for_vault(client: AdminClient, name: str, target: RecoveryTarget) -> Row:

@@ -13,7 +13,6 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -60,12 +59,10 @@ def restore_newest(
     For `cluster`, see `Lineage.current`. Raises RewindError.
     """
 
-    def open_at(url: str) -> Vault:
-        return open_vault(replace(access, url=url))
-
     def now_ms() -> int:
         return int(1000 * now_s())
 
+    open_at = open_vault(access).at
     lineage = read_lineage(access.url, open_at)
     archive = cluster_to_recover(lineage, access.url, cluster)
     if archive is None:

@@ -18,7 +18,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
-from rewinddb.backup.service.documents import BACKUPS, VAULTS, parse_backup
+from msgspec import UNSET, UnsetType
+
+from rewinddb.backup.service.documents import BACKUPS, VAULTS, ExpectedLabel, VaultDocument, parse_backup
 from rewinddb.backup.service.succession.first_backup import FIRST_BACKUP
 from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.planning.lineage import ID_DIGITS
@@ -209,6 +211,7 @@ def separation_effects(
             moved = replace(
                 vault, url=url, claimed=claimed, label=None, missing=None, since_index=log_index, noted_index=log_index
             )
+            moved = replace(moved, expected=_expected_label(vault) if predecessor else UNSET)
             if vault.added_s > now_ms / 1000:  # by the old cluster's clock; listings before that time would not count
                 moved = replace(moved, added=Timestamp.at(now_ms))
             effects.append(VAULTS.put(catalog, key, moved))
@@ -218,6 +221,13 @@ def separation_effects(
         # `BACKUPS.put`, because the effects above delete any job that an earlier attempt stored under this key.
         effects.append(put_effect(BACKUPS.name, cluster_id, to_datum(replace(job, schedule=FIRST_BACKUP))))
     return effects
+
+
+def _expected_label(vault: VaultDocument) -> ExpectedLabel | UnsetType:
+    """Returns the label that identifies a vault. One on what may be an empty mount point does not."""
+    if vault.expected is not UNSET and not vault.expected.is_waived:
+        return ExpectedLabel(label=vault.expected.label)
+    return UNSET if vault.label is None else ExpectedLabel(label=vault.label)
 
 
 def successor_effects(

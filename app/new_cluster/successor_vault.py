@@ -11,6 +11,8 @@ from itertools import chain, count
 from typing import Final
 from uuid import uuid4
 
+from msgspec import UNSET
+
 from rewinddb.backup.service.documents import VAULTS, VaultDocument
 from rewinddb.backup.vaults.format.access import VaultAccess
 from rewinddb.backup.vaults.format.vault import Label
@@ -39,6 +41,8 @@ def adopt_vault(catalog: Catalog, source: VaultAccess, label: Label | None, say:
             )
         catalog.apply(VAULTS.put(catalog, vault.id, _relocate(vault, source)))
     for vault in VAULTS.all(catalog).values():
+        if label is not None and base_url(vault.access.url) == url:  # the operator has just named this place
+            catalog.apply(VAULTS.put(catalog, vault.id, replace(vault, label=label, expected=UNSET)))
         if vault.pause:
             say(
                 f"Warning: vault {vault.name} is paused, so new writes cannot be restored from it. Run `rewinddb vault "

@@ -96,6 +96,7 @@ class Promotion(Struct, frozen=True):
         noted, signs: the newest claim's number and holder, and the end of each cluster's log, when it was accepted.
         obstacle: with `without_vault`, why the standby could not read further.
         is_latest: its target is the end of the log.
+        left_behind: the newest cluster whose writes it lacks, if that is a successor of `predecessor`.
     """
 
     request_id: str
@@ -111,6 +112,7 @@ class Promotion(Struct, frozen=True):
     without_vault: bool = False
     obstacle: str = ""
     is_latest: bool = False
+    left_behind: str = ""
 
 
 class Record(Generic[T]):

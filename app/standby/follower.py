@@ -5,7 +5,6 @@ To the restore planner, the standby is a base state at its position.
 
 from __future__ import annotations
 
-import dataclasses
 import sys
 from collections import deque
 from collections.abc import Callable
@@ -27,8 +26,7 @@ from rewinddb.backup.vaults.format.manifest import BareState, BaseState
 from rewinddb.backup.vaults.format.plan import LogGap, NoBaseImage, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import NotInVault
-from rewinddb.backup.vaults.format.vault_contents import HistoryListing, list_contents
-from rewinddb.backup.vaults.planning.forks import with_predecessors
+from rewinddb.backup.vaults.format.vault_contents import HistoryListing
 from rewinddb.backup.vaults.planning.history_choice import select_history
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, resolve_stop
 from rewinddb.model.clocks import MonotonicClock, WallClock
@@ -280,17 +278,22 @@ class Follower:
             self.is_restoring = False
 
     def _history(self, target: RecoveryTarget | None = None) -> History:
-        """Ignores the erasures of successors, since a failover test must not remove rows from a standby."""
-        vault = self._watch.vault
-        contents = with_predecessors(vault, select_history(list_contents(vault)), target)
-        return vault_history(vault, dataclasses.replace(contents, erasing={}))
+        """Opens the followed history without the erasures of successors: a failover test must not remove rows here."""
+        vault = self._watch.vault.at(self._watch.vault.url)
+        vault.is_patient = target is None  # a restore waits for a busy store, but a promotion reports it
+        return vault_history(
+            vault, back_to=target, if_diverged=select_history, with_wrong_rows=True, with_later_erasures=False
+        )
 
     def _due_ms(self) -> int:
         return int(1000 * self._now_s()) - self._delay_ms
 
 
 def _usable(contents: HistoryListing) -> list[BaseState]:
-    return [one for one in contents.images if one.is_whole_server and one.image not in contents.damage]
+    """Returns the intact backups of the whole server, or else those that a restore request may have made readable."""
+    whole = [one for one in contents.images if one.is_whole_server]
+    intact = [one for one in whole if one.image not in contents.damage]
+    return intact or [one for one in whole if one.image in contents.archived_images]
 
 
 def _as_base(at: Position) -> BaseState:

@@ -39,7 +39,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_time
-from rewinddb.model.succession import succession_of
+from rewinddb.model.succession import Succession, succession_of
 from rewinddb.model.table_definition import paused_notices
 from rewinddb.os_calls import sync_path
 from rewinddb.server.cluster.new_log import create_log
@@ -238,6 +238,7 @@ class Promoter:
             archive = None if promotion.obstacle else watch.lineage.named(position.cluster_id)
             predecessor, end = succession_of(catalog, position.cluster_id), None if archive is None else archive.end
             successor = predecessor.successor(promotion.successor, position.log_index, end=end)
+            left_behind = self._left_behind(promotion, predecessor)
             claim = SuccessorClaim(watch, catalog, successor, self.sleep)
             number = None if promotion.without_vault else claim.win(promotion.noted, promotion.is_lossless, self.say)
             warnings += [UNCLAIMED] if number is None else []
@@ -253,6 +254,11 @@ class Promoter:
             sync_path(staging)
         warnings = [one.removeprefix("Warning: ") for one in warnings]
         warnings += [] if promotion.is_lossless else paused_notices(catalog)
+        warnings += [
+            f"The cluster {one} came after the cluster {position.cluster_id}, and none of its writes are included."
+            for one in left_behind
+        ]
+        promotion = replace(promotion, left_behind=next(iter(left_behind), ""))
         done = replace(promotion, log_index=position.log_index, time_ms=position.time_ms, warnings=warnings)
         self.files.promotion.write(replace(done, predecessor=position.cluster_id))
         for warning in warnings:
@@ -260,9 +266,16 @@ class Promoter:
         lost = (
             "No write is lost"
             if promotion.is_lossless
-            else f"Later writes of the cluster {position.cluster_id}, if any, are lost"
+            else f"Later writes of the cluster {promotion.left_behind or position.cluster_id}, if any, are lost"
         )
         self.say(f"Promoted at log index {position.log_index} ({format_time(position.time_ms)}). {lost}")
+
+    def _left_behind(self, promotion: Promotion, predecessor: Succession) -> list[str]:
+        """Returns the clusters after the one that wrote the last replayed entry. They may have archived nothing."""
+        newest = self.watch.newest_claim
+        number, holder = promotion.noted or ((newest.number, newest.cluster_id) if newest else (0, ""))
+        found = self.watch.lineage.left_behind(predecessor.cluster_id, holder if number > predecessor.number else "")
+        return [one for one in found if one != promotion.successor]
 
     def _survey(self) -> None:
         self.watch.invalidate()

@@ -21,7 +21,8 @@ from rewinddb.app.standby.files import Position
 from rewinddb.backup.recovery.reading.erased_rows import hide_in_log
 from rewinddb.backup.recovery.reading.log_entries import VaultLog
 from rewinddb.backup.recovery.restore.latest_state import cluster_to_recover
-from rewinddb.backup.vaults.archiving.lease import list_tokens
+from rewinddb.backup.vaults.archiving.lease import newest_token
+from rewinddb.backup.vaults.archiving.lease_tokens import LeaseToken
 from rewinddb.backup.vaults.format.access import VaultAccess, file_fingerprints, open_vault
 from rewinddb.backup.vaults.format.claims import ClaimName, list_claims, newest_name
 from rewinddb.backup.vaults.format.erasure_list import ERASURES, read_erasures
@@ -81,7 +82,7 @@ class VaultWatch:
         self._fingerprints: object = None
         self._erasure_names: object = None
         self._signs_of_life: object = None
-        self._tokens: object = None
+        self._token: LeaseToken | None = None
         self._is_local = local_directory(access.url) is not None
         self._surveyed_s = self._changed_s = self._log_changed_s = self._signs_read_s = self._erasures_read_s = -inf
         self.lineage = Lineage(base_url(access.url), ())
@@ -128,10 +129,11 @@ class VaultWatch:
         if not is_valid or began_s - self._surveyed_s >= self._survey_interval_s:
             self._survey(position, is_incremental=is_valid and not self._is_local)
             self._surveyed_s, self._fingerprints = began_s, fingerprints
-        vault, marks, tokens = self.vault, self.marks, self._tokens
+        vault, marks, token = self.vault, self.marks, self._token
         reads_all = self._is_local or not is_routine
         if reads_signs := reads_all or began_s - self._signs_read_s >= SIGNS_INTERVAL_S:
-            marks, tokens = list_marks(vault), list_tokens(vault)  # before the log, so that no mark points past its end
+            # Before the log, so that no mark points past its end.
+            marks, token = list_marks(vault, marks[-1] if marks else None)[-1:], newest_token(vault, token)
         segments = self._list_log(0 if position is None else max(position.log_index, self.current.fork_index or 0))
         if has_changed := segments[-1:] != self.segments[-1:]:
             self._log_changed_s = self._seconds()
@@ -150,11 +152,11 @@ class VaultWatch:
                 describe_fork(histories), "Restore one of them with `rewinddb restore --history ID`."
             )
         self._find_part(position)
-        self.marks, self._tokens, self.segments = marks, tokens, segments
+        self.marks, self._token, self.segments = marks, token, segments
         self.last_index = max(
             [self.current.fork_index or 0, *(one.last_index for one in segments), *(one.index for one in marks)]
         )
-        if (signs := (vault.url, self.last_index, marks, tokens, self.newest_claim)) != self._signs_of_life:
+        if (signs := (vault.url, self.last_index, marks, token, self.newest_claim)) != self._signs_of_life:
             self._signs_of_life, self._changed_s = signs, self._seconds()
             self.changes += 1
         if reads_signs:
@@ -214,7 +216,7 @@ class VaultWatch:
         if part is None or part.last_index is None:
             self._earlier = None
         elif self._earlier is None or self._earlier.part != part:
-            vault = self._open_at(part.archive.url)
+            vault = self._base.at(part.archive.url)
             segments = [one for one in list_segments(vault) if not is_truncated(one)]
             self._earlier = _EarlierPart(part, vault, segments, read_erasures(vault))
 
@@ -232,15 +234,16 @@ class VaultWatch:
 
     def _survey(self, position: Position | None, is_incremental: bool) -> None:
         url = self.access.url
-        lineage = read_lineage(url, self._open_at, self.lineage if is_incremental else None)
+        base = self._base if is_incremental else open_vault(replace(self.access, url=base_url(url)), is_patient=False)
+        lineage = read_lineage(url, base.at, self.lineage if is_incremental else None)
         if position is not None and not lineage.knows(position.cluster_id):
             raise self._missing(position.cluster_id)
         archive = cluster_to_recover(lineage, url, self._cluster)
         if archive is None:
             raise NoBaseImage(f"There is no vault at {url}.", "Check the URL, and that its volume is mounted.")
         if not is_incremental or (archive.url, archive.cluster_id) != (self.current.url, self.current.cluster_id):
-            self._base = self._open_at(base_url(url))
-            self.vault, self.segments, self._erasure_names = self._open_at(archive.url), [], None
+            self._base = base
+            self.vault, self.segments, self._erasure_names = base.at(archive.url), [], None
             self._signs_read_s = self._erasures_read_s = -inf
         self.current, self.lineage, self._earlier = archive, lineage, None
 
@@ -266,9 +269,6 @@ class VaultWatch:
         if first_index and first_index not in holders(segments):
             segments = list_segments(self.vault)
         return [one for one in segments if not is_truncated(one)]
-
-    def _open_at(self, url: str) -> Vault:
-        return open_vault(replace(self.access, url=url))
 
     def _missing(self, cluster_id: str) -> VaultUnavailable:
         return VaultUnavailable(

@@ -243,6 +243,8 @@ def retire_images(
     """Deletes base backups that a server may know of, in this order, and leaves tombstones."""
     if images:
         trim_tombstones(vault)
+        if not vault.traits.is_local:  # a store that refuses deletions must fail before a tombstone is written
+            vault.delete(f"{CHECKS}/{images[0]}")
     for done, image in enumerate(images):
         progress("files", done, len(images))
         with recording_deletion(vault, image):

@@ -111,4 +111,4 @@ def clear_checks(vault: WritableVault, images: Collection[str]) -> None:
     """Removes the check records of damaged or deleted base backups, so that they must be verified again."""
     for name, _ in vault.names(CHECKS) if images else ():
         if name.removeprefix(f"{CHECKS}/") in images:
-            vault.delete(name)
+            vault.discard(name)

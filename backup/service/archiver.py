@@ -19,23 +19,27 @@ from math import inf
 from pathlib import Path
 from typing import Final, Protocol
 
+from msgspec import UNSET
 from twisted.internet.defer import ensureDeferred
 
 from rewinddb.backup.service.context import BackupContext
-from rewinddb.backup.service.documents import BACKUPS, VAULTS, VaultDocument, new_backup
+from rewinddb.backup.service.documents import ARCHIVER_USER, BACKUPS, VAULTS, VaultDocument, new_backup
 from rewinddb.backup.service.peer_log import PeerLog
+from rewinddb.backup.service.vault_places import place_effects
 from rewinddb.backup.vault_requests import (
     ArchiveError,
     ArchiveEvent,
     ArchiveLog,
     ArchiveReady,
     ClaimChanged,
+    DeletionsChecked,
     EntriesMissed,
     EntriesNeeded,
     FetchedEntries,
     LateSegmentDeleted,
     LeaseDenied,
     LeaseRenewed,
+    LocationFound,
     LogEnd,
     MaintenanceFailed,
     SegmentArchived,
@@ -48,6 +52,7 @@ from rewinddb.consensus.node import Node
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import time_of
+from rewinddb.model.succession import handover_of
 from rewinddb.server.jobs.documents import ignore_logged_failure
 from rewinddb.server.jobs.supervisor import Supervisor
 from rewinddb.wal.log_tail import Known
@@ -62,7 +67,6 @@ PAUSED: Final = "paused"
 STOPPED: Final = "stopped"
 BROKEN: Final = "broken: needs a new image"
 
-ARCHIVER_USER: Final = "archiver"  # `requested_by` of the base backup that follows a gap
 FIRST_RESTART_DELAY_S: Final = 1.0  # of a worker that failed; doubles until a segment is archived
 RESTART_DELAY_S: Final = 15.0
 STALL_TIMEOUT_FACTOR: Final = 3  # relative to other vault jobs, since a single entry may be large
@@ -144,6 +148,7 @@ class ArchiveStatus:
         self.state = STARTING
         self.error = ""
         self.warning = ""  # a non-fatal problem with the location
+        self.deletions = DeletionsChecked("")
         self.label: Label | None = None  # once it was read
         self.shipped_index: int | None = None
         self.bytes = 0
@@ -222,6 +227,7 @@ class Archiver:
                 supervisor.send(self._log_end())
                 self._stop_if_stalled(status, last, now_s)
             elif supervisor.is_due and not status.document.pause:
+                status.deletions = DeletionsChecked("")
                 supervisor.start(self._request(status.document))
 
     def final_index(self, vault: VaultDocument) -> float:
@@ -339,6 +345,7 @@ class Archiver:
     def _request(self, vault: VaultDocument) -> ArchiveLog:
         others = self._documents.all(VAULTS).values()
         older = [other for other in others if (other.added_s, other.id) < (vault.added_s, vault.id)]
+        handover = handover_of(self._documents.catalog(), self.cluster_id)
         return ArchiveLog(
             vault=vault.ref,
             cluster_id=self.cluster_id,
@@ -346,6 +353,10 @@ class Archiver:
             start_after=vault.since_index,
             older_labels={other.name: other.label for other in older if other.label},
             ancestry=self._context.succession.ancestry,
+            noted_index=vault.noted_index,
+            claim=None if handover.claim is None else NewestClaim(handover.number, self.cluster_id, handover.claim),
+            predecessor_label=None if vault.expected is UNSET else vault.expected.label,
+            lacked_predecessor=vault.expected is not UNSET and vault.expected.is_absent,
         )
 
     @property
@@ -401,12 +412,21 @@ class Archiver:
 
     def _on_event(self, status: ArchiveStatus, event: ArchiveEvent) -> None:
         match event:
-            case ArchiveReady(index, label, warning):
+            case ArchiveReady(index, label, warning, lacks_predecessor):
                 status.label = label
+                if status.document.expected is not UNSET:
+                    effects = partial(
+                        place_effects, status.document, label, lacks_predecessor, self._documents.now_ms()
+                    )
+                    self._documents.change(effects).addErrback(ignore_logged_failure)
                 self._on_progress(status, index)
                 if warning != status.warning:
                     status.warning = warning
                     log.warning("vault %s: %s", status.name, warning or "its permissions are now restricted")
+            case LocationFound(url):
+                self._update(status, lambda vault: replace(vault, url=url))
+            case DeletionsChecked():
+                status.deletions = event
             case SegmentArchived(index, size):
                 status.bytes += size
                 self._supervisors[status.document.id].mark_healthy()
@@ -414,9 +434,10 @@ class Archiver:
             case ArchiveError(message):
                 if status.state != UNAVAILABLE:
                     log.warning("vault %s: %s", status.name, message)
+                    self._note_position(status)
                 status.state, status.error = UNAVAILABLE, message
             case MaintenanceFailed(message):
-                log.warning("vault %s: could not compact or repair the archived log: %s", status.name, message)
+                log.warning("vault %s: its maintenance failed: %s", status.name, message)
             case LeaseDenied(message, is_seen):
                 if is_seen and status.state != REFUSED:
                     log.error("cannot archive to vault %s: %s", status.name, message)
@@ -457,6 +478,11 @@ class Archiver:
 
         if record(status.document) != status.document:
             self._update(status, record)
+
+    def _note_position(self, status: ArchiveStatus) -> None:
+        """Commits where an outage has ended a vault's log, by which the other members recognize it later."""
+        if self._has_peers and (index := status.shipped_index or 0) > status.document.noted_index:
+            self._update(status, lambda vault: replace(vault, noted_index=index))
 
     def _update(self, status: ArchiveStatus, modify: Callable[[VaultDocument], VaultDocument]) -> None:
         """Stores what was learned about a location, unless the vault has been pointed elsewhere since."""

@@ -5,7 +5,7 @@ Each is parsed from a row that a user wrote. Unknown fields are errors, and each
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, Final, Self
 from uuid import uuid4
@@ -20,6 +20,7 @@ from rewinddb.backup.vaults.format.vault import Label, check_new_url
 from rewinddb.backup.vaults.lifecycle.retention import POLICY_FIELDS, parse_policy
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, Document, replace
+from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.server.jobs.documents import Timestamp
@@ -33,7 +34,21 @@ TASK_KINDS: Final = (*SCHEDULED_TASKS, *IMAGE_TASKS)
 ACTIONS: Final = ("backup", *SCHEDULED_TASKS)
 DEPTHS: Final = ("manifest", "files", "rows")
 MAX_VERIFY_PARTS: Final = 10_000
+ARCHIVER_USER: Final = "archiver"  # `requested_by` of the base backup that follows a gap
 MAX_NAME_LENGTH: Final = 200
+
+
+class ExpectedLabel(Document, frozen=True, kw_only=True):
+    """The label of a predecessor, by which its successor tells their vault from an empty mount point.
+
+    Attributes:
+        is_absent: the cluster archives to a place that lacks it.
+        is_waived: an operator has confirmed that place with `rewinddb promote`.
+    """
+
+    label: Label
+    is_absent: bool = False
+    is_waived: bool = False
 
 
 class VaultDocument(Document, frozen=True, kw_only=True):
@@ -46,6 +61,7 @@ class VaultDocument(Document, frozen=True, kw_only=True):
         claimed: whether this cluster has written its label there.
         missing: the first and last entry that were released before they were archived.
         added: when it got its current location; None if an earlier version added it.
+        expected: set from a recovery until the label has been found.
     """
 
     id: str
@@ -67,6 +83,18 @@ class VaultDocument(Document, frozen=True, kw_only=True):
     label: Label | None = None
     missing: list[int] | None = None
     added: Timestamp | None = None
+    expected: ExpectedLabel | UnsetType = UNSET
+
+    @property
+    def place_problem(self) -> str:
+        """Says why the URL may not lead to the place that the operator has named, or is ""."""
+        if self.expected is UNSET or not self.expected.is_absent or self.expected.is_waived:
+            return ""
+        return (
+            f"Vault {self.name} lacks the files of the cluster {self.expected.label['cluster_id']}, so {self.url} may "
+            "be on an empty mount point or in another store. Mount its volume, and the backups continue there. If that "
+            "volume is lost and this cluster replaces that one for good, confirm the new place with `rewinddb promote`."
+        )
 
     @property
     def access(self) -> VaultAccess:
@@ -88,6 +116,7 @@ class StoredImage(Document, frozen=True, kw_only=True):
         bytes: the size of the objects that it added.
         depends_on: the parent of an incremental backup.
         full_because: why it is full, unless that was requested.
+        held: whether it is held, if that differs from the job's `hold`.
     """
 
     vault: str
@@ -99,6 +128,7 @@ class StoredImage(Document, frozen=True, kw_only=True):
     depends_on: str | None = None
     full_because: str | None = None
     expired: bool | UnsetType = UNSET
+    held: bool | UnsetType = UNSET
 
 
 class BackupJob(JobDocument, frozen=True, kw_only=True):
@@ -122,6 +152,10 @@ class BackupJob(JobDocument, frozen=True, kw_only=True):
     @property
     def is_whole_server(self) -> bool:
         return not self.databases and not self.tables
+
+    def holds(self, image: StoredImage) -> bool:
+        """Whether one of its base backups was held when the server last saw it."""
+        return self.hold if image.held is UNSET else image.held
 
     def without_progress(self) -> Self:
         return replace(super().without_progress(), server=None, images=[], incomplete=UNSET)
@@ -202,6 +236,16 @@ def find_vault(catalog: Catalog, name: str) -> VaultDocument:
 
 def vault_names(catalog: Catalog) -> list[str]:
     return sorted(vault.name for vault in VAULTS.all(catalog).values())
+
+
+def change_images(
+    vault_name: str, change: Callable[[BackupJob, StoredImage], StoredImage], catalog: Catalog
+) -> Iterator[Effect]:
+    """Yields the effects that change what the rows of `backups` say of their base backups in one vault."""
+    for key, job in BACKUPS.all(catalog).items():
+        images = [change(job, image) if image.vault == vault_name else image for image in job.images]
+        if images != job.images:
+            yield BACKUPS.put(catalog, key, replace(job, images=images))
 
 
 def new_backup(vaults: list[str], now_ms: int, user: str) -> BackupJob:

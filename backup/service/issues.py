@@ -86,7 +86,8 @@ class BackupIssues:
         return [] if self._foreign is None else [self._foreign[1]]
 
     def _vault_issues(self, status: ArchiveStatus) -> Iterator[Issue]:
-        name, vault, gap_s = status.name, status.document, self._archiver.gap_s(status)
+        vault = self._documents.get(VAULTS, status.document.id) or status.document  # which lags by up to a second
+        name, gap_s = status.name, self._archiver.gap_s(status)
         info = {"vault": name, "url": vault.url, "gap": round(gap_s, 1), "error": status.error or None}
         if status.state in (UNAVAILABLE, REFUSED):
             text = f"The log cannot be archived to vault {name}: {status.error}"
@@ -95,10 +96,18 @@ class BackupIssues:
             text = f"The paused vault {name} is not at {vault.url}. Check that its volume is mounted."
             yield Issue("backup_vault_unavailable", name, True, text, info)
         else:
-            yield from self._loss_issues(vault)
+            yield from list(self._loss_issues(vault)) or self._promise_issues(vault)
             if gap_s > self._max_gap_s:
                 yield Issue("backup_gap", name, True, _describe_gap(status, gap_s), info)
             yield from self._member_issues(vault)
+        if vault.place_problem:
+            yield Issue("backup_vault_unconfirmed", name, True, vault.place_problem, {"vault": name, "url": vault.url})
+        if refusal := status.deletions.refusal:
+            text = (
+                f"Vault {name} refuses deletions ({refusal}). The log is archived, but not compacted, so the vault "
+                "keeps growing and restores slow down. Allow deletions, and protect the vault with object versions."
+            )
+            yield Issue("backup_vault_append_only", name, False, text, {"vault": name, "url": vault.url})
         if status.warning:
             yield Issue("backup_vault_exposed", name, False, status.warning, info)
         if secret := find_secret({"url": vault.url, "options": vault.options}):
@@ -159,6 +168,18 @@ class BackupIssues:
                     "be restored from it. Take a new backup: `rewinddb backup`."
                 )
                 yield Issue("backup_lost", name, True, text, {**info, "restorable_index": restorable})
+
+    def _promise_issues(self, vault: VaultDocument) -> Iterator[Issue]:
+        """Yields an issue if the vault restores the latest state, but not all that its policy and holds cover."""
+        if losses := self._inventory.losses(vault):
+            images = [one.image for one in losses if one.image]
+            more = f" (and {len(losses) - 1} more)" if losses[1:] else ""
+            text = (
+                f"Vault {vault.name} has lost history that it should keep: {losses[0].description}{more}. Check for "
+                "lifecycle rules and cleanup jobs. `rewinddb vault sync` copies what another vault still has."
+            )
+            info = {"vault": vault.name, "url": vault.url, "images": images}
+            yield Issue("backup_lost", vault.name, bool(images), text, info)
 
     def _age_issues(self) -> Iterator[Issue]:
         vaults = self._documents.all(VAULTS).values()

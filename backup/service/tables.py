@@ -43,7 +43,7 @@ from rewinddb.server.system_tables.row_parser import checked, refuse
 
 VAULT_FIELDS: Final = (*ACCESS_FIELDS, "required", "retention", "pause")  # those that users can set
 SCHEDULE_FIELDS: Final = frozenset(ScheduleDocument.__struct_fields__) - {"last_due_ms", "runs"}
-HIDDEN_FIELDS: Final = ("claimed", "label", "since_index", "noted_index", "last_due_ms")
+HIDDEN_FIELDS: Final = ("claimed", "label", "expected", "since_index", "noted_index", "last_due_ms")
 
 LOCATION_CHECK_TIMEOUT_S: Final = 3.0  # timeout for checking a vault's directory
 CHECK_PLACE: Final = "check_place"  # field of a new vault: verify that its directory can be created
@@ -139,7 +139,7 @@ def _write_vault(service: BackupService, change: RowChange) -> Row | None:
         vault = replace(vault, added=Timestamp.at(service.documents.now_ms()))
     else:
         vault = replace(vault, claimed=old.claimed, label=old.label, missing=old.missing, added=old.added)
-        vault = replace(vault, since_index=old.since_index, noted_index=old.noted_index)
+        vault = replace(vault, since_index=old.since_index, noted_index=old.noted_index, expected=old.expected)
         if old.pause and not vault.pause and service.check_resume is not None:
             service.check_resume(change.env, vault)
         status = service.archiver.statuses.get(change.key)

@@ -12,6 +12,8 @@ from typing import Final, NamedTuple
 from msgspec import Struct, structs
 
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, VaultDocument
+from rewinddb.backup.service.promises import Loss, find_losses
+from rewinddb.backup.vaults.lifecycle.retention import parse_policy
 from rewinddb.backup.vaults.planning.inventory import VaultListing
 from rewinddb.model.documents import Row
 from rewinddb.server.host.disks import disks_of
@@ -130,6 +132,13 @@ class VaultInventory:
             for job, image, finished_s in self._stored(vault)
             if finished_s < began_ms / 1000 and image.image not in listed
         ]
+
+    def losses(self, vault: VaultDocument) -> list[Loss]:
+        """Returns what a vault cannot restore although its policy or a hold covers it."""
+        if (listing := self.listing(vault)) is None:
+            return []
+        policy = parse_policy(vault.retention or {})
+        return list(find_losses(listing, self.lost(vault), policy, self._documents.now_ms()))
 
     def has_lost_all(self, vault: VaultDocument) -> bool:
         """Whether a vault had whole-server backups and has none now."""

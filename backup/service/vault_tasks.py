@@ -10,13 +10,23 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, Never
 
-from msgspec import structs
+from msgspec import UNSET, structs
 from twisted.internet.defer import ensureDeferred
 from twisted.python.failure import Failure
 
 from rewinddb.backup.service.archiver import OK, STARTING, ArchiveStatus
 from rewinddb.backup.service.context import BackupContext
-from rewinddb.backup.service.documents import BACKUPS, TASKS, TaskJob, VaultDocument, find_vault, new_task
+from rewinddb.backup.service.documents import (
+    BACKUPS,
+    TASKS,
+    BackupJob,
+    StoredImage,
+    TaskJob,
+    VaultDocument,
+    change_images,
+    find_vault,
+    new_task,
+)
 from rewinddb.backup.service.vault_inventory import VaultInventory
 from rewinddb.backup.service.vault_probe import kill_if_vault_hangs
 from rewinddb.backup.vault_requests import (
@@ -112,6 +122,8 @@ class VaultTaskRunner:
             job.row = replace(job.row, result=to_datum(results))
             if problems := _problems(result):
                 failures.append(f"in vault {name}: {len(problems)} problems, the first: {problems[0]}")
+            elif problem := self._broken_promise(job.row, vault):
+                failures.append(f"in vault {name}: {problem}")
         if failures:
             raise RewindError("; ".join(failures))
         reports = [result for result in results.values() if isinstance(result, DeletionReport | HoldReport)]
@@ -145,6 +157,13 @@ class VaultTaskRunner:
 
     def _vault(self, name: str) -> VaultDocument:
         return find_vault(self._documents.catalog(), name)
+
+    def _broken_promise(self, task: TaskJob, vault: VaultDocument) -> str:
+        """Returns why a check fails although the vault is consistent in itself, or "". That has an issue already."""
+        if task.task == "verify":
+            lost = {image.image for _, image in self._inventory.lost(vault)}
+            return next((one.description for one in self._inventory.losses(vault) if one.image in lost), "")
+        return vault.place_problem if task.task == "drill" else ""
 
     def _owned_ref(self, vault: VaultDocument) -> VaultRef:
         return VaultRef(vault.access, vault.claimed, self._context.cluster_id)
@@ -180,6 +199,9 @@ class VaultTaskRunner:
         self._context.work_dir.mkdir(parents=True, exist_ok=True)
         remaining = [image for image in job.row.images if image not in deleted]
         request = self._request(replace(job.row, images=remaining), vault, scratch)
+        lost = [image.image for _, image in self._inventory.lost(vault) if image.image in remaining]
+        if lost and job.row.task == "release":  # their holds may be lost too, and only recorded here
+            request = structs.replace(request, skip_missing=True)
         worker = self._context.launcher.start(request, on_progress=on_progress)
         job.on_cancel = worker.kill
         try:
@@ -190,6 +212,9 @@ class VaultTaskRunner:
         if isinstance(result, DeletionReport) and not result.dry_run:
             result = structs.replace(result, images=list(dict.fromkeys([*deleted, *result.images])))
             await self._mark_expired(vault, result.images)
+        if isinstance(result, HoldReport):
+            result = result if result.held else HoldReport(list(dict.fromkeys([*result.images, *lost])), False)
+            await self._record_holds(vault, dict.fromkeys(result.images, result.held))
         if target is not None:
             await job.wait_for(self.refresh_listing(target), keeps_running=True)
         elif isinstance(result, VaultListing):
@@ -267,9 +292,10 @@ class VaultTaskRunner:
 
     async def refresh_listing(self, vault: VaultDocument) -> None:
         """Lists a vault. The last listing is kept if it is unreachable, and emptied if it is gone from its location."""
-        began_ms = self._documents.now_ms()
+        began_ms, status = self._documents.now_ms(), self._statuses.get(vault.id)
         try:
-            listing = await self.run(ListVault(vault=self._owned_ref(vault)))
+            known_mark = None if status is None else status.deletions.mark
+            listing = await self.run(ListVault(vault=self._owned_ref(vault), known_mark=known_mark))
             await self._record_listing(vault, listing, began_ms)
         except RewindError as error:
             log.warning("could not list vault %s: %s", vault.name, error)
@@ -282,6 +308,19 @@ class VaultTaskRunner:
         if absent := [image.image for _, image in self._inventory.absent(vault, listing, began_ms)]:
             await self._mark_expired(vault, await self._find_deleted(vault, absent))
         self._inventory.record(vault, listing, began_ms)
+        if self._inventory.listing(vault) is listing and self._context.succession.is_current:
+            await self._record_holds(vault, {one.image: one.held for one in listing.images})
+
+    async def _record_holds(self, vault: VaultDocument, held: Mapping[str, bool]) -> None:
+        """Records holds in the rows of `backups`, since whatever deletes a backup may delete its hold too."""
+
+        def change(job: BackupJob, image: StoredImage) -> StoredImage:
+            is_held = held.get(image.image, job.holds(image))
+            return replace(image, held=UNSET if is_held == job.hold else is_held) if job.finished else image
+
+        effects = partial(change_images, vault.name, change)
+        if any(effects(self._documents.catalog())):
+            await self._documents.change(effects)
 
     async def _find_deleted(self, vault: VaultDocument, images: list[str]) -> list[str]:
         return await self.run(FindDeleted(vault=self._owned_ref(vault), images=images))
@@ -307,13 +346,9 @@ def _problems(result: TaskResult) -> list[str]:
 
 def mark_expired(vault_name: str, deleted: list[str], catalog: Catalog) -> Iterator[Effect]:
     """Yields the effects that mark deleted base backups as expired in the rows of `backups`."""
-    for key, job in BACKUPS.all(catalog).items():
-        images = [
-            replace(image, expired=True) if image.vault == vault_name and image.image in deleted else image
-            for image in job.images
-        ]
-        if images != job.images:
-            yield BACKUPS.put(catalog, key, replace(job, images=images))
+    return change_images(
+        vault_name, lambda _, one: replace(one, expired=True) if one.image in deleted else one, catalog
+    )
 
 
 def describe_task(job: TaskJob) -> LogEvent:

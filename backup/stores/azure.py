@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from rewinddb.backup.stores.bucket import BucketStore, Listing
 from rewinddb.backup.stores.fsspec_store import BoundedFileSystem
+from rewinddb.backup.stores.store import ArchivedSize
 
 _DIRECTORY_FLAGS: Final = frozenset({"hdi_isfolder", "is_directory"})  # of a hierarchical namespace, and of adlfs
 
@@ -26,7 +27,8 @@ class AzureStore(BucketStore):
                     if blob.name.endswith("/") or _is_directory(blob):
                         found.prefixes.append(blob.name)
                     else:
-                        found.objects.append((blob.name, blob.size))
+                        size = ArchivedSize if blob.blob_tier == "Archive" else int
+                        found.objects.append((blob.name, size(blob.size)))
 
         try:
             self._fs.run(fill())

@@ -10,8 +10,11 @@ from http import HTTPStatus
 from typing import Any, Final
 
 from rewinddb.backup.stores.bucket import BucketStore, Listing
+from rewinddb.backup.stores.failures import Failure, classify, http_answer
+from rewinddb.backup.stores.store import ArchivedSize
 
 MAX_DELETES: Final = 1000  # S3's limit for one DeleteObjects request
+ARCHIVE_CLASSES: Final = frozenset({"GLACIER", "DEEP_ARCHIVE"})
 CHECKSUM_OPTION: Final = "request_checksum_calculation"
 CHECKSUM_HINT: Final = (
     "Some S3-compatible stores refuse the checksums that the client adds to uploads. To omit them, add "
@@ -67,8 +70,11 @@ class S3Store(BucketStore):
     def _list_bucket(self, bucket: str, prefix: str, after: str = "", is_shallow: bool = False) -> Listing:
         query = {"Bucket": bucket, "Prefix": prefix, **({"Delimiter": "/"} if is_shallow else {})}
         if after:
-            with suppress(OSError):  # some compatible stores refuse StartAfter
+            try:
                 return self._list_pages(query, {"StartAfter": after})
+            except OSError as error:  # some compatible stores refuse StartAfter
+                if classify(error) is Failure.BUSY and http_answer(error.__cause__)[1] != "InternalError":
+                    raise
         return self._list_pages(query, {})
 
     def _list_pages(self, query: dict[str, str], position: dict[str, str]) -> Listing:
@@ -80,7 +86,9 @@ class S3Store(BucketStore):
                 if any(found):
                     raise
                 return found
-            found.objects.extend((one["Key"], int(one["Size"])) for one in page.get("Contents", ()))
+            for one in page.get("Contents", ()):
+                size = ArchivedSize if one.get("StorageClass") in ARCHIVE_CLASSES else int
+                found.objects.append((one["Key"], size(one["Size"])))
             found.prefixes.extend(one["Prefix"] for one in page.get("CommonPrefixes", ()))
             if not page.get("IsTruncated"):
                 return found
@@ -89,8 +97,6 @@ class S3Store(BucketStore):
 
 def _may_refuse_checksum(error: OSError) -> bool:
     """Stores report the unknown headers or encoding with many codes, most of which do not mention checksums."""
-    response = getattr(error.__cause__, "response", None) or {}
-    status = response.get("ResponseMetadata", {}).get("HTTPStatusCode")
-    code: str = response.get("Error", {}).get("Code", "")
+    status, code = http_answer(error.__cause__)
     is_malformed = status in (HTTPStatus.BAD_REQUEST, HTTPStatus.LENGTH_REQUIRED, HTTPStatus.NOT_IMPLEMENTED)
     return (is_malformed and "Token" not in code and code != "RequestTimeout") or code == "SignatureDoesNotMatch"

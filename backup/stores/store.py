@@ -33,6 +33,10 @@ class StoreTraits(NamedTuple):
     max_deletes: int = 1
 
 
+class ArchivedSize(int):
+    """The listed size of an object in a storage class that needs a restore request. It may have had one."""
+
+
 class ObjectStore(Protocol):
     """Objects addressed by path. On failure, every method raises OSError or an error of the client library."""
 
@@ -56,7 +60,8 @@ class ObjectStore(Protocol):
     def files(self, directory: str, after: str = "") -> list[tuple[str, int]]:
         """Lists (path, size) of the objects below a directory, or of those whose path sorts after `after`.
 
-        A missing directory counts as empty. `after` is meant for directories without subdirectories.
+        A missing directory counts as empty. `after` is meant for directories without subdirectories. A size may be
+        an `ArchivedSize`.
         """
 
     def directories(self, directory: str) -> list[str]:

@@ -49,12 +49,15 @@ def report(periods: Mapping[str, Costs]) -> None:
         raise click.ClickException(f"Over the limits: {', '.join(exceeded)}.")
 
 
-def _simulate(period_s: int, periods: int, rate: int, hours: float, age: float, latency: float) -> Simulation:
+def _simulate(
+    period_s: int, periods: int, rate: int, hours: float, age: float, latency: float, no_delete: bool = False
+) -> Simulation:
     with tempfile.TemporaryDirectory() as directory:
         # Even an idle server has a first entry.
         simulation = Simulation(
             Path(directory), lambda second: rate * (second % DAY_S < hours * 3600) or int(second == 1), latency
         )
+        simulation.s3.refuses = lambda method, key: no_delete and method == "DELETE"
         if age:
             simulation.age(age, rate)
         simulation.run(periods * period_s + 1, period_s)
@@ -75,10 +78,11 @@ def main() -> None:
 @click.option("--age", default=0.0, help="Begin with the names of the segments of so many earlier days.")
 @click.option("--latency", default=LATENCY_S, show_default=True, help="Seconds per request.")
 @click.option("--periods", default=6, show_default=True, help="Lines of the report.")
-def simulate(days: float, rate: int, hours: float, age: float, latency: float, periods: int) -> None:
+@click.option("--no-delete", is_flag=True, help="The store refuses all deletions.")
+def simulate(days: float, rate: int, hours: float, age: float, latency: float, periods: int, no_delete: bool) -> None:
     """Runs the archiver against a simulated store and clock."""
     period_s = int(days * DAY_S / periods)
-    simulation = _simulate(period_s, periods, rate, hours, age, latency)
+    simulation = _simulate(period_s, periods, rate, hours, age, latency, no_delete)
     names = [START if age and at == 1 else f"until hour {at * period_s / 3600:.1f}" for at in range(1, periods + 1)]
     report(dict(zip(names, simulation.costs, strict=True)))
 

@@ -18,10 +18,12 @@ class SimulatedS3:
         counts: of requests by method, and of "sent" and "fetched" bytes and "listed" names.
         on_request: called with the method and the key before each request.
         written: the keys of all PUT requests, for the owner to consume.
+        refuses: says, given the method and the key, whether the credentials lack the permission.
     """
 
     def __init__(self, on_request: Callable[[str, str], object] = lambda method, key: None) -> None:
         self.on_request = on_request
+        self.refuses: Callable[[str, str], bool] = lambda method, key: False
         self.kwargs: dict[str, Any] = {}
         self.counts: Counter[str] = Counter()
         self.sizes: dict[str, int] = {}
@@ -92,6 +94,8 @@ class SimulatedS3:
     def _request(self, method: str, key: str) -> str:
         self.on_request(method, key)
         self.counts[method] += 1
+        if self.refuses(method, key):
+            raise PermissionError("Access Denied")
         return key
 
     def _check_exists(self, key: str) -> None:

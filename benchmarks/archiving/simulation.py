@@ -17,7 +17,7 @@ from typing import Any
 from benchmarks.archiving.simulated_s3 import BUCKET, SimulatedS3
 from rewinddb.backup.service.vault_inventory import listing_interval_s
 from rewinddb.backup.stores.s3 import S3Store
-from rewinddb.backup.vault_requests import ArchiveLog, LeaseRenewed, LogEnd, SegmentArchived
+from rewinddb.backup.vault_requests import ArchiveLog, DeletionsChecked, LeaseRenewed, LogEnd, SegmentArchived
 from rewinddb.backup.vaults.archiving.archive_job import ArchiveHost, ArchiveLoop
 from rewinddb.backup.vaults.archiving.compaction import REMOVAL_DELAY_S
 from rewinddb.backup.vaults.archiving.compaction_plan import LARGE_BYTES, MERGED_BYTES
@@ -90,6 +90,7 @@ class Simulation(Executor):
         self._written_s = array("L")  # the second of each entry
         self._second = 0
         self._list_due_s = 0.0
+        self.deletions = DeletionsChecked("")
         self._max_lag_s = 0.0
         self._readable: deque[tuple[float, str]] = deque()
         self._until_s = self._period_s = 0.0
@@ -169,6 +170,8 @@ class Simulation(Executor):
             self.shipped_index = event.index
             self.s3.counts["segments"] += 1
             self.s3.counts["log"] += event.bytes
+        elif isinstance(event, DeletionsChecked):
+            self.deletions = event
         elif not isinstance(event, LeaseRenewed):
             self.events.append(event)
 
@@ -184,7 +187,8 @@ class Simulation(Executor):
             if self._row_bytes(self._second):
                 self._written_s.append(self._second)
         if self.now_s >= self._list_due_s and self.shipped_index:
-            self._list_due_s = self.now_s + listing_interval_s(self.submit(list_vault, self.vault()).result())
+            listing = self.submit(list_vault, self.vault(), self.deletions.mark).result()
+            self._list_due_s = self.now_s + listing_interval_s(listing)
         if self.s3.written:
             self._drop_old_contents()
         return LogEnd(Known(self._first_index, self.last_index, [(1, 1)]), 1000 * (BEGAN_S + self._second))

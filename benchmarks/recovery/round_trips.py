@@ -29,10 +29,10 @@ class SlowVault(Vault):
         super().__init__(url)
         self.traits = self.traits._replace(is_local=False)
 
-    def _with_retries(self, what: str, request: Callable[[ObjectStore], T]) -> T:
+    def _try(self, what: str, request: Callable[[ObjectStore], T]) -> T:
         self.starts_s.append(time.monotonic())
         time.sleep(LATENCY_S)
-        return super()._with_retries(what, request)
+        return super()._try(what, request)
 
 
 def measure(loaded: LoadedServer) -> None:

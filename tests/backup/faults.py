@@ -9,6 +9,7 @@ import errno
 from collections.abc import Callable
 from typing import Any
 
+from rewinddb.backup.stores.connection import StoreConnection
 from rewinddb.backup.stores.store import PARTIAL_MARKER
 from rewinddb.backup.vaults.format.vault import Vault
 
@@ -83,12 +84,11 @@ def at_operation(number: int, kind: str, names: tuple[str, ...] = WRITES + READS
 
 def make_faulty(vault: Vault, fault: Fault) -> Vault:
     """Injects a fault into a vault, also after it reconnects."""
-    open_store = vault._open
+    open_store = vault._connection.connect
 
     def opened() -> tuple[Any, str]:
         store, root = open_store()
         return FaultyStore(store, fault), root
 
-    vault._open = opened  # type: ignore[method-assign]
-    vault._store = None
+    vault._connection = StoreConnection(opened)
     return vault

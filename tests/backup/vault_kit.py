@@ -79,8 +79,8 @@ def put_segment(vault: WritableVault, first: int, last: int) -> SliceName:
 
 
 def replace_stored(vault: WritableVault, name: str, stored: bytes) -> None:
-    vault.delete(name)
-    vault.put_stored(name, stored)
+    """Overwrites an object with any bytes, as another program could."""
+    vault._connection.run(lambda store: store.write(vault._path(name), stored, True))
 
 
 def corrupt_object(vault: WritableVault, name: str) -> None:

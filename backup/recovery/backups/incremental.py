@@ -29,7 +29,7 @@ from rewinddb.backup.recovery.reading.log_entries import VaultLog
 from rewinddb.backup.vault_requests import IncrementalOptions
 from rewinddb.backup.vaults.format.manifest import CaptureRequest, ImageManifest, TableImage
 from rewinddb.backup.vaults.format.sealing import UnknownKey, key_for
-from rewinddb.backup.vaults.format.vault import NotInVault, Vault
+from rewinddb.backup.vaults.format.vault import NotInVault, ObjectArchived, Vault
 from rewinddb.backup.vaults.format.vault_contents import VaultContents, list_contents, manifest_name
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.planning.restorable import NotRestorable
@@ -89,7 +89,7 @@ def _find_changes(
         collect_changed_keys(entries, parent, image.catalog, tables, sorter, on_read)
     except UnknownKey as error:
         raise NeedsFullBackup("the previous backup or the log after it is encrypted with another key") from error
-    except (UnfitArchive, NotInVault, LogSegmentReleased, Corrupt, OSError) as error:
+    except (UnfitArchive, NotInVault, ObjectArchived, LogSegmentReleased, Corrupt, OSError) as error:
         raise NeedsFullBackup(f"the changes since the previous backup could not be read: {error}") from error
     changed = Counter(table_id for table_id, _, _ in sorter.rows())
     tables = _incremental_tables(image, parent, tables, changed)

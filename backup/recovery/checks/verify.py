@@ -27,6 +27,7 @@ from rewinddb.backup.images.blocks import read_block
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.images.integrity import record_damage, record_segments
 from rewinddb.backup.images.table_reader import read_rows, whole_table
+from rewinddb.backup.recovery.checks.exposure import ExposureWatch
 from rewinddb.backup.recovery.reading.erased_rows import logged_documents
 from rewinddb.backup.recovery.restore.raw_source import RawSource
 from rewinddb.backup.recovery.restore.rebuild import scratch_directory
@@ -42,7 +43,7 @@ from rewinddb.backup.vaults.format.manifest import (
     TableImage,
     parse_segment_name,
 )
-from rewinddb.backup.vaults.format.plan import ReplayPlan, StopPoint, plan_between, plan_restore
+from rewinddb.backup.vaults.format.plan import ReplayPlan, StopPoint, missing_entries, plan_between, plan_restore
 from rewinddb.backup.vaults.format.sealing import UnknownKey, content_hash
 from rewinddb.backup.vaults.format.segment_reader import SegmentReader
 from rewinddb.backup.vaults.format.vault import DamagedLabel, NotInVault, Vault, VaultUnavailable
@@ -50,10 +51,12 @@ from rewinddb.backup.vaults.format.vault_contents import (
     DAMAGED_FILES,
     DAMAGED_ROWS,
     IMAGES,
+    IS_ARCHIVED,
     LOG,
     VaultContents,
     dependency_problem,
     list_contents,
+    lost_holds,
     missing_blocks,
     read_manifest,
     read_segment,
@@ -61,7 +64,6 @@ from rewinddb.backup.vaults.format.vault_contents import (
     wrong_entries_name,
 )
 from rewinddb.backup.vaults.format.writable import WritableVault
-from rewinddb.backup.vaults.lifecycle.retention import missing_entries
 from rewinddb.backup.vaults.planning.forks import list_inherited, with_predecessors
 from rewinddb.backup.vaults.planning.history_choice import describe_fork, select_history
 from rewinddb.backup.vaults.planning.lineage import Inherited
@@ -139,7 +141,8 @@ def verify(
         erasure_wait_s: how long to wait for an erasure that is in the log to appear in the list.
         inherited: given if the location is that of a predecessor, which needs no base backup.
     """
-    report = VerifyReport(depth)
+    report, exposure = VerifyReport(depth), ExposureWatch(vault)
+    vault = exposure if vault.keyring.encrypts else vault
     contents = list_contents(vault) if inherited is None else list_inherited(vault, inherited)
     if has_predecessor(vault):
         with suppress(UnknownKey):  # the check of that predecessor reports it
@@ -183,6 +186,7 @@ def verify(
     _report_earlier_findings(contents, report, is_conclusive)
     for name, ancestor in list(dependants(contents.images, report.damaged)):
         report.add(dependency_problem(name, ancestor), name)
+    report.notes += exposure.notes()
     return report
 
 
@@ -252,6 +256,11 @@ def _check_listing(vault: Vault, contents: VaultContents, report: VerifyReport) 
         if lost := [one.name for one in image.index_blocks if contents.sizes.get(one.name) != one.stored_bytes]:
             more = f", like {len(lost) - 1} more" if lost[1:] else ""
             report.notes.append(f"{lost[0]} is missing or has the wrong size{more}; {REBUILT}")
+    for _, problem in lost_holds(vault, contents):
+        report.add(problem)
+    if archived := contents.archived:
+        text = f"{min(archived)} {IS_ARCHIVED}{f', like {len(archived) - 1} more' if len(archived) > 1 else ''}"
+        (report.add if report.depth == MANIFEST else report.notes.append)(text)  # a read shows whether it has had one
     for name in unfinished_images(contents):
         report.notes.append(f"the base backup {name} was never finished; `expire` removes it once it is old")
     for segment in contents.truncated:

@@ -9,13 +9,13 @@ from pathlib import Path
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.checks.verify import VerifyReport, verify
+from rewinddb.backup.vaults.format.plan import missing_entries
 from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.format.vault_contents import IMAGES, expired_index, list_contents
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.inheritance.predecessors import Predecessors, find_predecessors
 from rewinddb.backup.vaults.lifecycle.concurrent_deletion import repeat_after_deletions
-from rewinddb.backup.vaults.lifecycle.retention import missing_entries
 from rewinddb.backup.vaults.planning.forks import with_predecessors
 from rewinddb.backup.vaults.planning.lineage import Inherited
 

@@ -5,12 +5,13 @@ Invariant: no erased row leaves a `History`.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cached_property, partial
 
 from rewinddb.backup.recovery.reading.erased_rows import hide_in_log, hide_in_rows
 from rewinddb.backup.recovery.reading.foreign_erasures import hiding_all_versions, inherited_erasures
+from rewinddb.backup.recovery.reading.growing_log import follow_log
 from rewinddb.backup.recovery.reading.image_rows import ImageRows, VaultRows
 from rewinddb.backup.recovery.reading.joined_log import JoinedLog
 from rewinddb.backup.recovery.reading.local_log import CheckpointState, LocalLog, LocalLogInfo
@@ -21,8 +22,16 @@ from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.manifest import BaseState, ImageManifest
 from rewinddb.backup.vaults.format.plan import IdleMark, ReplayPlan, StopPoint
 from rewinddb.backup.vaults.format.vault import Vault
-from rewinddb.backup.vaults.format.vault_contents import HistoryListing, VaultContents, list_contents
+from rewinddb.backup.vaults.format.vault_contents import (
+    HistoryListing,
+    VaultContents,
+    list_contents,
+    without_wrong_rows,
+)
 from rewinddb.backup.vaults.planning.forks import with_predecessors
+from rewinddb.backup.vaults.planning.history_choice import common_prefix
+from rewinddb.backup.vaults.planning.proved_states import FollowLog
+from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, find_image
 from rewinddb.backup.vaults.planning.restorable import plan_target
 from rewinddb.backup.vaults.planning.vault_time import corrected_times
 from rewinddb.model.clock_steps import SkewedRange, skewed_ranges
@@ -40,6 +49,7 @@ class History:
         erasing_ids: the other clusters whose erasures hide all versions of a row here.
         vaults: where the base backups are, by cluster ID.
         local: the part that needs no vault, if this history has both.
+        follow: see `RestoreSource`.
     """
 
     contents: HistoryListing
@@ -49,6 +59,7 @@ class History:
     vaults: Mapping[str, Vault] = field(default_factory=dict)
     erasing_ids: Collection[str] = ()
     local: History | None = None
+    follow: FollowLog | None = None
 
     @cached_property
     def erased(self) -> ErasureList:
@@ -86,7 +97,8 @@ class History:
     def source(self, plan: ReplayPlan, is_own: bool = False) -> RestoreSource:
         """Opens a plan for reading. Raises UnfitArchive."""
         self._check_continues(plan.image, plan.last_index)
-        return RestoreSource(plan, self.log, self.open_rows(plan.image), is_own or not self.vaults, not self.vaults)
+        rows, is_local = self.open_rows(plan.image), not self.vaults
+        return RestoreSource(plan, self.log, rows, is_own or is_local, is_local, self.follow)
 
     def spans(self, since: StopPoint | None = None) -> list[HistorySpan]:
         """Returns the history as spans, oldest first, from the last complete base state at or before `since`.
@@ -165,9 +177,41 @@ class History:
             self._log.check(last)
 
 
-def vault_history(vault: Vault, contents: VaultContents | None = None) -> History:
-    """Returns the history of a vault's cluster. `contents` from `list_contents` alone limit it to that location."""
-    contents = contents or with_predecessors(vault, list_contents(vault))
+def vault_history(
+    vault: Vault,
+    *,
+    back_to: RecoveryTarget | None = None,
+    if_diverged: Callable[[VaultContents], VaultContents] = common_prefix,
+    base: str | None = None,
+    without: Collection[str] = (),
+    with_wrong_rows: bool = False,
+    with_later_erasures: bool = True,
+) -> History:
+    """Opens the history of the cluster at a location, with what it inherits from its predecessors.
+
+    Args:
+        back_to: the only target that is needed, which may spare the listing of predecessors.
+        if_diverged: chooses what to read if two servers have written to the location (see `history_choice`).
+        base: the only base backup to use, even if it is known to have wrong rows.
+        without: base backups that have turned out to be damaged.
+        with_wrong_rows: keep the backups in which a verification has found wrong rows.
+        with_later_erasures: apply the erasures of successors. A cluster's own rebuilt state must not lose those rows.
+    """
+    needed = None if without else back_to if base is None else RecoveryTarget(base, image=base)
+    listed = list_contents(vault)
+    contents = with_predecessors(vault, if_diverged(listed), needed)
+    if base is not None:
+        chosen = find_image(contents, base)
+        contents = replace(contents, images=tuple(one for one in contents.images if one is chosen))
+    else:
+        contents = (contents if with_wrong_rows else without_wrong_rows(contents)).without(without)
+    history = _listed_history(vault, contents if with_later_erasures else replace(contents, erasing={}))
+    if listed.histories or not history.cluster_ids:
+        return history
+    return replace(history, follow=partial(follow_log, vault, history.cluster_ids[-1], listed))
+
+
+def _listed_history(vault: Vault, contents: VaultContents) -> History:
     vaults = {image.cluster_id: contents.holder(image, vault) for image in reversed(contents.images)}
     log: Log
     if contents.inherited:

@@ -15,9 +15,7 @@ from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_history, plan_from_vault
 from rewinddb.backup.vaults.format.access import UnusableAccess, VaultRef
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint
-from rewinddb.backup.vaults.format.vault_contents import is_stored_as, list_contents, without_wrong_rows
-from rewinddb.backup.vaults.planning.forks import with_predecessors
-from rewinddb.backup.vaults.planning.history_choice import common_prefix
+from rewinddb.backup.vaults.format.vault_contents import is_stored_as
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, parse_recovery_target
 from rewinddb.backup.vaults.planning.url_resolution import resolve_url
 from rewinddb.model.errors import BadSetting, RewindError
@@ -68,12 +66,10 @@ class HistorySource(Struct, frozen=True, kw_only=True):
     def _vault_history(self) -> History:
         """Of a forked log only the common part is used; the rest is in the local log. Raises NoBaseImage."""
         assert self.vault is not None
-        vault = self.vault.open()
-        listed = with_predecessors(vault, common_prefix(list_contents(vault)))
-        contents = without_wrong_rows(listed).without(self.without)
-        if self.without and not contents.images:
+        history = vault_history(self.vault.open(), without=self.without)
+        if self.without and not history.contents.images:
             raise NoBaseImage("All base backups in the vault are damaged.")
-        return vault_history(vault, contents)
+        return history
 
     def plan(
         self, to: str, names: Sequence[str] = (), image: str | None = None, history: str | None = None

@@ -97,6 +97,6 @@ class ForkedLog(Log):
 
     def scan(self, requested: IndexRanges, only: RowFilter | None, until_ms: int | None) -> Entries:
         first = 0
-        for vault, cluster_id, segments, last in self._parts:
+        for vault, cluster_id, segments, last, _ in self._parts:
             yield from VaultLog(vault, cluster_id, segments).scan(requested.between(first, last), only, until_ms)
             first = last + 1

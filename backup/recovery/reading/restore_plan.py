@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
 from rewinddb.backup.images.integrity import damaged_ancestor
@@ -20,16 +21,12 @@ from rewinddb.backup.vaults.format.vault import NotInVault, Vault, VaultUnavaila
 from rewinddb.backup.vaults.format.vault_contents import (
     HistoryListing,
     image_of,
-    list_contents,
     manifest_name,
-    without_wrong_rows,
 )
-from rewinddb.backup.vaults.planning.forks import with_predecessors
 from rewinddb.backup.vaults.planning.history_choice import history_at
 from rewinddb.backup.vaults.planning.recovery_target import (
     RecoveryTarget,
     describe_target,
-    find_image,
     plan_recovery,
 )
 from rewinddb.backup.vaults.planning.restorable import older_base, skipped_images
@@ -161,12 +158,11 @@ def plan_from_vault(
 def history_for(
     vault: Vault, target: RecoveryTarget, base: str | None, history: str | None, without: Collection[str]
 ) -> History:
-    needed = None if without else target if base is None else RecoveryTarget(base, image=base)
-    contents = with_predecessors(vault, history_at(list_contents(vault), target, base, history), needed)
-    if base is None:
-        return vault_history(vault, (contents if target.image else without_wrong_rows(contents)).without(without))
-    chosen = find_image(contents, base)
-    return vault_history(vault, replace(contents, images=tuple(one for one in contents.images if one is chosen)))
+    """Opens the history for a restore. For the arguments, see `plan_from_vault`."""
+    choose = partial(history_at, target=target, base=base, chosen=history)
+    return vault_history(
+        vault, back_to=target, if_diverged=choose, base=base, without=without, with_wrong_rows=bool(target.image)
+    )
 
 
 def plan_from_history(history: History, target: RecoveryTarget, names: Collection[str] = ()) -> RestorePlan:

@@ -9,6 +9,7 @@ from rewinddb.backup.vaults.format.log import Entries, Log
 from rewinddb.backup.vaults.format.manifest import BareState, BaseState
 from rewinddb.backup.vaults.format.plan import ReplayPlan
 from rewinddb.backup.vaults.format.row_filter import RowFilter
+from rewinddb.backup.vaults.planning.proved_states import FollowLog
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect_types import CreateDatabase, CreateTable
 from rewinddb.storage.catalog_documents import creation_effects
@@ -21,6 +22,7 @@ class RestoreSource:
     Attributes:
         is_own: this cluster is known to have made the base state.
         is_trusted: this server wrote both the base state and the log.
+        follow: waits for more of the log, if that comes from a vault.
     """
 
     plan: ReplayPlan
@@ -28,6 +30,7 @@ class RestoreSource:
     rows: ImageRows
     is_own: bool = False
     is_trusted: bool = False
+    follow: FollowLog | None = None
 
     def entries(self, only: RowFilter | None = None) -> Entries:
         plan = self.plan

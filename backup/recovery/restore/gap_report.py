@@ -62,7 +62,8 @@ def judge_tables(source: RestoreSource, scan: TargetScan, tables: Iterable[Table
     state, until_ms = scan.state, source.plan.until_ms
     time_ms = state.time_ms if until_ms is None else until_ms
     target = ReachedTarget(state.catalog, state.log_index, time_ms, until_ms is not None, scan.last_written)
-    return judge_target(target, source.log, {table.table_id: str(scan.table_name(table)) for table in tables})
+    names = {table.table_id: str(scan.table_name(table)) for table in tables}
+    return judge_target(target, source.log, names, source.follow)
 
 
 def gaps_at_restore(rebuilt: RebuildResult, source: RestoreSource) -> list[GapReport]:

@@ -162,7 +162,7 @@ class Rivals:
     async def _check(self, vault: VaultDocument, check: _VaultCheck) -> None:
         try:
             check.standing = await self._backups.tasks.run(
-                FindRelatives(vault=vault.ref, succession=self._fence.stored)
+                FindRelatives(vault=vault.ref, succession=self._fence.stored, known=check.standing.archives)
             )
         except RewindError as error:
             log.info("could not check vault %s for rivals: %s", vault.name, error)

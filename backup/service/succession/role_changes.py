@@ -9,10 +9,11 @@ happen when its operator has left.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import chain, takewhile
 from typing import Final
+
+from msgspec import UNSET
 
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, VaultDocument, new_backup
 from rewinddb.backup.service.service import BackupService
@@ -24,7 +25,7 @@ from rewinddb.backup.service.succession.vault_jobs import FamilyView, InspectFam
 from rewinddb.backup.service.vault_progress import VaultBehind
 from rewinddb.backup.vaults.archiving.writers import ServerJob
 from rewinddb.backup.vaults.format.claims import Claim, ClaimName
-from rewinddb.backup.vaults.planning.lineage import ID_DIGITS
+from rewinddb.backup.vaults.planning.lineage import ID_DIGITS, build_claim
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
@@ -116,7 +117,12 @@ class RoleChanger:
         def effects(catalog: Catalog) -> list[Effect]:
             backup = new_backup(won.emptied, self._documents.now_ms(), row.requested_by)
             queued = [BACKUPS.put(catalog, backup.id, backup)] if won.emptied else []
-            return [*self._fence.promotion_effects(won.number, catalog), *queued, *job.finish(row, catalog)]
+            return [
+                *self._fence.promotion_effects(won.number, catalog),
+                *_confirm_places(catalog),
+                *queued,
+                *job.finish(row, catalog),
+            ]
 
         await self._documents.change(effects)
         self._rivals.invalidate()
@@ -150,13 +156,10 @@ class RoleChanger:
         """It settles all handovers, except from a predecessor that it discards, whose own writes may be needed."""
         state, standings = self._fence.state, [view.standing for view in views]
         earlier = handover_of(self._documents.catalog(), state.cluster_id).claim or Claim()
-        lines = sorted([earlier.ancestors, *(one.ancestors for one in standings)], key=len, reverse=True)
-        ancestors = tuple(dict.fromkeys(filter(None, chain([state.predecessor[:ID_DIGITS]], *lines))))
-        others = {one.cluster_id for standing in standings for one in standing.relatives}
-        discarded = tuple(sorted(one for one in others if one[:ID_DIGITS] not in ancestors))
+        lines = [earlier.ancestors, *(one.ancestors for one in standings)]
+        others = (one.cluster_id for standing in standings for one in standing.relatives)
         named = {prefix[:ID_DIGITS] for prefix in prefixes}
-        settled = len(list(takewhile(lambda one: one not in named, ancestors)))
-        return Claim(state.predecessor, discarded, ancestors, settled)
+        return build_claim(state.predecessor, lines, others, lambda one: one not in named)
 
     def _claim_in(self, vault: VaultDocument, view: FamilyView, content: Claim) -> VaultClaim:
         newest = view.newest
@@ -194,6 +197,12 @@ class RoleChanger:
         if not self._documents.is_leader():
             raise RewindError(STEPPED_DOWN)
         return behind
+
+
+def _confirm_places(catalog: Catalog) -> Iterator[Effect]:
+    for key, vault in VAULTS.all(catalog).items():
+        if vault.expected is not UNSET and vault.place_problem:
+            yield VAULTS.put(catalog, key, replace(vault, expected=replace(vault.expected, is_waived=True)))
 
 
 def _describe(behind: Sequence[VaultBehind]) -> str:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
-from functools import partial
 from itertools import dropwhile
 
 from msgspec import Struct
@@ -26,7 +26,7 @@ from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import expired_index
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.inheritance.spreading import Obstacle, spread_claim
-from rewinddb.backup.vaults.planning.lineage import Relative
+from rewinddb.backup.vaults.planning.lineage import ClusterArchive, Lineage, Relative
 from rewinddb.backup.vaults.planning.restorable import has_backup_since
 from rewinddb.backup.vaults.planning.successors import (
     base_url,
@@ -56,6 +56,7 @@ class Standing(Struct, frozen=True, kw_only=True):
         unclaimed: the IDs of the clusters in its history whose erasures do not reach all of those.
     """
 
+    archives: list[ClusterArchive] = []
     relatives: list[Relative] = []
     ancestors: tuple[str, ...] = ()
     misdirection: str = ""
@@ -79,7 +80,10 @@ class FamilyView(Struct, frozen=True, kw_only=True):
 
 
 class FindRelatives(VaultRequest[Standing], tag="list_relatives", frozen=True, kw_only=True):
+    """With `known`, the archives of the last result, only the end of each log is listed."""
+
     succession: Succession
+    known: list[ClusterArchive] = []
 
 
 class InspectFamily(VaultRequest[FamilyView], tag="inspect_family", frozen=True, kw_only=True):
@@ -134,20 +138,20 @@ def read_fencing_claim(request: ReadClaim, pipe: SimplePipe) -> NewestClaim | No
 
 
 def list_relatives(request: FindRelatives, pipe: SimplePipe) -> Standing:
-    return _standing(request.vault.access, request.succession)
+    return _standing(open_vault(request.vault.access, is_patient=False), request.succession, request.known)
 
 
 def inspect_family(request: InspectFamily, pipe: SimplePipe) -> FamilyView:
-    access, lease_error = request.vault.access, ""
+    vault, lease_error = request.vault.open(is_patient=False), ""
     try:
-        request.writer.attach(request.vault.open()).permit.confirm()
+        request.writer.attach(vault).permit.confirm()
     except LeaseHeld as error:
         lease_error = str(error)
-    base = _open_at(access, base_url(access.url))
+    base = vault.at(base_url(vault.url))
     names = list_claims(base, request.succession.family)
     return FamilyView(
         newest=None if (name := newest_name(names)) is None else read_claim(base, name),
-        standing=_standing(access, request.succession),
+        standing=_standing(vault, request.succession),
         holders=sorted({name.cluster_id for name in names}),
         lease_error=lease_error,
     )
@@ -156,9 +160,8 @@ def inspect_family(request: InspectFamily, pipe: SimplePipe) -> FamilyView:
 def write_claims(request: WriteClaims, pipe: SimplePipe) -> ClaimWon:
     sites = []
     for one in request.claims:
-        permit = request.writer.attach(one.vault.open()).permit  # the lease is at the cluster's own location
-        base = _open_at(one.vault.access, base_url(one.vault.access.url))
-        sites.append(ClaimSite(WritableVault(base, permit), one.noted, one.content))
+        own = request.writer.attach(one.vault.open(is_patient=False))  # the lease is at the cluster's own location
+        sites.append(ClaimSite(WritableVault(own.at(base_url(own.url)), own.permit), one.noted, one.content))
     number = win_claim(sites, request.succession.family, request.succession.cluster_id, request.above)
     vaults = (one.vault for one in request.claims if one.content.discarded)
     return ClaimWon(number, [vault.access.name for vault in vaults if _may_be_emptied(vault)])
@@ -171,20 +174,20 @@ def store_claim(request: SpreadClaim, pipe: SimplePipe) -> Obstacle | None:
 
 def _may_be_emptied(ref: VaultRef) -> bool:
     try:
-        return (index := expired_index(vault := ref.open())) > 0 and not has_backup_since(vault, index)
+        return (index := expired_index(vault := ref.open(is_patient=False))) > 0 and not has_backup_since(vault, index)
     except RewindError:  # the claim is written, so the promotion must not fail; a backup reports the error
         return True
 
 
-def _standing(access: VaultAccess, succession: Succession) -> Standing:
-    open_at = partial(_open_at, access)
-    if not nested_locations(access.url, open_at):
+def _standing(vault: Vault, succession: Succession, known: Sequence[ClusterArchive] = ()) -> Standing:
+    if not nested_locations(vault.url, vault.at):
         return Standing()
-    lineage = read_lineage(access.url, open_at)
-    own = own_archive(lineage, access.url, succession)
+    lineage = read_lineage(vault.url, vault.at, Lineage(base_url(vault.url), known))
+    own = own_archive(lineage, vault.url, succession)
     inherited = list(dropwhile(lambda one: not one.archive.has_data, lineage.inherited(own)))
     with_data = [one for one in inherited if one.archive.has_data]
     return Standing(
+        archives=list(lineage.archives),
         relatives=lineage.relatives(own),
         ancestors=lineage.ancestors(own),
         misdirection=lineage.misdirection(own) if own.has_data and own.is_restorable else "",
@@ -195,4 +198,4 @@ def _standing(access: VaultAccess, succession: Succession) -> Standing:
 
 
 def _open_at(access: VaultAccess, url: str) -> Vault:
-    return open_vault(replace(access, url=url))
+    return open_vault(replace(access, url=url), is_patient=False)

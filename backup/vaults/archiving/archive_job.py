@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from math import inf
 from pathlib import Path
 from typing import Final
@@ -22,12 +23,15 @@ from rewinddb.backup.vault_requests import (
     ArchiveLog,
     ArchiveReady,
     ClaimChanged,
+    DeletionsChecked,
     EntriesMissed,
     EntriesNeeded,
     FetchedEntries,
     LeaseDenied,
     LeaseRenewed,
+    LocationFound,
     LogEnd,
+    MaintenanceFailed,
     SegmentArchived,
 )
 from rewinddb.backup.vaults.archiving.claim_watch import ClaimWatch, create_claims_directory
@@ -42,12 +46,13 @@ from rewinddb.backup.vaults.format.access import (
     file_fingerprints,
     open_vault,
 )
+from rewinddb.backup.vaults.format.claims import reseal_claim
 from rewinddb.backup.vaults.format.key_filters import FILTERS
 from rewinddb.backup.vaults.format.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import LOG, MARKS, check_keys
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.planning.restorable import has_backup_since
-from rewinddb.backup.vaults.planning.successors import claim_location
+from rewinddb.backup.vaults.planning.successors import base_url, claim_location, find_own_location, has_label
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import UnfitArchive
@@ -60,6 +65,7 @@ MIN_RETRY_DELAY_S: Final = 0.5
 MAX_RETRY_DELAY_S: Final = 30.0
 MARK_INTERVAL_S: Final = 10.0  # other servers rely on a change of the vault this often (`lease`)
 BUSY_MARK_INTERVAL_S: Final = 60.0  # on a remote store, while segments are such changes
+REVIEW_INTERVAL_S: Final = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +76,7 @@ class ArchiveHost:
     seconds: MonotonicClock = boot_seconds
     wall_seconds: WallClock = wall_seconds
     sleep: Callable[[float], object] = time.sleep
-    open_vault: Callable[[VaultAccess], Vault] = open_vault
+    open_vault: Callable[[VaultAccess], Vault] = partial(open_vault, is_patient=False)  # noqa: RUF009
     open_tail: Callable[[Path], LogTail] = LogTail
 
 
@@ -113,7 +119,11 @@ class ArchiveLoop:
         self._lease: WriterLease | None = None
         self._has_lease = False
         self._has_failed = False  # the last report was an error
-        self._marked_s = self._changed_s = -inf
+        self._marked_s = self._changed_s = self._reviewed_s = -inf
+        self._predecessor_label = request.predecessor_label  # until it has been found
+        self._lacked_predecessor = request.lacked_predecessor
+        self._is_claim_resealed = False
+        self._deletion_refusal = ""
 
     def run(self) -> None:
         backoff = Backoff(MIN_RETRY_DELAY_S, MAX_RETRY_DELAY_S)
@@ -144,10 +154,13 @@ class ArchiveLoop:
         if self._opened is None or self._has_new_files():
             self._close()
             self._opened = self._open(known)
-        opened = self._opened
+        if (opened := self._opened) is None:
+            return
         shipper = opened.shipper
         if opened.vault.traits.is_local or self._has_failed:
             opened.lease.check()
+        if known.last_index > shipper.shipped_index:
+            opened.lease.note_archiving(known.last_index)
         try:
             while shipped := shipper.ship(known, fetched):
                 self._changed_s, self._has_failed = self._host.seconds(), False
@@ -171,6 +184,27 @@ class ArchiveLoop:
         if self._has_failed:  # the outage is over, and there is no segment to report
             self._report_ready(opened)
         opened.maintenance.poll(known)
+        self._review(opened)
+
+    def _review(self, opened: _OpenVault) -> None:
+        """Follows up on what is unusual about the vault. With nothing unusual, it makes no request."""
+        vault, refusal, request = opened.vault, opened.shipper.deletion_refusal, self._request
+        is_due = self._host.seconds() - self._reviewed_s >= REVIEW_INTERVAL_S
+        if refusal != self._deletion_refusal or (refusal and is_due):
+            self._deletion_refusal = refusal
+            self._pipe.send(DeletionsChecked(refusal, opened.shipper.last_mark if refusal else None))
+        if not is_due:
+            return
+        self._reviewed_s = self._host.seconds()
+        if not self._is_claim_resealed:
+            try:
+                base = WritableVault(vault.at(base_url(vault.url)), opened.lease)
+                reseal_claim(base, _family(request), request.cluster_id, request.claim)
+                self._is_claim_resealed = True
+            except (VaultUnavailable, UnfitArchive) as error:
+                self._pipe.send(MaintenanceFailed(f"The claim still needs an earlier key. {error}"))
+        if self._predecessor_label and vault.traits.is_local and has_label(vault, self._predecessor_label):
+            self._close()  # its files have been copied here
 
     def _show_liveness(self, opened: _OpenVault, last_index: int, idle_ms: int | None) -> None:
         """Changes the vault at least every MARK_INTERVAL_S: with a mark if possible, and else by renewing the lease."""
@@ -192,8 +226,11 @@ class ArchiveLoop:
             self._opened.maintenance.stop()
         self._opened = None
 
-    def _open(self, known: Known) -> _OpenVault:
-        """Opens the vault and acquires the lease, before which no log is written to it."""
+    def _open(self, known: Known) -> _OpenVault | None:
+        """Opens the vault and acquires the lease, before which no log is written to it.
+
+        Returns None if the server must first change the vault's URL.
+        """
         request, host = self._request, self._host
         if (fingerprints := file_fingerprints(self._access)) != self._fingerprints:
             self._fingerprints, self._lease = fingerprints, None  # the old lease would keep sealing with the old key
@@ -204,9 +241,19 @@ class ArchiveLoop:
                     f"{vault.url} is the location of the vault `{name}`, or a copy of it. Every vault needs its own.",
                     "To use a copy as a separate vault, delete its vault.json before adding it.",
                 )
+        if not self._is_known and (url := find_own_location(vault, request.cluster_id, request.claim)):
+            self._pipe.send(LocationFound(url))
+            return None
+        is_found = self._predecessor_label is not None and has_label(vault, self._predecessor_label)
+        is_new_volume = is_found and self._lacked_predecessor  # the known label is on the empty mount point
         data_dir = request.log_dir.parent
         labelled = ServerJob(data_dir).attach(vault)
-        claim_location(labelled, request.cluster_id, self._is_known, self._now_ms(), request.ancestry)
+        claim_location(
+            labelled, request.cluster_id, self._is_known and not is_new_volume, self._now_ms(), request.ancestry
+        )
+        if is_found:
+            self._predecessor_label = self._lease = None
+        self._lacked_predecessor = self._predecessor_label is not None
         check_keys(vault)
         if self._lease is None:
             self._has_lease = False
@@ -225,9 +272,10 @@ class ArchiveLoop:
         opened = _OpenVault(vault, lease, shipper, Maintenance(shipper, host.executor, host.seconds, self._pipe.send))
         self._begin(opened, known)
         for directory in (LOG, MARKS, FILTERS) if vault.traits.has_leftovers else ():
-            vault.sweep(directory)
+            vault.discard(*vault.leftovers(directory))
         create_claims_directory(self._access.url, _family(request))
         self._is_known, self._changed_s = True, host.seconds()
+        self._is_claim_resealed, self._reviewed_s = not vault.keyring.encrypts, -inf
         self._report_ready(opened)
         return opened
 
@@ -237,19 +285,28 @@ class ArchiveLoop:
             lease.acquire()
             self._has_lease = True
             self._host.executor.submit(opened.maintenance.remove_late, known).result()
+        archived_index = inf if self._has_lease else lease.archived_index()
+
+        def wrote(last_index: int) -> bool:
+            """A moved directory must wait for the lease, but continues the log if nobody else has added to it."""
+            return archived_index is not None and (
+                last_index <= archived_index or last_index == self._request.noted_index
+            )
+
         try:
-            shipper.begin(True, start_after, known, is_last_writer=self._has_lease)
+            shipper.begin(True, start_after, known, wrote)
         except HistoryMismatch as error:
             if other_writer := lease.other_writer():
                 error.message = f"{error.message} {other_writer} was the last one to write there."
             raise
         if not self._has_lease and lease.acquire():
-            shipper.begin(True, start_after, known)  # the other server may have written meanwhile
+            shipper.begin(True, start_after, known, wrote)  # the other server may have written meanwhile
         self._has_lease = True
 
     def _report_ready(self, opened: _OpenVault) -> None:
         vault = opened.vault
-        self._pipe.send(ArchiveReady(opened.shipper.shipped_index, vault.label(), vault.permissions_warning()))
+        index, warning = opened.shipper.shipped_index, vault.permissions_warning()
+        self._pipe.send(ArchiveReady(index, vault.label(), warning, self._lacked_predecessor))
         self._has_failed = False
 
     def _report_token(self, key: str, token: str) -> None:

@@ -12,6 +12,9 @@ atomic creation: two servers that acquire the lease simultaneously see both toke
 of a paused virtual machine stop with it, so the token is read before every write. It contains a random number because
 clones of a running machine write tokens with the same name.
 
+A holder notices its replacement because its token has been deleted. If the store refuses deletions, old tokens are
+emptied instead. If it refuses that too, the holder also lists the newer tokens before every write.
+
 A waiting server counts every change of the tokens, the marks and the log as a sign of life. The holder makes one every
 RENEW_INTERVAL_S, so while it writes marks, it may renew its token less often.
 """
@@ -25,6 +28,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import cache
 from math import inf
 from pathlib import Path
 from typing import Final, NoReturn
@@ -52,6 +56,8 @@ CONTESTED_LEASE_TIMEOUT_S: Final = 300.0  # applies once the other server has be
 LEGACY_WRITER_TIMEOUT_S: Final = 25.0  # versions without a lease write a mark every 10 s
 POLL_INTERVAL_S: Final = 3.0  # polling interval while waiting for the lease
 VISIBILITY_DELAY_S: Final = 1.5  # time for a concurrently written token to become visible
+MAX_TOKENS_IN_USE: Final = 4  # of the tokens before the newest, those that a server may still take for its own
+MIN_DELETED_TOKENS: Final = 20  # a backlog is deleted in portions, so that it does not delay archiving
 
 AS_NEW_CLUSTER_HINT: Final = (
     "If this server was made from a copy of the other one's data directory, start it with `rewinddb serve "
@@ -67,9 +73,15 @@ class LeaseHeld(VaultUnavailable):
         self.is_seen = is_seen
 
 
-def list_tokens(vault: Vault) -> list[LeaseToken]:
-    """Lists the lease tokens in a vault, oldest first."""
-    return sorted(token for name, _ in vault.names(WRITERS) if (token := parse_token(name)) is not None)
+def list_tokens(vault: Vault, known: LeaseToken | None = None) -> list[LeaseToken]:
+    """Lists the lease tokens in a vault, oldest first. It need not look before a `known` one."""
+    names = vault.names(WRITERS) if known is None else vault.names_from(known.name)
+    tokens = sorted(token for name, _ in names if (token := parse_token(name)) is not None)
+    return list_tokens(vault) if known is not None and names and not tokens else tokens  # only foreign files follow
+
+
+def newest_token(vault: Vault, known: LeaseToken | None = None) -> LeaseToken | None:
+    return max(list_tokens(vault, known), default=None)
 
 
 def check_lease(vault: Vault, data_dir: Path, known: str = "") -> str:
@@ -77,13 +89,13 @@ def check_lease(vault: Vault, data_dir: Path, known: str = "") -> str:
 
     `known` is a token of this cluster, if one is available.
     """
-    tokens, mine = list_tokens(vault), parse_token(known)
-    if not tokens:
+    mine = parse_token(known)
+    record = cache(lambda: LastToken(data_dir, vault.label()))
+    if (newest := newest_token(vault, mine or (record().recent() if vault.traits.lists_ranges else None))) is None:
         return ""
-    newest = tokens[-1]
     is_mine = mine is not None and (newest.epoch, newest.writer) == (mine.epoch, mine.writer)
-    if not is_mine and not LastToken(data_dir, vault.label()).matches(newest):
-        if any(token.epoch > newest.epoch for token in list_tokens(vault)):  # the record may have moved on too
+    if not is_mine and not record().matches(newest):
+        if any(token.epoch > newest.epoch for token in list_tokens(vault, newest)):  # the record may have moved on too
             return check_lease(vault, data_dir, known)
         raise LeaseHeld(
             f"{_describe_holder(vault, newest)} writes into the vault {vault.url}, so this one does not.", True
@@ -116,6 +128,9 @@ class WriterLease:
         on_token: called with `LastToken.key` and the token's name before each token is written, and again every
             RENEW_INTERVAL_S, to notify the other members.
         number: returns the random number for a token.
+
+    Attributes:
+        deletion_refusal: why the store did not delete the previous token, or "".
     """
 
     def __init__(
@@ -128,6 +143,8 @@ class WriterLease:
         number: Callable[[], str] = lambda: secrets.token_hex(8),
     ) -> None:
         self.data_dir = data_dir
+        self.deletion_refusal = ""
+        self._tokens_stay = False  # they can be neither deleted nor emptied
         self._number = number
         self._vault = WritableVault(vault, _ForTokens())
         self._label = vault.label()
@@ -157,8 +174,7 @@ class WriterLease:
             raise
 
     def _try_acquire(self) -> bool:
-        tokens = list_tokens(self._vault)
-        last = tokens[-1] if tokens else None
+        last = self._newest()
         waits = last is None or not self._last_token.matches(last)
         self._stored = None if waits else last
         if waits:
@@ -171,13 +187,20 @@ class WriterLease:
 
     def is_last_writer(self) -> bool:
         """Whether this server or another member wrote the newest token."""
-        tokens = list_tokens(self._vault)
-        return bool(tokens) and self._last_token.matches(tokens[-1])
+        return (last := self._newest()) is not None and self._last_token.matches(last)
+
+    def archived_index(self) -> int | None:
+        """Returns `LastToken.archived_under` the newest token: None if another server has held the lease since."""
+        return None if (last := self._newest()) is None else self._last_token.archived_under(last)
+
+    def note_archiving(self, log_index: int) -> None:
+        """Must be called before the log up to that entry is written."""
+        self._last_token.save_log_index(log_index)
 
     def other_writer(self) -> str:
         """Describes the last lease holder, or returns "" if it was this server or there was none."""
-        tokens = list_tokens(self._vault)
-        return _describe_holder(self._vault, tokens[-1]) if tokens and not self._last_token.matches(tokens[-1]) else ""
+        last = self._newest()
+        return _describe_holder(self._vault, last) if last and not self._last_token.matches(last) else ""
 
     def check(self, max_age_s: float = RENEW_INTERVAL_S) -> bool:
         """Verifies the lease, and renews a token of that age. Must be called before every write.
@@ -212,11 +235,24 @@ class WriterLease:
         while (confirmed := self._confirmed) is not None and confirmed != tried:  # it may just have been renewed
             tried = confirmed
             with suppress(NotInVault):
-                if self._vault.get(confirmed[0].name) == confirmed[1]:
+                if self._vault.get(confirmed[0].name) == confirmed[1] and not self._is_replaced(confirmed[0]):
                     return
         raise self._not_held()
 
     # -- internals
+
+    def _newest(self) -> LeaseToken | None:
+        return newest_token(self._vault, self._last_token.recent())
+
+    def _is_replaced(self, token: LeaseToken) -> bool:
+        """Whether another server has taken over although the token is unchanged."""
+        return self._tokens_stay and (newest_token(self._vault, token) or token).writer != token.writer
+
+    def _revoke(self, older: list[LeaseToken]) -> None:
+        """Makes the holders of these tokens fail their next check."""
+        names = [one.name for one in reversed(older[-max(self._vault.traits.max_deletes, MIN_DELETED_TOKENS) :])]
+        self.deletion_refusal = self._vault.discard(*names)
+        self._tokens_stay = bool(self.deletion_refusal) and not all(map(self._vault.blank, names[:MAX_TOKENS_IN_USE]))
 
     def _wait_until_idle(self, last: LeaseToken | None) -> bool:
         """Raises LeaseHeld until the vault has been unchanged for long enough. Returns False if it is empty."""
@@ -258,7 +294,7 @@ class WriterLease:
             self._sleep(delay_s)
         older = [one for one in self._check_not_superseded() if one < token]
         self._confirmed, self._stored = (token, self._own_text), token
-        self._vault.delete_many(one.name for one in older)
+        self._revoke(older)
         self._renewed_s = written_s
 
     def _report(self, token: LeaseToken) -> None:
@@ -283,6 +319,8 @@ class WriterLease:
         except NotInVault:
             self._check_not_superseded()
             return False
+        if stored != self._own_text or self._tokens_stay:
+            self._check_not_superseded()
         if stored != self._own_text:
             self._yield_to_clone()
         return True
@@ -301,13 +339,13 @@ class WriterLease:
 
     def _check_not_superseded(self) -> list[LeaseToken]:
         """Lists the tokens. Raises LeaseHeld if one is newer than this server's."""
-        mine, tokens = self._own_token, list_tokens(self._vault)
+        mine, tokens = self._own_token, list_tokens(self._vault, self._stored if self.deletion_refusal else None)
         assert mine is not None
         if tokens and tokens[-1] > mine and tokens[-1].writer == mine.writer:
             self._yield_to_clone()
         if tokens and tokens[-1] > mine:
             self._own_token = self._confirmed = None
-            self._vault.delete_many(token.name for token in tokens if token.writer == mine.writer)
+            self._vault.discard(*(token.name for token in tokens if token.writer == mine.writer))
             raise LeaseHeld(
                 f"{_describe_holder(self._vault, tokens[-1])} has taken over the vault {self._vault.url}.", True
             )

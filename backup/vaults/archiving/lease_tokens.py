@@ -5,6 +5,7 @@
 
 Every member passes its records on, so they outlive the servers that wrote the tokens. They are not in the log, because
 a copy of the data directory must not inherit them: a file is valid only in the directory in which it was written.
+Elsewhere it grants no lease, but still shows whether anybody has written to the vault since (`archived_under`).
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import blake2b
 from pathlib import Path
@@ -60,6 +62,7 @@ class _TokenFile(msgspec.Struct, frozen=True, omit_defaults=True):
         folder: see `data_dir_inode`.
         sign, previous: a `TokenRecord`.
         disowned: the writer whose tokens a clone of this server has taken over.
+        log_index: this server has archived no later entry.
     """
 
     folder: int = 0
@@ -67,6 +70,7 @@ class _TokenFile(msgspec.Struct, frozen=True, omit_defaults=True):
     previous: str = ""
     disowned: str = ""
     shared: list[TokenRecord] = []
+    log_index: int = 0
 
 
 class LastToken:
@@ -80,6 +84,21 @@ class LastToken:
         """Whether this server or another member wrote the token."""
         is_disowned = _read(self._data_dir, self.key).disowned == token.writer
         return not is_disowned and any(_is_renewal_of(token, saved) for saved in self._tokens())
+
+    def archived_under(self, token: LeaseToken) -> int | None:
+        """Returns the last entry that this directory may have archived, even before a move, if it knows the token."""
+        own, shared = _read_any(self._data_dir, self.key), _read_any(self._data_dir, f"{self.key}.shared").shared
+        is_known = any(token.name in record for record in [(own.sign, own.previous), *shared])
+        return own.log_index if is_known and own.disowned != token.writer else None
+
+    def save_log_index(self, log_index: int) -> None:
+        """Records an entry before it is archived."""
+        _write(self._data_dir, self.key, msgspec.structs.replace(_read(self._data_dir, self.key), log_index=log_index))
+
+    def recent(self) -> LeaseToken | None:
+        """Returns a name shortly before this cluster's newest stored token, from which a listing may begin."""
+        newest = max(self._tokens(), default=None)
+        return newest and LeaseToken(newest.epoch, newest.writer, max(newest.renewal - MAX_UNSTORED_RENEWALS, 0))
 
     def last_epoch(self) -> int:
         return max((token.epoch for token in self._tokens()), default=0)
@@ -134,9 +153,16 @@ def _newest(records: Iterable[TokenRecord]) -> list[TokenRecord]:
 
 
 def _read(data_dir: Path, name: str) -> _TokenFile:
+    """Returns a file's content if it was written in this directory."""
+    with suppress(OSError):
+        if (saved := _read_any(data_dir, name)).folder == data_dir_inode(data_dir):
+            return saved
+    return _TokenFile()
+
+
+def _read_any(data_dir: Path, name: str) -> _TokenFile:
     try:
-        saved = msgspec.json.decode((data_dir / WRITERS / f"{name}.json").read_bytes(), type=_TokenFile)
-        return saved if saved.folder == data_dir_inode(data_dir) else _TokenFile()
+        return msgspec.json.decode((data_dir / WRITERS / f"{name}.json").read_bytes(), type=_TokenFile)
     except (OSError, ValueError, msgspec.DecodeError):
         return _TokenFile()  # missing, or truncated by a crash: the server has to wait
 

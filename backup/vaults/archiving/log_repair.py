@@ -59,7 +59,7 @@ class LogRepair:
                 segment, stored = seal_records(self._vault, self._cluster_id, records, before.last_ms)
                 self._guard.verify()
                 store_segment(self._vault, segment, stored)
-                self._vault.delete(f"{DAMAGED}/{segment.name}")
+                self._vault.discard(f"{DAMAGED}/{segment.name}")
                 self._listing.add(segment, stored)
                 self._listing.settled_index = 0  # its neighbors can be merged now
                 return segment

@@ -20,7 +20,7 @@ from typing import Final
 
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, decode_segment
 from rewinddb.backup.vaults.format.sealing import UnknownKey, unseal
-from rewinddb.backup.vaults.format.vault import NotInVault
+from rewinddb.backup.vaults.format.vault import NotInVault, ObjectArchived
 from rewinddb.backup.vaults.format.vault_contents import list_segments
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.model.clocks import MonotonicClock
@@ -116,6 +116,9 @@ class SegmentListing:
             return self._vault.get_stored(segment.name)
         except NotInVault:
             self.invalidate()
+            return None
+        except ObjectArchived:
+            self.undecryptable.add(segment.name)  # likewise intact, and left as it is
             return None
 
     def decode_if_intact(self, segment: SliceName, stored: bytes) -> ArchivedSegment | None:

@@ -31,12 +31,14 @@ from rewinddb.backup.vaults.format.plan import IdleMark
 from rewinddb.backup.vaults.format.sealing import UnknownKey, seal
 from rewinddb.backup.vaults.format.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import (
+    MARKS,
+    MAX_MARKS,
     expired_index,
     list_marks,
     list_segments,
     mark_name,
 )
-from rewinddb.backup.vaults.format.writable import WritableVault
+from rewinddb.backup.vaults.format.writable import DeletionRefused, WritableVault
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.wal.log_tail import Known, LogTail
@@ -99,19 +101,35 @@ class Shipper:
         self._compactor = Compactor(vault, listing, guard, self._filters, cluster_id, seconds)
         self._repair = LogRepair(vault, listing, guard, repair_tail or tail, cluster_id, slice_bytes)
         self._in_flight: tuple[SliceName, bytes] | None = None  # sealed, and possibly stored already
-        self._mark: IdleMark | None = None
+        self.last_mark: IdleMark | None = None
         self._damaged: list[SliceName] = []  # segments at the end, to write again
         self._last: SliceName | None = None  # the segment that contains `shipped_index`
         self._has_begun = False
         self._is_in_doubt = True  # the vault's end may differ from what this process wrote
+        self._lease = lease
+        self._mark_refusal = self._log_refusal = ""  # why the store did not delete the last of these objects
+        self._refused_listing = 0  # `full_listings` at the time of `_log_refusal`
+        self._has_old_marks = self._has_skipped_merges = False
         self.shipped_index = 0
         self.shipped_ms = 0
 
-    def begin(self, is_known: bool, start_after: int, known: Known, is_last_writer: bool = False) -> None:
+    @property
+    def deletion_refusal(self) -> str:
+        """Why the store keeps objects that are no longer needed, or ""."""
+        return self._token_refusal or self._mark_refusal or self._log_refusal
+
+    @property
+    def _token_refusal(self) -> str:
+        """Each renewal of the lease shows whether the store deletes at all."""
+        return "" if self._lease is None else self._lease.deletion_refusal
+
+    def begin(
+        self, is_known: bool, start_after: int, known: Known, wrote: Callable[[int], bool] = lambda index: False
+    ) -> None:
         """Determines where archiving resumes. A new vault is claimed and starts after entry `start_after`.
 
-        `is_known` means that the vault was claimed before, and `is_last_writer` that the last lease token is this
-        server's or another member's. Raises HistoryMismatch.
+        `is_known` means that the vault was claimed before. `wrote` says whether this cluster is known to have archived
+        a log that ends with a given entry. Raises HistoryMismatch.
         """
         if self._has_begun or self._listing.is_invalid:  # otherwise `remove_late` has just listed it
             self._listing.reload()
@@ -121,7 +139,7 @@ class Shipper:
         self._has_begun = self._is_in_doubt = True
         self._damaged.clear()
         for last in sorted(self._listing.segments(), key=lambda segment: (-segment.last_index, -segment.stored_bytes)):
-            if self._can_resume_after(last, known, is_last_writer):
+            if self._can_resume_after(last, known, wrote(last.last_index)):
                 break
             self._damaged.append(last)
             start_after = max(start_after, last.first_index - 1)
@@ -129,7 +147,8 @@ class Shipper:
             self.shipped_index = max(start_after, min(expired_index(self._vault), known.last_index))
             return
         self._last, self.shipped_index, self.shipped_ms = last, last.last_index, last.last_ms
-        self._mark = max(list_marks(self._vault), key=lambda mark: (mark.index, mark.time_ms), default=None)
+        marks = list_marks(self._vault)
+        self.last_mark, self._has_old_marks = marks[-1] if marks else None, len(marks) == MAX_MARKS
 
     def _can_resume_after(self, last: SliceName, known: Known, is_last_writer: bool) -> bool:
         """Whether archiving can resume after `last`. False if it is damaged and the WAL can replace all of it."""
@@ -195,15 +214,16 @@ class Shipper:
 
         Returns False if there is nothing to record.
         """
-        mark, before = IdleMark(index, time_ms), self._mark
+        mark, before = IdleMark(index, time_ms), self.last_mark
         if index != self.shipped_index or not index or before == mark:
             return False
         self._check_before_write(RENEW_INTERVAL_S if self._vault.traits.is_local else IDLE_RENEW_INTERVAL_S)
         name = mark_name(mark)
         self._vault.put_stored(name, seal(name, b"", self._vault.keyring).stored, True, True)
-        self._mark, self._is_in_doubt = mark, self._in_flight is not None
+        self.last_mark, self._is_in_doubt = mark, self._in_flight is not None
         if before is not None:
-            self._vault.delete(mark_name(before))
+            self._mark_refusal = self._token_refusal or self._vault.discard(mark_name(before))
+            self._has_old_marks |= bool(self._mark_refusal)
         return True
 
     # -- maintenance
@@ -219,11 +239,33 @@ class Shipper:
         return self._repair.repair_next(known, self.shipped_index)
 
     def merge(self, should_yield: Callable[[], bool] = lambda: False) -> SliceName | None:
-        """Compacts the log until nothing is due or `should_yield`. Returns the last segment that it merged, if any."""
+        """Compacts the log until nothing is due or `should_yield`. Returns the last segment that it merged, if any.
+
+        While the store refuses deletions, merging would only add copies, and is skipped.
+        """
+        listing = self._listing
         self._refresh()
-        self._filters.remove_orphans()
         self._filters.write_queued(should_yield)
-        return self._compactor.compact(self.shipped_index if self._has_begun else inf, should_yield)
+        if self._token_refusal or (self._log_refusal and listing.full_listings == self._refused_listing):
+            listing.settled_index, self._has_skipped_merges = self.shipped_index, True
+            return None
+        if self._has_skipped_merges:
+            listing.reload()
+            listing.settled_index, self._has_skipped_merges = 0, False
+        try:
+            self._remove_old_marks()
+            self._filters.remove_orphans()
+            merged = self._compactor.compact(self.shipped_index if self._has_begun else inf, should_yield)
+        except DeletionRefused as error:
+            self._log_refusal, self._refused_listing = error.reason, listing.full_listings
+            return None
+        self._log_refusal = ""
+        return merged
+
+    def _remove_old_marks(self) -> None:
+        if self._has_old_marks and not self._mark_refusal and (mark := self.last_mark) is not None:
+            self._vault.delete_many(name for name, _ in self._vault.names(MARKS) if name < mark_name(mark))
+            self._has_old_marks = False
 
     def _refresh(self) -> None:
         last = self._last

@@ -15,6 +15,8 @@ from rewinddb.backup.vaults.format.vault import Label, Vault
 class Lease(Protocol):
     """See `lease.WriterLease`."""
 
+    deletion_refusal: str
+
     def check(self, max_age_s: float) -> bool: ...
     def verify(self) -> None: ...
 

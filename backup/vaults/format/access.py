@@ -106,17 +106,25 @@ def access_for_url(url: str, key_file: str = "", passphrase_file: str = "", opti
     return VaultAccess("vault", url, key_file=key_file, passphrase_file=passphrase_file, options_file=options_file)
 
 
-def open_vault(access: VaultAccess, *, retries: bool = True) -> Vault:
+def open_vault(access: VaultAccess, *, retries: bool = True, is_patient: bool = True) -> Vault:
     """Reads the key and option files and opens the vault. Raises BadSetting or VaultUnavailable.
 
-    The options are read again on every reconnect.
+    The options are read again on every reconnect. Whatever must report an outage promptly is not `is_patient`.
     """
     files = {"key_file": access.key_file, "passphrase_file": access.passphrase_file}
     with _translate_file_errors(access):
         keyring = load_keyring({name: file for name, file in files.items() if file})
     options = partial(_client_options, access)
     delays_s = RETRY_DELAYS_S if retries else ()
-    return Vault(access.url, options, keyring, access.level, delays_s, index_entries=access.index_entries)
+    return Vault(
+        access.url,
+        options,
+        keyring,
+        access.level,
+        delays_s,
+        index_entries=access.index_entries,
+        is_patient=retries and is_patient,
+    )
 
 
 def _client_options(access: VaultAccess) -> dict[str, Any]:
@@ -195,7 +203,7 @@ class VaultRef:
     cluster_id: str | None = None
     successors: tuple[str, ...] = ()
 
-    def open(self) -> Vault:
+    def open(self, *, is_patient: bool = True) -> Vault:
         """Opens the vault.
 
         Raises:
@@ -204,7 +212,7 @@ class VaultRef:
             VaultUnavailable: the store cannot be reached.
         """
         try:
-            vault = open_vault(self.access)
+            vault = open_vault(self.access, is_patient=is_patient)
         except BadSetting as error:
             raise UnusableAccess(error.message, error.hint) from error
         vault.successors = self.successors

@@ -2,8 +2,10 @@
 
     claims/<family>/<number>-<cluster>        the cluster became current; the highest number is the newest
     claims/<family>/<number>-<cluster>-bid    it was about to write that claim
+    claims/<family>/<key ID>/<number>-<cluster>   the same claim, sealed with a later key
 
-They are at the vault's base, beside the first cluster's objects, and are never deleted.
+They are at the vault's base, beside the first cluster's objects, and are never deleted. A claim keeps its first key,
+because it must still fence a replaced cluster that has no other.
 
 Invariant: a claim that cannot be read or validated is reported as a problem. It is neither obeyed nor passed over.
 """
@@ -12,12 +14,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 import msgspec
 
-from rewinddb.backup.vaults.format.sealing import key_for, unseal
-from rewinddb.backup.vaults.format.vault import Vault
+from rewinddb.backup.vaults.format.sealing import Keyring, UnknownKey, is_encrypted, unseal
+from rewinddb.backup.vaults.format.vault import NotInVault, Vault
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.succession import Claim as Claim
@@ -38,6 +41,10 @@ class ClaimName(NamedTuple):
     @property
     def name(self) -> str:
         return f"{CLAIMS}/{self.family}/{self.number:010d}-{self.cluster_id}{'-bid' if self.is_bid else ''}"
+
+    def for_key(self, key_id: str) -> str:
+        """Returns the name of the claim's copy that is sealed with a later key."""
+        return f"{CLAIMS}/{self.family}/{key_id}/{self.number:010d}-{self.cluster_id}"
 
 
 class NewestClaim(msgspec.Struct, frozen=True):
@@ -63,17 +70,49 @@ def newest_name(names: Iterable[ClaimName]) -> ClaimName | None:
 
 
 def read_claim(base: Vault, name: ClaimName) -> NewestClaim:
-    """Raises VaultUnavailable."""
-    stored = base.get_stored(name.name)
+    """Reads and validates a claim. Raises VaultUnavailable."""
     try:
-        content = msgspec.json.decode(unseal(name.name, stored, base.keyring), type=Claim)
-        if base.keyring.encrypts and key_for(name.name, stored, base.keyring) is None:
-            raise UnfitArchive(f"{name.name} is not encrypted, although the vault is.")
+        content = msgspec.json.decode(_open_claim(base, name), type=Claim)
     except UnfitArchive as error:
         return NewestClaim(name.number, name.cluster_id, problem=error.message)
     except UNDECODABLE as error:
         return NewestClaim(name.number, name.cluster_id, problem=f"{name.name} is not a claim: {error}.")
     return NewestClaim(name.number, name.cluster_id, content)
+
+
+def _open_claim(base: Vault, name: ClaimName) -> bytes:
+    try:
+        return _authentic(base, name.name)
+    except UnknownKey:
+        for key_id in reversed(base.keyring.ids):
+            with suppress(NotInVault):
+                return _authentic(base, name.for_key(key_id))
+        raise
+
+
+def _authentic(base: Vault, name: str) -> bytes:
+    """Returns an object's content. Raises UnknownKey unless one of the vault's keys, if it has any, has sealed it."""
+    content = unseal(name, stored := base.get_stored(name), base.keyring)
+    if base.keyring.encrypts and not is_encrypted(stored):
+        raise UnknownKey(f"{name} is not encrypted, although the vault is.")
+    return content
+
+
+def reseal_claim(base: WritableVault, family: str, cluster_id: str, recorded: NewestClaim | None) -> None:
+    """Makes the newest claim readable with the current key alone, if this cluster holds it.
+
+    `recorded` is the cluster's own record, which vouches for a claim that no present key has sealed. Raises
+    VaultUnavailable or UnfitArchive.
+    """
+    name = newest_name(list_claims(base, family)) if base.keyring.encrypts else None
+    if name is None or name.cluster_id != cluster_id:
+        return
+    (key_id, key), later = base.keyring.current(), base.at(base.url)
+    later.keyring = Keyring([key])
+    if read_claim(later, name).problem:
+        claim = recorded if recorded is not None and recorded.number == name.number else read_claim(base, name)
+        if not claim.problem:
+            base.replace(name.for_key(key_id.hex()), msgspec.json.encode(claim.content))
 
 
 def read_newest_claim(base: Vault, family: str) -> NewestClaim | None:

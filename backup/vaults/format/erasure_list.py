@@ -46,6 +46,7 @@ def add_erasures(vault: WritableVault, erasures: Iterable[Erasure], is_complete:
     merged = {erasure.id: erasure for erasure in erasures}
     key = vault.keyring.current()[1] if vault.keyring.encrypts else None
     names = [name for name, _ in vault.names(ERASURES)]
+    current: dict[str, int] = {}  # the lists with that key, and their lengths
     for name in names:
         stored = vault.get_stored(name)
         try:
@@ -54,16 +55,19 @@ def add_erasures(vault: WritableVault, erasures: Iterable[Erasure], is_complete:
             if not is_complete:
                 raise
             continue
-        if names == [name] and merged.keys() <= existing.keys() and key_for(name, stored, vault.keyring) == key:
-            return
+        if key_for(name, stored, vault.keyring) == key:
+            current[name] = len(existing)
         merged |= existing
     if not merged:
         return
-    new = f"{ERASURES}/{secrets.token_hex(8)}"
-    sha256, _ = vault.put(new, msgspec.msgpack.encode(list(merged.values())))
-    vault.get(new, sha256)
+    whole = max((name for name, length in current.items() if length == len(merged)), default="")
+    if not whole:
+        whole = f"{ERASURES}/{secrets.token_hex(8)}"
+        sha256, _ = vault.put(whole, msgspec.msgpack.encode(list(merged.values())))
+        vault.get(whole, sha256)
     for name in names:
-        vault.delete(name)
+        if name != whole and vault.discard(name) and name not in current:  # it would stop every reader without its key
+            vault.replace(name, msgspec.msgpack.encode(list(merged.values())))
 
 
 def _decode(vault: Vault, name: str, stored: bytes) -> list[Erasure]:

@@ -15,6 +15,7 @@ from typing import Final
 from rewinddb.backup.vaults.format.manifest import LOG_START, BaseState, SliceName
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges, outermost
 from rewinddb.model.errors import RewindError
+from rewinddb.model.formatting import format_time
 
 LATEST: Final = "latest"
 
@@ -134,7 +135,12 @@ def plan_restore(
     last = min(held.reach(base.log_index), sys.maxsize if stop.index is None else stop.index)
     steps = replay_steps(outermost(segments), base.log_index + 1, last)
     plan = ReplayPlan(base, tuple(takewhile(lambda step: not _begins_after(step, stop), steps)), stop.time_ms)
-    _check_complete(plan, stop, held.after(plan.last_index), list(marks))
+    try:
+        _check_complete(plan, stop, held.after(plan.last_index), list(marks))
+    except (LogGap, LogEndsEarly) as error:
+        if later := [image.time_ms for image in eligible if image.log_index > plan.last_index]:
+            error.message += f" The earliest restorable time after that is {format_time(min(later))}."
+        raise
     return plan
 
 
@@ -168,7 +174,8 @@ def _choose_base(images: Sequence[BaseState], stop: StopPoint) -> BaseState:
         )
     oldest = min(images, key=lambda image: image.log_index)
     raise NoBaseImage(
-        f"The oldest base backup is at log index {oldest.log_index}, which is after the recovery target.",
+        f"The oldest base backup is at log index {oldest.log_index}, which is after the recovery target. "
+        f"The earliest restorable time is {format_time(oldest.time_ms)}.",
         "`rewinddb backups` lists the restorable ranges.",
     )
 
@@ -203,6 +210,21 @@ def ends_before_time(end: int) -> LogEndsEarly:
         f"The log is known up to entry {end}; changes between it and the target time may be missing.",
         "Restore to `latest`, or wait until the log is archived.",
     )
+
+
+def missing_entries(
+    images: Iterable[BaseState], segments: Iterable[SliceName], marks: Iterable[IdleMark], expired_index: int
+) -> list[tuple[int, int]]:
+    """Returns the (first, last) ranges missing from the log after the oldest whole-server backup, unless expired.
+
+    `expired_index` is the highest `ExpiryPlan.gap_until` applied so far.
+    """
+    full = [image.log_index for image in images if image.is_whole_server]
+    if not full:
+        return []
+    held, newest = IndexRanges.of(segments), max((mark.index for mark in marks), default=0)
+    at_end = held.gaps(max(held.last, expired_index, *full) + 1, newest)
+    return held.gaps(max(min(full), expired_index) + 1, held.last) + at_end
 
 
 def oldest_restorable_times(images: Iterable[BaseState], segments: Iterable[SliceName]) -> dict[tuple[str, ...], int]:

@@ -144,6 +144,20 @@ def seal(
         body = zstandard.ZstdCompressor(
             compression_params=_compression_parameters(level, len(content), threads, is_log)
         ).compress(content)
+    return _seal_body(name, body, flags, keyring)
+
+
+def is_encrypted(stored: bytes) -> bool:
+    return stored.startswith(MAGIC) and len(stored) >= MIN_OBJECT_BYTES and bool(stored[5] & ENCRYPTED)
+
+
+def reseal(name: str, stored: bytes, keyring: Keyring) -> Sealed:
+    """Seals an object with the current key, without compressing it again. Raises UnfitArchive."""
+    body, is_compressed = open_sealed(name, stored, keyring)
+    return _seal_body(name, body, ZSTD if is_compressed else 0, keyring)
+
+
+def _seal_body(name: str, body: bytes | bytearray, flags: int, keyring: Keyring) -> Sealed:
     if not keyring.encrypts:
         return _with_hash(name, MAGIC + bytes((VERSION, flags)) + NO_KEY, body)
     from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305

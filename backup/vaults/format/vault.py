@@ -23,21 +23,24 @@ from __future__ import annotations
 
 import json
 import re
-import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit
 
+from rewinddb.backup.stores.connection import StoreConnection
 from rewinddb.backup.stores.factory import open_store
+from rewinddb.backup.stores.failures import Failure, classify
 from rewinddb.backup.stores.store import GROUP_AND_OTHER_BITS, PARTIAL_MARKER, ObjectStore, StoreTraits
 from rewinddb.backup.stores.store import LABEL as LABEL
 from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.format.sealing import DEFAULT_LEVEL, Keyring, digest, unseal
 from rewinddb.model.errors import BadSetting, RewindError, UnfitArchive
 from rewinddb.model.user_paths import has_variable
+from rewinddb.os_calls import boot_seconds
 
 FORMAT: Final = 1
 NAME: Final = re.compile(r"[A-Za-z0-9._-]+(/[A-Za-z0-9._-]+)*\Z")
@@ -55,6 +58,10 @@ class NotInVault(VaultUnavailable):
     """The store reports that the object does not exist."""
 
 
+class ObjectArchived(VaultUnavailable):
+    """The object is in a storage class that needs a restore request."""
+
+
 class DamagedLabel(UnfitArchive):
     """vault.json cannot be parsed. The backups in the vault may still be intact."""
 
@@ -70,8 +77,17 @@ _CLOCK_ERRORS: Final = re.compile(
     r"TimeTooSkewed|request time|not yet valid|certificate has expired|date header|iat and exp", re.IGNORECASE
 )
 """Matches the errors that S3, TLS, Azure and Google Cloud give when the local clock is wrong."""
+ARCHIVED_HINT: Final = (
+    "Its storage class needs a restore request. Make one with the store's own tools, and exempt the vault from the "
+    "lifecycle rule."
+)
+_LOCATION: Final = re.compile(r"(?P<base>[\w+]+://[^?#]*?)(?P<nested>(/clusters/[\w-]+)?)/*")
 RETRY_DELAYS_S: Final = (0.2, 1.0, 3.0)  # between attempts
 MAX_TIMEOUTS: Final = 2  # attempts that may time out: more would delay the report of an outage by minutes
+_SHARED_ATTRIBUTES: Final = (
+    *("keyring", "level", "index_entries", "is_patient", "traits"),
+    *("_options", "_connect", "_retry_delays_s", "_connection"),
+)
 
 
 class Vault:
@@ -84,6 +100,7 @@ class Vault:
         options: options for the storage client, or a function that returns them on each reconnect.
         retry_delays_s: delays between the attempts of a request (see RETRY_DELAYS_S); empty for a single attempt.
         connect: opens the store, given the URL and the options.
+        is_patient: after those delays, wait for minutes for a store that has answered before (`StoreConnection`).
 
     Attributes:
         successors: see `VaultRef`.
@@ -100,6 +117,7 @@ class Vault:
         retry_delays_s: Sequence[float] = (),
         connect: Callable[[str, Options], tuple[ObjectStore, str]] = open_store,
         index_entries: bool = True,
+        is_patient: bool = False,
     ) -> None:
         check_url(url)
         self.url = url
@@ -109,21 +127,23 @@ class Vault:
         self._options = options
         self._connect = connect
         self._retry_delays_s = retry_delays_s
-        self._open_lock = threading.Lock()
-        self._store: ObjectStore | None = None
-        self._root = ""
+        self.is_patient = is_patient
+        self._connection = StoreConnection(partial(_open, connect, url, options))
         self.traits: StoreTraits = self._try("open", lambda store: store.traits)
-
-    def __getstate__(self) -> dict[str, Any]:
-        """Omits the connection, so that the receiving process opens its own."""
-        return {name: value for name, value in vars(self).items() if name not in ("_open_lock", "_store")}
-
-    def __setstate__(self, state: Mapping[str, Any]) -> None:
-        vars(self).update(state, _open_lock=threading.Lock(), _store=None)
+        self._root = self._connection.root
 
     def at(self, url: str) -> Vault:
-        """Opens another location for reading, with the same keys and credentials."""
-        return Vault(url, self._options, self.keyring, self.level, self._retry_delays_s, self._connect)
+        """Opens another location for reading, with the same keys and credentials.
+
+        The locations of one remote vault share a connection, because servers limit logins.
+        """
+        own, other = _LOCATION.fullmatch(self.url), _LOCATION.fullmatch(url)
+        if self.traits.is_local or not (own and other and own["base"] == other["base"]) or "::" in url:
+            settings = (self._options, self.keyring, self.level, self._retry_delays_s, self._connect)
+            return Vault(url, *settings, self.index_entries, self.is_patient)
+        location, root = Vault.__new__(Vault), self._root.removesuffix(own["nested"]) + other["nested"]
+        vars(location).update({name: vars(self)[name] for name in _SHARED_ATTRIBUTES}, url=url, _root=root)
+        return location
 
     # -- objects
 
@@ -163,6 +183,11 @@ class Vault:
     def names_after(self, name: str) -> list[tuple[str, int]]:
         """Like `names`, for the objects that sort after `name` in its directory. That object need not exist."""
         return _complete_objects(self._listed(name.rpartition("/")[0], self._path(name)))
+
+    def names_from(self, name: str) -> list[tuple[str, int]]:
+        """Lists the end of a directory from a name on, or all of it if it ends before that name."""
+        found = [one for one in self.names_after(name[:-1]) if one[0] >= name]
+        return found or self.names(name.rpartition("/")[0])
 
     def files(self, directory: str) -> list[str]:
         """Lists everything below a directory, including what `names` skips."""
@@ -226,48 +251,57 @@ class Vault:
 
         return self._with_retries(f"read {name}", get)
 
-    def _with_retries(self, what: str, request: Callable[[ObjectStore], T]) -> T:
-        """Runs a request, retrying after each delay in `retry_delays_s` while the store is unavailable."""
-        timeouts = 0
-        for delay_s in self._retry_delays_s:
+    def _with_retries(
+        self, what: str, request: Callable[[ObjectStore], T], permit: Callable[[], None] = lambda: None
+    ) -> T:
+        """Runs a request, retrying while the store is unavailable. `permit` is called before each attempt."""
+        timeouts, delays_s, began_s = 0, iter(self._retry_delays_s), boot_seconds()
+        while True:
+            permit()
             try:
-                return self._try(what, request)
-            except NotInVault:
+                result = self._try(what, request)
+            except (NotInVault, ObjectArchived):
                 raise
             except VaultUnavailable as error:
                 timeouts += isinstance(error.__cause__, TimeoutError)
                 if timeouts == MAX_TIMEOUTS:
                     raise
-                time.sleep(delay_s)
-        return self._try(what, request)
+                if (delay_s := next(delays_s, None)) is not None:
+                    time.sleep(delay_s)
+                elif not (
+                    self.is_patient
+                    and self._connection.wait_out(classify(error), boot_seconds() - began_s, error.message)
+                ):
+                    raise
+            else:
+                self._connection.note_answer()
+                return result
 
     def _try(self, what: str, request: Callable[[ObjectStore], T]) -> T:
         """Runs a request once, converting the store's errors to VaultUnavailable."""
-        store = None
         try:
-            with self._open_lock:
-                if self._store is None:
-                    self._store, self._root = self._open()
-                store = self._store
-            return request(store)
+            return self._connection.run(request)
         except RewindError:
             raise
         except Exception as error:
-            with self._open_lock:
-                if self._store is store:  # unless another thread has already reopened it
-                    self._store = None
-            reason = str(error) or type(error).__name__
-            hint = WRONG_CLOCK_HINT if _CLOCK_ERRORS.search(reason) else ""
-            raise VaultUnavailable(f"The vault {self.url} failed to {what}: {reason}.", hint) from error
-
-    def _open(self) -> tuple[ObjectStore, str]:
-        options = self._options() if callable(self._options) else self._options
-        return self._connect(self.url, options or {})
+            reason = str(error).rstrip(".") or type(error).__name__
+            message = f"The vault {self.url} failed to {what}: {reason}."
+            if classify(error) is Failure.ARCHIVED:
+                raise ObjectArchived(message, ARCHIVED_HINT) from error
+            raise VaultUnavailable(message, WRONG_CLOCK_HINT if _CLOCK_ERRORS.search(reason) else "") from error
 
     def _path(self, name: str) -> str:
         if (PARTIAL_MARKER not in name and not NAME.match(name)) or ".." in name.split("/"):
             raise UnfitArchive(f"{name!r} is not a valid name for an object in a vault.")
         return f"{self._root}/{name}"
+
+
+def _open(
+    connect: Callable[[str, Options], tuple[ObjectStore, str]],
+    url: str,
+    options: Options | Callable[[], Options] | None,
+) -> tuple[ObjectStore, str]:
+    return connect(url, (options() if callable(options) else options) or {})
 
 
 @contextmanager

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import NamedTuple, Self
 
+from rewinddb.backup.stores.store import ArchivedSize
 from rewinddb.backup.vaults.format.chains import dependants, link_chains
 from rewinddb.backup.vaults.format.histories import LogHistory, find_histories
 from rewinddb.backup.vaults.format.manifest import (
@@ -23,7 +24,7 @@ from rewinddb.backup.vaults.format.manifest import (
 from rewinddb.backup.vaults.format.plan import IdleMark
 from rewinddb.backup.vaults.format.prefetch import ListedObject, prefetching
 from rewinddb.backup.vaults.format.sealing import MAGIC, MIN_OBJECT_BYTES, UnknownKey, digest, key_for, unseal
-from rewinddb.backup.vaults.format.vault import NotInVault, Vault, reading
+from rewinddb.backup.vaults.format.vault import NotInVault, ObjectArchived, Vault, reading
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.errors import UnfitArchive
@@ -39,6 +40,8 @@ FINISHED = "finished"  # an empty object written after a manifest and deleted be
 BEGUN = "begun-"  # likewise, with the time in hex, while a backup is written that is named after an earlier time
 DAMAGED_FILES = "damaged-files"  # an empty object beside a manifest: one of the backup's blocks failed a check
 DAMAGED_ROWS = "damaged-rows"  # likewise: its blocks are intact, but do not yield the right rows
+MAX_MARKS = 100  # only the newest counts, but a store that refuses deletions keeps them all
+IS_ARCHIVED = "is in a storage class that needs a restore request"
 
 _IS_INDEX = re.compile(r"[0-9a-f]{16}\Z")
 _BEGUN = re.compile(rf"{IMAGES}/([^/]+)/{BEGUN}([0-9a-f]{{12}})\Z")
@@ -52,6 +55,9 @@ class HistoryListing:
         damaged: (name, reason) of each manifest that is unreadable, lost or an orphan.
         damage: name -> reason, for those of `images` that lack blocks, failed a check, or depend on such a one.
         damaged_segments: names of the segments that failed a check.
+        archived: names of the blocks and segments whose storage class needs a restore request. Their backups are in
+            `damage`, so that nothing relies on them, but restores still try them.
+        archived_images: the backups in `damage` that have no other fault.
     """
 
     images: tuple[BaseState, ...]
@@ -62,6 +68,8 @@ class HistoryListing:
     damaged_segments: frozenset[str] = frozenset()
     clock_steps: tuple[ClockStep, ...] = ()  # in addition to those recorded in base backups (see `clock_jumps`)
     has_all_clock_steps: bool = False  # whether the known clock steps are complete
+    archived: frozenset[str] = field(default=frozenset(), kw_only=True)
+    archived_images: frozenset[str] = field(default=frozenset(), kw_only=True)
 
     def without(self, images: Collection[str]) -> Self:
         """Returns the listing without the named base states and those that depend on them."""
@@ -75,6 +83,7 @@ class InheritedLog(NamedTuple):
     cluster_id: str
     segments: tuple[SliceName, ...]
     last_index: int
+    held: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,21 +115,22 @@ class VaultContents(HistoryListing):
         return next((part.vault for part in self.inherited if part.cluster_id == image.cluster_id), own)
 
 
-def list_contents(vault: Vault) -> VaultContents:
+def list_contents(vault: Vault, known_mark: IdleMark | None = None) -> VaultContents:
     """Reads all manifests and lists the log. Raises VaultUnavailable, or UnknownKey if no manifest can be decrypted.
 
     The order of the reads matters because of concurrent writes. Marks are read before the log, so they never point past
     its end. The expiry index is read after it, so it accounts for any deleted segments.
     """
     backups = _read_backups(vault, dict(vault.names(IMAGES)))
-    marks = list_marks(vault)
-    found = list_segments(vault)
+    marks, log = list_marks(vault, known_mark), vault.names(LOG)
+    found = _parse_segments(log)
     segments = tuple(segment for segment in found if not is_truncated(segment))
     return replace(
         backups,
         segments=segments,
         held=frozenset(name.split("/")[1] for name, _ in vault.names(HOLDS)),
         marks=marks,
+        archived=backups.archived | _archived(log),
         truncated=tuple(segment for segment in found if is_truncated(segment)),
         expired_index=expired_index(vault),
         histories=find_histories(backups.images, segments, partial(read_segment, vault)),
@@ -139,8 +149,19 @@ def _read_backups(vault: Vault, sizes: Mapping[str, int]) -> VaultContents:
     manifests = (ListedObject(name, size) for name, size in sizes.items() if name.endswith("/manifest"))
     with prefetching(vault, manifests) as ahead:
         images, orphans, damaged = _read_chains(ahead, sizes)
-    contents = VaultContents(tuple(images), (), (), tuple(damaged), sizes=sizes, orphans=tuple(orphans))
-    return replace(contents, damage=_known_damage(vault, contents))
+    contents = VaultContents(
+        tuple(images), (), (), tuple(damaged), sizes=sizes, orphans=tuple(orphans), archived=_archived(sizes.items())
+    )
+    blocks = ((image.image, block.name) for image in images if contents.archived for block in image.blocks)
+    archived = with_dependants(
+        images, {image: f"{name} {IS_ARCHIVED}" for image, name in blocks if name in contents.archived}
+    )
+    damage = _known_damage(vault, contents)
+    return replace(contents, damage=archived | damage, archived_images=frozenset(archived.keys() - damage.keys()))
+
+
+def _archived(listed: Iterable[tuple[str, int]]) -> frozenset[str]:
+    return frozenset(name for name, size in listed if isinstance(size, ArchivedSize))
 
 
 def _read_chains(
@@ -148,7 +169,7 @@ def _read_chains(
 ) -> tuple[list[ImageManifest], list[ImageManifest], list[tuple[str, str]]]:
     """Reads the manifests among `names`. Returns the `images`, `orphans` and `damaged` of `VaultContents`."""
     manifests: dict[str, ImageManifest] = {}
-    errors: dict[str, UnfitArchive] = {}
+    errors: dict[str, UnfitArchive | ObjectArchived] = {}
     waiting = list(dict.fromkeys(name.split("/")[1] for name in names if name.endswith(("/manifest", f"/{FINISHED}"))))
     seen = set(waiting)
     for image in waiting:  # grows during the loop
@@ -158,7 +179,7 @@ def _read_chains(
             if finished_name(image) in names and vault.exists(finished_name(image)):
                 errors[image] = UnfitArchive(f"The manifest {manifest_name(image)} is missing.")
             continue  # otherwise it was deleted since it was listed
-        except UnfitArchive as error:
+        except (UnfitArchive, ObjectArchived) as error:
             errors[image] = error
             continue
         if manifest.depends_on is not None and manifest.depends_on not in seen:  # listings are not atomic
@@ -230,6 +251,19 @@ def missing_blocks(vault: Vault, contents: VaultContents, image: ImageManifest) 
             yield f"{block.name} has {size} bytes; its manifest says {block.stored_bytes}"
 
 
+def lost_holds(vault: Vault, contents: VaultContents) -> Iterator[tuple[str, str]]:
+    """Yields (the hold's object, a description) for each held base backup that is gone."""
+    for image in sorted(contents.held - {one.image for one in contents.images}):
+        with suppress(NotInVault):  # released meanwhile
+            is_hold = vault.get_stored(name := f"{HOLDS}/{image}").startswith(MAGIC)
+            if is_hold and not vault.exists(manifest_name(image)):
+                yield name, describe_lost_hold(image)
+
+
+def describe_lost_hold(image: str) -> str:
+    return f"the held base backup {image} is missing; put it back, or give it up with `rewinddb hold --release {image}`"
+
+
 def unfinished_images(contents: VaultContents) -> list[str]:
     """Returns the base backups that have blocks but no manifest, because they are running or were interrupted."""
     begun = {name.split("/")[1] for name in contents.sizes if name.count("/") > 1}
@@ -241,7 +275,7 @@ def noting_start(vault: WritableVault, image: str) -> Iterator[None]:
     """Records when the writing of a base backup began, so that `expire` does not take it for an abandoned one."""
     vault.put(name := f"{IMAGES}/{image}/{BEGUN}{int(1000 * wall_seconds()):012x}", b"")
     yield
-    vault.delete(name)
+    vault.discard(name)
 
 
 def start_times(contents: VaultContents) -> dict[str, int]:
@@ -250,16 +284,16 @@ def start_times(contents: VaultContents) -> dict[str, int]:
     return dict(sorted((one[1], int(one[2], 16)) for one in found))
 
 
-def list_marks(vault: Vault) -> tuple[IdleMark, ...]:
-    """Lists the marks in a vault: objects named marks/<index>-<time>, both in hex."""
+def list_marks(vault: Vault, known: IdleMark | None = None) -> tuple[IdleMark, ...]:
+    """Lists the newest marks (marks/<index>-<time>, in hex), oldest first. It need not look before a `known` one."""
     found = []
-    for name, _ in vault.names(MARKS):
+    for name, _ in vault.names(MARKS) if known is None else vault.names_from(mark_name(known)):
         index, _, time_ms = name.removeprefix(f"{MARKS}/").partition("-")
         try:
             found.append(IdleMark(int(index, 16), int(time_ms, 16)))
         except ValueError:
             continue  # a foreign file
-    return tuple(found)
+    return tuple(found[-MAX_MARKS:])
 
 
 def expired_index(vault: Vault) -> int:
@@ -276,7 +310,7 @@ def record_expired_index(vault: WritableVault, index: int) -> None:
         vault.put(name, b"")
     for old in before:
         if old < name:
-            vault.delete(old)
+            vault.discard(old)
 
 
 def mark_name(mark: IdleMark) -> str:
@@ -285,8 +319,11 @@ def mark_name(mark: IdleMark) -> str:
 
 def list_segments(vault: Vault, first_index: int = 0) -> tuple[SliceName, ...]:
     """Lists the archived segments in log order, or those that begin at or after an entry."""
-    names = vault.names_after(f"{LOG}/{first_index:016x}") if first_index else vault.names(LOG)
-    found = (parse_segment_name(name, size) for name, size in names)
+    return _parse_segments(vault.names_after(f"{LOG}/{first_index:016x}") if first_index else vault.names(LOG))
+
+
+def _parse_segments(listed: Iterable[tuple[str, int]]) -> tuple[SliceName, ...]:
+    found = (parse_segment_name(name, int(size)) for name, size in listed)
     return tuple(sorted((segment for segment in found if segment is not None), key=lambda segment: segment.first_index))
 
 
@@ -306,7 +343,7 @@ def check_keys(vault: Vault, segments: Collection[SliceName] | None = None) -> N
     )
     names = [segment.name for segment in newest if not is_truncated(segment)]
     for name in names or sorted((name for name, _ in vault.names(IMAGES) if name.endswith("/manifest")), reverse=True):
-        with suppress(NotInVault):  # merged or deleted since it was listed
+        with suppress(NotInVault, ObjectArchived):  # the next one shows the key too
             stored = vault.get_stored(name)
             if stored.startswith(MAGIC) and len(stored) >= MIN_OBJECT_BYTES:
                 key_for(name, stored, vault.keyring)

@@ -2,6 +2,8 @@
 
 Invariant: every write is preceded by a call of its `WritePermit`, except that of the label, without which no lease can
 exist. `writers` has the permits of jobs and tools, and `lease.WriterLease` is that of the log archiver.
+
+Invariant: a vault that has a key accepts only encrypted objects, again except for the label.
 """
 
 from __future__ import annotations
@@ -14,13 +16,23 @@ from operator import methodcaller
 from pathlib import Path
 from typing import Protocol
 
+from rewinddb.backup.stores.failures import Failure, classify
 from rewinddb.backup.stores.store import PARTIAL_MARKER, ObjectStore
-from rewinddb.backup.vaults.format.sealing import seal
-from rewinddb.backup.vaults.format.vault import FORMAT, LABEL, Label, Vault
+from rewinddb.backup.vaults.format.sealing import is_encrypted, seal
+from rewinddb.backup.vaults.format.vault import FORMAT, LABEL, Label, Vault, VaultUnavailable
 from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.succession import Ancestry
 from rewinddb.os_calls import locked_directory
+
+
+class DeletionRefused(VaultUnavailable):
+    """The store does not allow a deletion."""
+
+    @property
+    def reason(self) -> str:
+        """The store's own words."""
+        return str(self.__cause__).rstrip(".")
 
 
 class WritePermit(Protocol):
@@ -68,11 +80,17 @@ class WritableVault(Vault):
         if not self.exists(name):
             self._write(f"write {name}", lambda store: store.write(self._path(name), stored, True))
 
+    def accepts(self, stored: bytes) -> bool:
+        """Whether sealed bytes are as protected as this vault requires."""
+        return not self.keyring.encrypts or is_encrypted(stored)
+
     def put_stored(self, name: str, stored: bytes, sync_directory: bool = True, is_new: bool = False) -> None:
         """Stores sealed bytes. Unless `sync_directory`, a power loss before `sync` may lose the object.
 
         `is_new` states that nobody else writes this name, which saves a remote store the request that checks it.
         """
+        if not self.accepts(stored):
+            raise UnfitArchive(f"{name} is not encrypted, so it is not written to the encrypted vault {self.url}.")
         path = self._path(name)
 
         def put(store: ObjectStore) -> None:
@@ -97,11 +115,26 @@ class WritableVault(Vault):
 
     def delete(self, name: str) -> None:
         """Deletes an object if it exists."""
-        self._write(f"delete {name}", lambda store: store.delete(self._path(name)))
+        self._delete_paths([(name, self._path(name))])
 
     def delete_many(self, names: Iterable[str]) -> None:
         """Deletes those of the objects that exist, in as few requests as the store allows."""
         self._delete_paths([(name, self._path(name)) for name in names])
+
+    def discard(self, *names: str) -> str:
+        """Deletes objects that do no harm if they stay. Returns the store's reason if it refuses that, or else ""."""
+        paths, limit = list(map(self._path, names)), self.traits.max_deletes
+        for at in range(0, len(paths), limit):
+            if refusal := self._write_if_allowed(
+                f"delete {names[at]}", methodcaller("delete", *paths[at : at + limit])
+            ):
+                return refusal
+        return ""
+
+    def blank(self, name: str) -> bool:
+        """Empties an object that cannot be deleted. Returns False if the store refuses that too."""
+        stored = seal(name, b"", self.keyring).stored
+        return not self._write_if_allowed(f"replace {name}", lambda store: store.write(self._path(name), stored, True))
 
     def delete_directory(self, directory: str) -> None:
         """Deletes a directory with its objects, incomplete uploads and the files of other programs."""
@@ -114,11 +147,21 @@ class WritableVault(Vault):
         limit = self.traits.max_deletes
         for at in range(0, len(paths), limit):
             batch = paths[at : at + limit]
-            self._write(f"delete {batch[0][0]}", methodcaller("delete", *(path for _, path in batch)))
+            try:
+                self._write(f"delete {batch[0][0]}", methodcaller("delete", *(path for _, path in batch)))
+            except VaultUnavailable as error:
+                if classify(error) is not Failure.REFUSED:
+                    raise
+                hint = error.hint or "Check that its credentials have the permission to delete."
+                raise DeletionRefused(error.message, hint) from error.__cause__
+
+    def leftovers(self, directory: str) -> list[str]:
+        """Lists what interrupted uploads have left."""
+        return [name for name in self.files(directory) if PARTIAL_MARKER in name]
 
     def sweep(self, directory: str) -> int:
         """Deletes the leftovers of interrupted uploads and returns their number."""
-        left = [name for name, _ in self._listed(directory) if PARTIAL_MARKER in name]
+        left = self.leftovers(directory)
         for name in left:
             self.delete(name)
         return len(left)
@@ -135,5 +178,18 @@ class WritableVault(Vault):
         return label
 
     def _write(self, what: str, request: Callable[[ObjectStore], object]) -> None:
-        self.permit.confirm()
-        self._with_retries(what, request)
+        self._with_retries(what, request, self.permit.confirm)
+
+    def _write_if_allowed(self, what: str, request: Callable[[ObjectStore], object]) -> str:
+        """Returns the reason for a refusal, which costs neither a retry nor a new login."""
+
+        def attempt(store: ObjectStore) -> str:
+            try:
+                request(store)
+            except Exception as error:
+                if classify(error) is not Failure.REFUSED:
+                    raise
+                return str(error).rstrip(".") or type(error).__name__
+            return ""
+
+        return self._with_retries(what, attempt, self.permit.confirm)

@@ -79,10 +79,22 @@ def _copy_predecessors(predecessors: Predecessors, target: WritableVault, progre
         work = partial(copy_vault, location, destination, progress, list_source=listing)
         result = repeat_after_deletions(location, work, lambda result: result.problems)
         yield replace(result, problems=tuple(f"in the cluster {archive.short_id}: {one}" for one in result.problems))
-        if (index := expired_index(predecessors.vault)) > expired_index(target):  # it explains the gap after the fork
-            record_expired_index(target, index)
+        _explain_gap_after_fork(predecessors.vault, target)
     if not foreign:
         _copy_claims(predecessors, WritableVault(target.at(there.url), target.permit))
+
+
+def _explain_gap_after_fork(source: Vault, target: WritableVault) -> None:
+    """Records that the log between the predecessors and the target's own history has expired, if the source's has.
+
+    The target may keep more than the source. What it lacks after its oldest backup or segment is lost, not expired.
+    """
+    if (index := expired_index(source)) > expired_index(target):
+        own = list_contents(target)
+        backups = (one.log_index for one in own.images if one.is_whole_server and one.image not in own.held)
+        index = min([index, *backups, *(one.first_index - 1 for one in own.segments)])
+        if index > own.expired_index:
+            record_expired_index(target, index)
 
 
 def _compare_only(location: Vault, inherited: Inherited, destination: Vault) -> Iterator[CopyResult]:

@@ -12,9 +12,9 @@ from pathlib import Path
 from rewinddb.backup.vaults.format.access import VaultMissing
 from rewinddb.backup.vaults.format.claims import ClaimName, list_claims, newest_name
 from rewinddb.backup.vaults.format.vault import Vault, VaultUnavailable
-from rewinddb.backup.vaults.format.vault_contents import IMAGES
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.inheritance.stopped import read_final_state
+from rewinddb.backup.vaults.lifecycle.holds import has_traces
 from rewinddb.backup.vaults.planning.lineage import NOT_PROMOTED, ClusterArchive, Inherited, Lineage
 from rewinddb.backup.vaults.planning.successors import has_predecessor, read_lineage
 
@@ -41,9 +41,9 @@ class Predecessors:
         return WritableVault(self.vault.at(archive.url), self)
 
     def owner_of(self, image: str) -> ClusterArchive | None:
-        """Returns the predecessor that has a base backup, even a damaged one."""
+        """Returns the predecessor that has a base backup, even a damaged one, or the hold of a lost one."""
         archives = (one.archive for one in reversed(self.inherited))
-        return next((one for one in archives if self.vault.at(one.url).names(f"{IMAGES}/{image}")), None)
+        return next((one for one in archives if has_traces(self.vault.at(one.url), image)), None)
 
     def protections(self, uptime_s: int, is_scheduled: bool = False) -> dict[str, str]:
         """See `Lineage.protections`. For the handovers of earlier versions, only the log shows a demotion."""

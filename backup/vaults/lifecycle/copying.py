@@ -1,22 +1,23 @@
 """Copies base backups and the archived log from one vault to another.
 
-Objects are verified and copied in their stored, encrypted form, so both vaults need the same keys. A backup's manifest
-is copied after its blocks, and after the backups that it depends on. Damage in the source is reported, and stops only
-the copying of what needs the damaged object.
+Objects are verified and copied in their stored form, so the target needs the source's keys. Unencrypted ones are sealed
+with the target's key, if it has one. A backup's manifest is copied after its blocks, and after the backups that it
+depends on. Damage in the source is reported, and stops only the copying of what needs the damaged object.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from rewinddb.backup.vaults.format.access import check_still_mounted
 from rewinddb.backup.vaults.format.erasure_list import add_erasures, read_erasures
-from rewinddb.backup.vaults.format.manifest import ImageBlock, ImageManifest, SliceName, decode
-from rewinddb.backup.vaults.format.sealing import MIN_OBJECT_BYTES, digest, key_for, seal, unseal
+from rewinddb.backup.vaults.format.manifest import ImageBlock, ImageManifest, SliceName, decode, encode
+from rewinddb.backup.vaults.format.sealing import MIN_OBJECT_BYTES, digest, key_for, reseal, seal, unseal
 from rewinddb.backup.vaults.format.segment_ranges import covered_segments
-from rewinddb.backup.vaults.format.vault import LABEL, NotInVault, Vault
+from rewinddb.backup.vaults.format.vault import LABEL, NotInVault, ObjectArchived, Vault
 from rewinddb.backup.vaults.format.vault_contents import (
     HOLDS,
     IMAGES,
@@ -105,8 +106,6 @@ class _Copier:
         existing, had_log = self._existing, any(name.startswith(f"{LOG}/") for name in self._existing)
         chosen = [image for image in contents.images if manifest_name(image.image) not in existing]
         blocks = [block for image in chosen for block in (*image.blocks, *image.index_blocks)]
-        for name in _delete_differing(self._target, [one for one in blocks if one.name in existing], self._progress):
-            del existing[name]
         for segment in contents.segments:
             if existing.get(segment.name, MIN_OBJECT_BYTES) < MIN_OBJECT_BYTES:  # truncated, and so of no use
                 self._target.delete(segment.name)
@@ -119,7 +118,9 @@ class _Copier:
         self._copy_log(contents.segments)  # first: a backup without the log after it would look like a loss
         copied = sum([self._copy_image(image, finished_name(image.image) in contents.sizes) for image in chosen])
         for name in markers:
-            self._copy_marker(name)
+            image = name.removeprefix(f"{HOLDS}/")
+            if image == name or self._target.exists(manifest_name(image)):  # a hold alone would report a loss
+                self._copy_marker(name)
         if contents.expired_index and not had_log:  # a target that already had log follows its own retention
             record_expired_index(self._target, contents.expired_index)
         return CopyResult(copied, self._objects, self._bytes, tuple(self._problems(contents)))
@@ -132,27 +133,49 @@ class _Copier:
             return False
         with noting_start(self._target, image.image):
             try:
-                for block in image.blocks:
-                    if block.name not in self._existing:
-                        self._store(block.name, self._read(block.name, block.sha256))
+                copies = {block.name: self._copy_block(block) for block in image.blocks}
                 stored = self._read(name)
                 if decode(unseal(name, stored, self._source.keyring), name) != image:
                     raise _Unreadable("it was consolidated meanwhile")
             except _Unreadable as error:
                 self._left_out[name] = str(error)
-                self._target.delete_many(block.name for block in image.blocks)
+                self._target.discard(*(block.name for block in image.blocks))
                 return False
             for block in image.index_blocks:
-                if block.name not in self._existing:
-                    try:
-                        self._store(block.name, self._read(block.name, block.sha256))
-                    except _Unreadable as error:
-                        log.warning("%s is not copied, so a restore rebuilds that index: %s", block.name, error)
-            self._target.delete(f"{TOMBSTONES}/{image.image}")  # the target may have had it before
+                try:
+                    copies[block.name] = self._copy_block(block)
+                except _Unreadable as error:
+                    log.warning("%s is not copied, so a restore rebuilds that index: %s", block.name, error)
+            if (copy := _with_blocks(image, copies)) != image:
+                stored = seal(name, encode(copy), self._target.keyring, self._target.level).stored
+            self._target.discard(f"{TOMBSTONES}/{image.image}")  # the target may have had it before
             self._store(name, stored)
             if is_marked_finished:
                 self._target.put(finished_name(image.image), b"")
         return True
+
+    def _copy_block(self, block: ImageBlock) -> ImageBlock:
+        """Returns the block as the target stores it.
+
+        The target may have an object of that name from an interrupted copy. It may also have other rows there: a backup
+        has the same name in every vault, but not the same blocks, and one that failed in the target left its own.
+        """
+        target, name = self._target, block.name
+        found = target.get_stored(name) if name in self._existing else None
+        if found is not None:
+            self._progress("objects", self._objects, self._total)
+            if target.accepts(found) and digest(found) == block.sha256:
+                return block
+        original = self._read(name, block.sha256)
+        if found is not None:
+            with suppress(UnfitArchive):
+                is_resealed = target.accepts(found) and not target.accepts(original)
+                if is_resealed and unseal(name, found, target.keyring) == unseal(name, original, target.keyring):
+                    return replace(block, stored_bytes=len(found), sha256=digest(found))
+            target.delete(name)
+            self._total += 1
+        stored = self._store(name, original)
+        return block if stored is original else replace(block, stored_bytes=len(stored), sha256=digest(stored))
 
     def _copy_log(self, segments: Sequence[SliceName]) -> None:
         """Copies the segments that the target lacks, or the merged ones that have replaced them since the listing."""
@@ -185,23 +208,27 @@ class _Copier:
             stored = self._source.get_stored(name, sha256)
             if sha256 is None:
                 unseal(name, stored, self._source.keyring)
-        except (NotInVault, UnfitArchive) as error:
+        except (NotInVault, ObjectArchived, UnfitArchive) as error:
             raise _Unreadable(str(error)) from error
         return stored
 
-    def _store(self, name: str, stored: bytes) -> None:
+    def _store(self, name: str, stored: bytes) -> bytes:
+        """Stores an object of the source, and returns its bytes as they were sent to the target."""
         target = self._target
+        if not target.accepts(stored):
+            stored = reseal(name, stored, target.keyring).stored
         key_for(name, stored, target.keyring)  # it must be readable with the target's keys
         try:
             target.put_stored(name, stored)
         except UnfitArchive:
-            if not name.startswith(f"{IMAGES}/") and target.get(name) == unseal(name, stored, self._source.keyring):
-                return  # the target's own archiver stored the same content first, sealed differently
+            if not name.startswith(f"{IMAGES}/") and target.get(name) == unseal(name, stored, target.keyring):
+                return stored  # the target's own archiver stored the same content first, sealed differently
             raise
         target.read_back(name, stored)
         self._objects += 1
         self._bytes += len(stored)
         self._progress("objects", self._objects, self._total)
+        return stored
 
     def _problems(self, contents: VaultContents) -> Iterator[str]:
         """Describes what was left out, and what else the source restores but the target does not."""
@@ -220,15 +247,14 @@ class _Copier:
             yield f"the log indexes {first} to {last} cannot be restored from {url}"
 
 
-def _delete_differing(target: WritableVault, blocks: Sequence[ImageBlock], progress: Progress) -> set[str]:
-    """Deletes those of the blocks that have other content in the target, and returns their names.
+def _with_blocks(image: ImageManifest, copies: Mapping[str, ImageBlock]) -> ImageManifest:
+    """Returns a manifest that describes the copies of its blocks."""
 
-    A backup has the same name in every vault, but not the same blocks. One that failed in the target left its own.
-    """
-    deleted = set()
-    for done, block in enumerate(blocks, 1):
-        if digest(target.get_stored(block.name)) != block.sha256:
-            target.delete(block.name)
-            deleted.add(block.name)
-        progress("files", done, len(blocks))
-    return deleted
+    def copied(blocks: Sequence[ImageBlock]) -> tuple[ImageBlock, ...]:
+        return tuple(copies.get(block.name, block) for block in blocks)
+
+    tables = []
+    for table in image.tables:
+        indexes = tuple(replace(index, blocks=copied(index.blocks)) for index in table.indexes)
+        tables.append(replace(table, blocks=copied(table.blocks), indexes=indexes))
+    return replace(image, tables=tuple(tables))

@@ -28,8 +28,13 @@ def image_exists(vault: Vault, image: str) -> bool:
     return vault.exists(f"{IMAGES}/{image}/manifest")
 
 
+def has_traces(vault: Vault, image: str) -> bool:
+    """Whether the vault has any object of a base backup, or its hold."""
+    return bool(vault.names(f"{IMAGES}/{image}")) or vault.exists(f"{HOLDS}/{image}")
+
+
 def release(vault: WritableVault, image: str) -> None:
-    """Releases the hold on a base backup, if any. Raises UnfitArchive if the backup does not exist."""
-    if not image_exists(vault, image):
+    """Releases the hold on a base backup, even a lost one. Raises UnfitArchive if neither exists."""
+    if not image_exists(vault, image) and not vault.exists(f"{HOLDS}/{image}"):
         raise UnfitArchive(f"There is no base backup {image} in {vault.url}.")
     vault.delete(f"{HOLDS}/{image}")

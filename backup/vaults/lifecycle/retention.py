@@ -12,8 +12,6 @@ from typing import Any, Final
 
 from rewinddb.backup.vaults.format.chains import dependants
 from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
-from rewinddb.backup.vaults.format.plan import IdleMark
-from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.planning.proved_states import unproved_tables
 from rewinddb.model.errors import BadSetting, RewindError
 
@@ -126,21 +124,6 @@ def _possible_parents(images: Iterable[ImageManifest]) -> Iterator[ImageManifest
             yield image
             if image.parent is None:
                 break
-
-
-def missing_entries(
-    images: Iterable[ImageManifest], segments: Iterable[SliceName], marks: Iterable[IdleMark], expired_index: int
-) -> list[tuple[int, int]]:
-    """Returns the (first, last) ranges missing from the log after the oldest whole-server backup, unless expired.
-
-    `expired_index` is the highest `ExpiryPlan.gap_until` applied so far.
-    """
-    full = [image.log_index for image in images if image.is_whole_server]
-    if not full:
-        return []
-    held, newest = IndexRanges.of(segments), max((mark.index for mark in marks), default=0)
-    at_end = held.gaps(max(held.last, expired_index, *full) + 1, newest)
-    return held.gaps(max(min(full), expired_index) + 1, held.last) + at_end
 
 
 def qualifying_images(images: Sequence[ImageManifest], policy: RetentionPolicy, now_ms: int) -> list[ImageManifest]:

@@ -66,7 +66,7 @@ def with_predecessors(vault: Vault, contents: VaultContents, target: RecoveryTar
             if usable:  # the key has been replaced since
                 break
             raise
-        part = InheritedLog(location, archive.cluster_id, older.segments, fork_index)
+        part = InheritedLog(location, archive.cluster_id, older.segments, fork_index, older.held)
         contents = replace(_joined(older, contents, part), cluster_id=own.cluster_id)
     return contents
 
@@ -91,6 +91,8 @@ def _joined(older: VaultContents, newer: VaultContents, part: InheritedLog) -> V
         damaged=(*newer.damaged, *older.damaged),
         damage={**older.damage, **newer.damage},
         damaged_segments=older.damaged_segments | newer.damaged_segments,
+        archived=older.archived | newer.archived,
+        archived_images=older.archived_images | newer.archived_images,
         sizes={**older.sizes, **newer.sizes},
         inherited=(part, *newer.inherited),
     )

@@ -9,13 +9,14 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from msgspec import Struct, structs
+from msgspec import UNSET, Struct, UnsetType, structs
 
 from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.format.manifest import ImageSummary, summarize_image
-from rewinddb.backup.vaults.format.plan import RestorableRange
+from rewinddb.backup.vaults.format.plan import IdleMark, RestorableRange, missing_entries
 from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import DamagedLabel, Vault
+from rewinddb.backup.vaults.format.vault_contents import list_contents, lost_holds
 from rewinddb.backup.vaults.planning.forks import with_predecessors
 from rewinddb.backup.vaults.planning.restorable import survey
 from rewinddb.server.host.disks import disks_of
@@ -46,14 +47,17 @@ class SelectionWindow(Struct, frozen=True):
 
 
 class ListedLog(Struct, frozen=True):
+    """`missing` has the first and last entry of each gap that retention has not made, if there are any."""
+
     slices: int = 0
     bytes: int = 0
     first_index: int | None = None
     last_index: int | None = None
+    missing: list[tuple[int, int]] | UnsetType = UNSET
 
 
 class DamagedManifest(Struct, frozen=True):
-    """A manifest, a segment or the erasure list that cannot be read."""
+    """A manifest, a segment or the erasure list that cannot be read, or a hold whose base backup is gone."""
 
     name: str
     why: str
@@ -73,22 +77,27 @@ class VaultListing(Struct, frozen=True, kw_only=True):
     disks: list[str] | None = None  # those of the listing machine that hold the vault
 
 
-def list_vault(vault: Vault) -> VaultListing:
-    """Raises VaultUnavailable."""
-    restorable = survey(vault)
+def list_vault(vault: Vault, known_mark: IdleMark | None = None) -> VaultListing:
+    """Summarizes a cluster's location. For `known_mark`, see `list_marks`. Raises VaultUnavailable."""
+    restorable = survey(vault, list_contents(vault, known_mark))
     contents, label = restorable.contents, None
     with suppress(DamagedLabel):  # the backups may still be intact; `verify` reports the label
         label = vault.label()
+    readable = (one for one in contents.segments if one.name not in contents.archived)
     log = ListedLog(
         len(contents.segments),
         sum(segment.stored_bytes for segment in contents.segments),
         min((segment.first_index for segment in contents.segments), default=None),
         max((segment.last_index for segment in contents.segments), default=None),
+        missing_entries(contents.images, readable, (), contents.expired_index) or UNSET,
     )
     directory, joined = local_directory(vault.url), restorable
     if label is not None and "fork_index" in label:
         with suppress(UnknownKey):
             joined = replace(restorable, contents=with_predecessors(vault, contents))
+    damaged = [*restorable.unreadable_objects(), *lost_holds(vault, contents)]
+    for part in joined.contents.inherited:
+        damaged += lost_holds(part.vault, replace(joined.contents, held=part.held))
     return VaultListing(
         url=vault.url,
         cluster_id=None if label is None else label["cluster_id"],
@@ -115,6 +124,6 @@ def list_vault(vault: Vault) -> VaultListing:
         reaches=[SelectionWindow(list(selection), since_ms) for selection, since_ms in joined.oldest_times().items()],
         log=log,
         stored_bytes=log.bytes + sum(image.stored_bytes for image in contents.images),
-        damaged=[DamagedManifest(name, reason) for name, reason in restorable.unreadable_objects()],
+        damaged=[DamagedManifest(name, reason) for name, reason in damaged],
         disks=[] if directory is None else disks_of(Path(directory)),
     )

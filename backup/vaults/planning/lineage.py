@@ -4,27 +4,30 @@ Invariant: only a claim (`format/claims`) gives a cluster power over another clu
 because it looks exactly like a staging server.
 
 The current cluster is the holder of the newest claim. A successor without a claim takes its place for as long as the
-predecessor's log does not grow. The clocks of two clusters are compared only to warn or to refuse, and for labels that
-record no fork.
+predecessor's log does not grow. The clocks of two clusters are compared only to warn or to refuse, for labels that
+record no fork, and to assign a target time to one side of a promotion.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from itertools import pairwise
+from itertools import chain, pairwise, takewhile
 from typing import Final, NamedTuple
 
 from msgspec import Struct
 
 from rewinddb.backup.vaults.format.claims import NewestClaim
+from rewinddb.backup.vaults.format.plan import IdleMark
+from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.succession import SETTLED_AFTER_S, Ancestry, ArchiveEnd, Claim
 
 ID_DIGITS: Final = 8
 CLOCK_SLACK_MS: Final = 10_000  # tolerated clock skew between two clusters
+RUNNING_MS: Final = 30_000  # a running cluster writes into its vault more often than this
 
 NOT_PROMOTED: Final = "this cluster does not hold the vault's newest claim"
 NOT_CURRENT: Final = "the vault's URL does not lead to this cluster"
@@ -45,7 +48,7 @@ class ClusterArchive:
         last_index: the last entry of its archived log.
         images: the names of its base backups.
         has_label: without a readable label, `cluster_id` may be short or empty, and `created_ms` is 0.
-        tail_index: the first entry of its last segment.
+        tail_index, last_mark: the first entry of its last segment, and its newest mark. A later listing begins there.
         ancestry: what its label says of its origin; None for the first cluster of a family.
     """
 
@@ -61,6 +64,7 @@ class ClusterArchive:
     tail_index: int = field(default=0, compare=False)
     ancestry: Ancestry | None = None
     label_id: str = ""
+    last_mark: IdleMark | None = field(default=None, compare=False)
 
     @property
     def short_id(self) -> str:
@@ -92,6 +96,9 @@ class ClusterArchive:
     def is_restorable(self) -> bool:
         """Whether it has a base backup, or continues the log of its predecessor."""
         return self.has_backup or self.fork_index is not None
+
+    def is_running(self, now_ms: int) -> bool:
+        return abs(now_ms - self.end_ms) <= RUNNING_MS
 
     def has_outlived(self, successor: ClusterArchive) -> bool:
         """Whether it has written to the vault since its direct successor was created."""
@@ -184,19 +191,53 @@ class Lineage:
 
     # -- which cluster is current
 
-    def current(self, url: str, cluster: str = "") -> ClusterArchive | None:
-        """Returns the cluster that a recovery from `url` restores, or None for an empty vault.
+    def select(
+        self, url: str, cluster: str = "", *, target: RecoveryTarget | None = None, now_ms: int | None = None
+    ) -> list[ClusterArchive]:
+        """Returns the clusters from the one at `url` to the one that a request means. Raises AmbiguousCluster.
 
-        `cluster`, a prefix of a cluster ID, selects that cluster instead. Raises AmbiguousCluster.
+        Args:
+            cluster: a prefix of a cluster ID, which selects that cluster.
+            target: selects the first cluster that has it. Otherwise the current one is meant.
+            now_ms: lets a cluster that is running count as not replaced by a copy. A recovery omits it, because the
+                cluster that it replaces has stopped, however recently.
         """
         if cluster:
-            return self.chosen(cluster)
-        if not self.archives:
-            return None
-        *_, current = self.succession(url)
-        if url.rstrip("/") == self.url:  # any other URL already says which copy is meant
-            self.check_not_replaced(current)
-        return current
+            return [self.chosen(cluster)]
+        path, first = [], self.at(url)
+        for archive in self.succession(url):
+            path.append(archive)
+            certain = (one for one in self.direct_successors(archive) if self.is_claimed(one) or one == first)
+            if target is not None and self.has_target(archive, target, next(certain, None)):
+                return path
+        is_base = url.rstrip("/") == self.url  # any other URL already says which copy is meant
+        if is_base and (now_ms is None or not path[-1].is_running(now_ms)):
+            self._check_not_replaced(path[-1])
+        return path
+
+    def current(self, url: str, cluster: str = "") -> ClusterArchive | None:
+        """Returns the cluster that `select` finds for a recovery, or None for an empty vault."""
+        return self.select(url, cluster)[-1] if self.archives or cluster else None
+
+    def has_target(
+        self, archive: ClusterArchive, target: RecoveryTarget, successor: ClusterArchive | None = None
+    ) -> bool:
+        """Whether a target is within a cluster's history. What it wrote after a claim by `successor` does not count."""
+        if target.image:
+            return target.image in archive.images
+        if not archive.is_restorable or not any(part.archive.has_backup for part in self.log_parts(archive)):
+            return False  # its history has expired, and a successor can say what is left
+        fork_index = None if successor is None else successor.fork_index
+        if (index := target.drop_index if target.index is None else target.index) is not None:
+            return index <= min(archive.last_index, fork_index or archive.last_index)
+        if target.time_ms is None or target.is_relative:
+            return False
+        if successor is not None and target.time_ms > successor.created_ms:  # whose history includes the time before
+            return False
+        return target.time_ms <= archive.end_ms or (fork_index is not None and archive.last_index > fork_index)
+
+    def direct_successors(self, archive: ClusterArchive) -> list[ClusterArchive]:
+        return [one for one in self.archives if one.predecessor == archive.short_id != ""]
 
     def succession(self, url: str) -> Iterator[ClusterArchive]:
         """Yields the clusters from `url` to the current one. Raises AmbiguousCluster on reaching an unclear step."""
@@ -234,7 +275,7 @@ class Lineage:
             return error.message
         return "" if current == archive else describe_misdirection(url, current, archive)
 
-    def check_not_replaced(self, current: ClusterArchive) -> None:
+    def _check_not_replaced(self, current: ClusterArchive) -> None:
         """Raises AmbiguousCluster if a younger copy has run longer without a cluster than beside it."""
         for one in self._undecided(current):
             if one.created_ms > current.created_ms:
@@ -324,8 +365,21 @@ class Lineage:
         if (claim := self.held_claim(predecessor)) is not None:
             others.update(claim.content.discarded)  # another vault may have them
             settled = len(ancestors) if uptime_s >= SETTLED_AFTER_S else claim.content.settled
-        ancestors = (predecessor.short_id, *ancestors)
-        return Claim(predecessor.cluster_id, tuple(sorted(others)), ancestors, settled + 1 if is_lossless else 0)
+        replaced = (predecessor.short_id, *ancestors[:settled]) if is_lossless else ()
+        return build_claim(predecessor.cluster_id, [ancestors], others, lambda one: one in replaced)
+
+    def left_behind(self, cluster_id: str, holder: str) -> list[str]:
+        """Returns the IDs of the later clusters whose writes a new successor of a cluster lacks, newest first.
+
+        `holder` is that of the claim which the successor replaces, or "". It may have left nothing else in the vault.
+        """
+        archive = self.named(cluster_id)
+        line = (cluster_id[:ID_DIGITS], *(self.ancestors(archive) if archive else ()))
+        later = [
+            one for one in self.archives if archive in self.predecessors(one) and one.cluster_id not in self.discarded
+        ]
+        found = [one.cluster_id for one in sorted(later, key=lambda one: -len(self.predecessors(one)))]
+        return [holder, *found] if holder and holder[:ID_DIGITS] not in line and holder not in found else found
 
     # -- power over other clusters
 
@@ -467,6 +521,23 @@ class Lineage:
             f"The vault does not show which cluster is meant. {why}. It holds: {listed or 'nothing'}.",
             "Choose one with --bootstrap-cluster ID.",
         )
+
+
+def build_claim(
+    predecessor: str, lines: Iterable[Sequence[str]], others: Iterable[str], is_settled: Callable[[str], bool]
+) -> Claim:
+    """Returns the content of a claim, for a standby or for a running cluster.
+
+    Args:
+        predecessor: the ID of the cluster that its holder continues, or "".
+        lines: the holder's ancestors as each vault or record knows them: short IDs, newest first.
+        others: the IDs of the family's other clusters. Those that are no ancestors are discarded.
+        is_settled: whether the ancestor with this short ID is known to be replaced for good.
+    """
+    known = chain([predecessor[:ID_DIGITS]], *sorted(lines, key=len, reverse=True))
+    ancestors = tuple(dict.fromkeys(filter(None, known)))
+    discarded = tuple(sorted({one for one in others if one[:ID_DIGITS] not in ancestors}))
+    return Claim(predecessor, discarded, ancestors, len(list(takewhile(is_settled, ancestors))))
 
 
 def describe_misdirection(url: str, found: ClusterArchive, expected: ClusterArchive) -> str:

@@ -7,7 +7,8 @@ whether it reads a server or a vault. `replication_gaps` describes the documents
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from typing import Final, NamedTuple
 
@@ -33,6 +34,10 @@ from rewinddb.model.formatting import format_time
 log = logging.getLogger("rewinddb.backup")
 
 MAX_NAMED_TABLES: Final = 5
+PROOF_DELAY_MS: Final = 150_000  # an idle table's proof is logged once a minute, and may be some seconds old by then
+
+FollowLog = Callable[[int, int], Iterator[Log]]
+"""Waits for the log after an entry and yields it as it arrives, until it has reached a time or stops growing."""
 
 
 class Verdict(Struct, frozen=True, kw_only=True):
@@ -66,7 +71,6 @@ class UnprovedState(ToolFailed):
         lines = [_describe(verdict, target) for verdict in verdicts[:MAX_NAMED_TABLES]]
         more = len(verdicts) - len(lines)
         super().__init__(" ".join(["Nothing was written.", *lines, *[f"Nor are {more} more."] * bool(more)]), hint)
-        self.is_pending = all(verdict.is_pending for verdict in verdicts)
 
 
 def require_proved(
@@ -103,8 +107,13 @@ class ReachedTarget(NamedTuple):
     last_written: Mapping[int, int]
 
 
-def judge_target(target: ReachedTarget, later: Log, names: Mapping[int, str]) -> dict[int, Verdict]:
-    """Returns the verdicts on those of the tables in `names` (ID -> name) that were replicas."""
+def judge_target(
+    target: ReachedTarget, later: Log, names: Mapping[int, str], follow: FollowLog | None = None
+) -> dict[int, Verdict]:
+    """Returns the verdicts on those of the tables in `names` (ID -> name) that were replicas.
+
+    A proof follows the rows that it covers. If `later` ends before it, this waits for it with `follow`.
+    """
     gaps, states = ReplicationGaps(target.catalog), target.catalog.documents(COPY_STATES)
 
     def judge(table_id: int) -> Verdict:
@@ -122,17 +131,22 @@ def judge_target(target: ReachedTarget, later: Log, names: Mapping[int, str]) ->
         return Verdict(table=name, last_proof=format_time(last_ms) if last_ms < time_ms else None)
 
     replicated = [table_id for table_id in names if table_id in gaps.tables]
-    for _ in _read_ahead(gaps, later, target) if replicated else ():
+    for _ in _read_ahead(gaps, later, target.log_index) if replicated else ():
         if all(verdict.gap is None or verdict.gap["until"] for verdict in map(judge, replicated)):
             break
+    read_index = later.ranges.reach(target.log_index)
+    additions = iter(()) if follow is None else follow(read_index, target.time_ms + PROOF_DELAY_MS)
+    while any(verdict.is_pending for verdict in map(judge, replicated)) and (added := next(additions, None)):
+        deque(_read_ahead(gaps, added, read_index), maxlen=0)
+        read_index = added.ranges.reach(read_index)
     return {table_id: judge(table_id) for table_id in replicated}
 
 
-def _read_ahead(gaps: ReplicationGaps, later: Log, target: ReachedTarget) -> Iterator[None]:
-    """Adds the later log to `gaps`, and pauses after every LOOKAHEAD_MS of it."""
+def _read_ahead(gaps: ReplicationGaps, later: Log, log_index: int) -> Iterator[None]:
+    """Adds the log after an entry to `gaps`, and pauses after every LOOKAHEAD_MS of it."""
     pause_ms, collection = 0, COPY_STATES.encode()
     try:
-        with closing(later.read(target.log_index + 1, later.ranges.reach(target.log_index), only=NO_ROWS)) as entries:
+        with closing(later.read(log_index + 1, later.ranges.reach(log_index), only=NO_ROWS)) as entries:
             for _, _, entry_ms, payload in entries:
                 if entry_ms > pause_ms:
                     if pause_ms:
@@ -141,7 +155,7 @@ def _read_ahead(gaps: ReplicationGaps, later: Log, target: ReachedTarget) -> Ite
                 if collection in payload:
                     gaps.note(entry_ms, decode_stored(payload).effects)
     except RewindError as error:  # a proof that cannot be read does not count
-        log.warning("the proofs after log entry %s cannot all be read: %s", target.log_index, error)
+        log.warning("the proofs after log entry %s cannot all be read: %s", log_index, error)
 
 
 def _unproved(name: str, gap: ReplicationGap, is_pending: bool) -> Verdict:

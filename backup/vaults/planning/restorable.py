@@ -27,6 +27,7 @@ from rewinddb.backup.vaults.format.plan import (
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import (
+    IS_ARCHIVED,
     HistoryListing,
     VaultContents,
     list_chain,
@@ -75,7 +76,8 @@ def skipped_images(contents: HistoryListing, plan: ReplayPlan) -> dict[str, str]
 
 
 def _intact_segments(contents: HistoryListing, segments: Iterable[SliceName]) -> list[SliceName]:
-    return [segment for segment in segments if segment.name not in contents.damaged_segments]
+    unreadable = contents.damaged_segments | contents.archived
+    return [segment for segment in segments if segment.name not in unreadable]
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +126,8 @@ class Restorable:
         for segment in contents.segments:
             if segment.name in contents.damaged_segments:
                 yield segment.name, "it failed a check; `rewinddb verify` reports the details"
+        if archived := [one.name for one in contents.segments if one.name in contents.archived]:
+            yield archived[-1], f"{archived[-1]} {IS_ARCHIVED}"
 
     def after_deleting(self, images: Collection[str], segments: Collection[SliceName] = ()) -> Restorable:
         gone, contents = set(segments), self.contents.without(images)

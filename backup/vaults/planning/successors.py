@@ -51,9 +51,9 @@ def read_lineage(url: str, open_at: Callable[[str], Vault], known: Lineage | Non
 
     With `known`, an earlier result, only the end of each log is listed.
     """
-    tails = {} if known is None else {one.url: one.tail_index for one in known.archives}
+    tails = {} if known is None else {one.url: one for one in known.archives}
     locations = (base := base_url(url), *nested_locations(url, open_at))
-    archives = [archive for one in locations if (archive := _read_archive(open_at(one), one, tails.get(one, 0)))]
+    archives = [archive for one in locations if (archive := _read_archive(open_at(one), one, tails.get(one)))]
     return Lineage(base, archives, _read_claims(open_at(base), {one.family for one in archives}))
 
 
@@ -77,6 +77,32 @@ def claim_location(
     if ancestry is not None and not is_known and vault.label() is None:
         ancestry = ancestry_in(read_lineage(vault.url, vault.at), ancestry)
     claim_if_new(vault, cluster_id, is_known, time_ms, ancestry)
+
+
+def has_label(vault: Vault, label: Label) -> bool:
+    """Whether any location of the vault that contains this one has the label."""
+    for url in (base_url(vault.url), *nested_locations(vault.url, vault.at)):
+        with suppress(DamagedLabel):
+            if vault.at(url).label() == label:
+                return True
+    return False
+
+
+def find_own_location(vault: Vault, cluster_id: str, claim: NewestClaim | None) -> str | None:
+    """Returns where a cluster archives in a vault that was added by its base URL, unless that is the base itself.
+
+    Only a cluster with a `claim` gets a new location beside its predecessor. Any other may be a staging server.
+    """
+    if base_url(vault.url) != vault.url.rstrip("/") or (vault.label() or {}).get("cluster_id") == cluster_id:
+        return None
+    if claim is None and not nested_locations(vault.url, vault.at):
+        return None
+    lineage = read_lineage(vault.url, vault.at)
+    if (own := lineage.named(cluster_id)) is not None:
+        return None if own.url == lineage.url else own.url
+    if claim is not None and any(map(lineage.named, (claim.content.predecessor, *claim.content.ancestors))):
+        return cluster_location(vault.url, cluster_id, claim.content.predecessor)
+    return None
 
 
 def ancestry_in(lineage: Lineage, ancestry: Ancestry) -> Ancestry:
@@ -122,7 +148,7 @@ def nested_locations(url: str, open_at: Callable[[str], Vault]) -> list[str]:
     return sorted(filter(_LOCATION.search, (f"{base}/{CLUSTERS}/{name}" for name in names)))
 
 
-def _read_archive(vault: Vault, location: str, tail_index: int) -> ClusterArchive | None:
+def _read_archive(vault: Vault, location: str, known: ClusterArchive | None) -> ClusterArchive | None:
     """Returns None if there is no vault."""
     label, ancestry, found = None, None, _LOCATION.search(location)
     with suppress(DamagedLabel):
@@ -136,7 +162,8 @@ def _read_archive(vault: Vault, location: str, tail_index: int) -> ClusterArchiv
         cluster_id = label["cluster_id"]
     else:
         cluster_id = found["id"] if found else next((one.cluster_id for one in list_contents(vault).images), "")
-    marks, segments = list_marks(vault), list_segments(vault, tail_index)
+    tail_index, last_mark = (0, None) if known is None else (known.tail_index, known.last_mark)
+    marks, segments = list_marks(vault, last_mark), list_segments(vault, tail_index)
     if tail_index and not segments:  # that segment was merged or deleted
         segments = list_segments(vault)
     return ClusterArchive(
@@ -150,6 +177,7 @@ def _read_archive(vault: Vault, location: str, tail_index: int) -> ClusterArchiv
         images=images,
         has_label=label is not None,
         tail_index=segments[-1].first_index if segments else 0,
+        last_mark=marks[-1] if marks else None,
         ancestry=ancestry,
         label_id=(label or {}).get("id", ""),
     )

@@ -18,13 +18,11 @@ from typing import Final, NamedTuple
 
 from rewinddb.backup.vaults.format.access import VaultAccess, open_vault
 from rewinddb.backup.vaults.format.claims import list_claims
-from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.planning.lineage import CLOCK_SLACK_MS, AmbiguousCluster, ClusterArchive, Lineage
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget
 from rewinddb.backup.vaults.planning.successors import base_url, nested_locations, read_lineage
 from rewinddb.model.formatting import format_time
 
-RUNNING_MS: Final = 30_000  # a running cluster writes into its vault more often than this
 CLUSTER_CHOICE: Final = re.compile(r"/cluster=([0-9A-Za-z-]+)/?\Z")
 
 
@@ -47,24 +45,22 @@ class ResolvedUrl(NamedTuple):
 
 def resolve_url(access: VaultAccess, target: RecoveryTarget, image: str | None, now_ms: int) -> ResolvedUrl:
     """Finds the cluster that has a target or the base backup `image`. Raises AmbiguousCluster or VaultUnavailable."""
-
-    def open_at(url: str) -> Vault:
-        return open_vault(replace(access, url=url))
-
     choice, url = CLUSTER_CHOICE.search(access.url), CLUSTER_CHOICE.sub("", access.url).rstrip("/")
+    open_at = open_vault(replace(access, url=base_url(url))).at
     if choice is None and not nested_locations(url, open_at) and not list_claims(open_at(base_url(url))):
         return ResolvedUrl(access)
     lineage = read_lineage(url, open_at)
     if choice is None and url != lineage.url and lineage.at(url) is None:
         return ResolvedUrl(access)  # there is no vault, which the caller reports
     try:
-        if choice is not None:
-            return ResolvedUrl(replace(access, url=lineage.chosen(choice[1]).url))
-        *passed, chosen = _path_to(lineage, url, target, image, now_ms)
+        needed = RecoveryTarget(image, image=image) if image else target
+        *passed, chosen = lineage.select(url, choice[1] if choice else "", target=needed, now_ms=now_ms)
     except AmbiguousCluster as error:
         options = _as_options(lineage, lineage.archives)
         error.hint = f"Choose one with {options}." if options else "Check the URL."
         raise
+    if choice is not None:
+        return ResolvedUrl(replace(access, url=chosen.url))
     notes = []
     successors: tuple[str, ...] = ()
     with suppress(AmbiguousCluster):
@@ -78,7 +74,7 @@ def resolve_url(access: VaultAccess, target: RecoveryTarget, image: str | None, 
         )
     notes += _doubts(chosen, lineage, target)
     for other in lineage.later_writers(chosen):
-        if _is_running(chosen, now_ms) and not other.predecessor and other.end_ms - chosen.end_ms <= CLOCK_SLACK_MS:
+        if chosen.is_running(now_ms) and not other.predecessor and other.end_ms - chosen.end_ms <= CLOCK_SLACK_MS:
             continue  # a copy that runs beside it
         notes.append(
             f"The cluster at {other.url} was written later, until {format_time(other.end_ms)}. "
@@ -88,53 +84,15 @@ def resolve_url(access: VaultAccess, target: RecoveryTarget, image: str | None, 
     return ResolvedUrl(replace(access, url=chosen.url), tuple(notes), passed_urls, successors, is_holder)
 
 
-def _path_to(
-    lineage: Lineage, url: str, target: RecoveryTarget, image: str | None, now_ms: int
-) -> list[ClusterArchive]:
-    """Returns the clusters from the one at `url` to the first that has the target, or else to the current one."""
-    path: list[ClusterArchive] = []
-    first = lineage.at(url)
-    for archive in lineage.succession(url):
-        path.append(archive)
-        certain = (one for one in _direct_successors(archive, lineage) if lineage.is_claimed(one) or one == first)
-        if _has(archive, next(certain, None), target, image):
-            return path
-    if url == lineage.url and not _is_running(path[-1], now_ms):  # any other URL already says which copy is meant
-        lineage.check_not_replaced(path[-1])
-    return path
-
-
-def _direct_successors(archive: ClusterArchive, lineage: Lineage) -> list[ClusterArchive]:
-    return [one for one in lineage.archives if one.predecessor == archive.short_id != ""]
-
-
-def _has(archive: ClusterArchive, successor: ClusterArchive | None, target: RecoveryTarget, image: str | None) -> bool:
-    """What a cluster wrote after a claim by its `successor` does not count."""
-    if name := image or target.image:
-        return name in archive.images
-    fork_index = None if successor is None else successor.fork_index
-    if (index := target.drop_index if target.index is None else target.index) is not None:
-        return archive.is_restorable and index <= min(archive.last_index, fork_index or archive.last_index)
-    if target.time_ms is None or target.is_relative or not archive.is_restorable:
-        return False
-    if successor is not None and target.time_ms > successor.created_ms:
-        return False
-    return target.time_ms <= archive.end_ms or (fork_index is not None and archive.last_index > fork_index)
-
-
 def _doubts(chosen: ClusterArchive, lineage: Lineage, target: RecoveryTarget) -> Iterator[str]:
     """Yields a warning for an incomplete promotion, and for a successor without a claim that has the target too."""
     if (claim := lineage.claims.get(chosen.family)) is not None and lineage.named(claim.cluster_id) is None:
         yield f"The promotion of the cluster {claim.cluster_id} has left no data in this vault."
-    for one in _direct_successors(chosen, lineage):
+    for one in lineage.direct_successors(chosen):
         is_later = target.time_ms is not None and target.time_ms > one.created_ms
         is_later |= target.index is not None and one.fork_index is not None and target.index > one.fork_index
-        if is_later and one.cluster_id not in lineage.discarded and _has(one, None, target, None):
+        if is_later and one.cluster_id not in lineage.discarded and lineage.has_target(one, target):
             yield f"The cluster at {one.url} has that target too. For its data, use {_as_options(lineage, [one])}."
-
-
-def _is_running(archive: ClusterArchive, now_ms: int) -> bool:
-    return abs(now_ms - archive.end_ms) <= RUNNING_MS
 
 
 def _as_options(lineage: Lineage, archives: Sequence[ClusterArchive]) -> str:

@@ -11,7 +11,7 @@ from itertools import accumulate
 
 from rewinddb.backup.vaults.format.manifest import BaseState, ImageManifest, SliceName
 from rewinddb.backup.vaults.format.plan import IdleMark
-from rewinddb.backup.vaults.format.vault import NotInVault, Vault
+from rewinddb.backup.vaults.format.vault import NotInVault, ObjectArchived, Vault
 from rewinddb.backup.vaults.format.vault_contents import list_marks, list_segments, read_segment
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.model.clock_steps import ClockStep, corrected_ms, merge_steps, skewed_ranges
@@ -35,7 +35,7 @@ def listing_end_ms(
         return time_ms
     try:
         entries = read_segment(vault, last).entries
-    except (UnfitArchive, NotInVault):  # merged meanwhile, or damaged: use the time in its name
+    except (UnfitArchive, NotInVault, ObjectArchived):  # merged meanwhile, or unreadable: use the time in its name
         return last.first_ms
     return next((time_of(data) for _, _, kind, data in reversed(entries) if kind == EntryKind.NORMAL and data), time_ms)
 

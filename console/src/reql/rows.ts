@@ -264,6 +264,12 @@ export interface EventRow {
   time: Record<string, unknown>;
 }
 
+export interface ExpectedLabel {
+  label: Record<string, unknown>;
+  is_absent: boolean;
+  is_waived: boolean;
+}
+
 export interface Expiry {
   index_id: number;
   paused: boolean;
@@ -476,6 +482,7 @@ export interface ListedLog {
   bytes: number;
   first_index: number | null;
   last_index: number | null;
+  missing?: [number, number][];
 }
 
 export interface LogRow {
@@ -792,6 +799,7 @@ export interface StoredImage {
   depends_on: string | null;
   full_because: string | null;
   expired?: boolean;
+  held?: boolean;
 }
 
 export interface SuccessionRow {
@@ -1053,6 +1061,7 @@ export interface VaultDocument {
   label: Record<string, unknown> | null;
   missing: number[] | null;
   added: Timestamp | null;
+  expected?: ExpectedLabel;
 }
 
 export interface VaultStatus {

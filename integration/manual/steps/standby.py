@@ -40,6 +40,7 @@ guide.machine("a").server.kill()
 remount(Path("srv/unmounted"), Path("srv/backups"))
 
 # %% Failover: after block 1
+lost = guide.output.partition("later writes of the cluster ")[2][:8]
 assert r.table("orders").update({"shipped": True}).run(connect("c"))["replaced"] == 1
 guide.replace("b27e58c3", cluster_id("c")[:8])
 
@@ -48,7 +49,8 @@ guide.sh("rewinddb serve --data-dir data-2", "a")
 wait_until(lambda: "stopped" in guide.sh("rewinddb vault list", "a"), "the last archived segment")
 assert is_refused("a")
 fork = r.db("rethinkdb").table("succession")[0].run(connect("c"))
-guide.replace("9a61d0e4", cluster_id("a")[:8])
+assert lost == cluster_id("a")[:8]
+guide.replace("9a61d0e4", lost)
 guide.replace("index:31", f"index:{fork['fork_index']}")
 guide.replace("rethinkdb://admin@c:28015", guide.machine("c").url)
 

@@ -132,6 +132,7 @@ def test_request_names_the_labels_of_older_vaults(server):
         cluster_id="c1",
         log_dir=Path("/log"),
         start_after=10,
+        noted_index=10,
         older_labels={"e": {"id": "e"}},
     )
 

@@ -40,7 +40,7 @@ from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests
 from tests.backup.faults import WRITES, Killed, at_operation, make_faulty
 from tests.backup.plain_source import vault_source
 from tests.backup.random_history import CLUSTER, History
-from tests.backup.vault_kit import OfflineVault, flip_last_byte
+from tests.backup.vault_kit import OfflineVault, flip_last_byte, replace_stored
 
 
 def nothing(*_):
@@ -167,8 +167,7 @@ def test_intact_image_does_not_hide_damage_in_the_next(vault):
     first, *_, last = images = sorted(list_contents(vault).images, key=lambda image: image.log_index)
     assert find_damaged(vault, [first], nothing) == {}
     block = next(table for table in last.tables if table.blocks).blocks[0].name
-    vault.delete(block)
-    vault.put_stored(block, b"damaged")
+    replace_stored(vault, block, b"damaged")
     assert list(find_damaged(vault, images, nothing)) == [last.image]
 
 
@@ -597,18 +596,18 @@ def test_failed_rebuild_is_a_problem_but_an_unreachable_vault_is_an_error(vault,
 
 
 def test_read_only_vault_can_be_verified(vault, tmp_path):
-    class ReadOnly(OfflineVault):
-        def delete(self, name):
-            raise VaultUnavailable("It may only be read.")
+    def refuse_writes(operation):
+        if operation in WRITES:
+            raise PermissionError("It may only be read.")
 
     first, *_ = images = list_contents(vault).images
     assert find_damaged(vault, images, nothing) == {}
     path = tmp_path / "vault" / next(table for table in first.tables if table.blocks).blocks[0].name
     flip_last_byte(path)
-    report = verify(ReadOnly(vault.url, keyring=vault.keyring), FILES, nothing)
+    report = verify(make_faulty(vault, refuse_writes), FILES, nothing)
     assert len(report.problems) == 1
     [note] = report.notes
-    assert "may still count: It may only be read." in note
+    assert "may still count" in note and "It may only be read." in note
 
 
 @pytest.mark.slow

@@ -121,5 +121,5 @@ def test_many_segments_are_summarized(past: ScriptedHistory) -> None:
 
 def test_target_before_all_images_keeps_its_hint(past: ScriptedHistory) -> None:
     past.image(2)
-    with pytest.raises(NoBaseImage, match=r"after the recovery target\. `rewinddb backups`"):
+    with pytest.raises(NoBaseImage, match=r"time is 1970-01-01T00:00:02.000Z\. `rewinddb backups`"):
         plan(past, "index:1")

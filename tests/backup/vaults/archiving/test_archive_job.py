@@ -481,3 +481,31 @@ def test_transient_read_error_does_not_skip_the_first_entry(server, clock, monke
     server.run(None, None)
     assert server.events(ArchiveError) == [ArchiveError("A file was released.")]
     assert server.events(EntriesMissed) == [] and shipped(server) == 5
+
+
+@pytest.mark.parametrize("since_the_copy", ["nothing", "entries", "token"])
+def test_moved_directory_continues_a_log_that_it_cannot_compare_unless_others_wrote(server, since_the_copy):
+    def copy_records():
+        shutil.copytree(server.folder / "writers", server.folder / "copied")
+        if since_the_copy == "entries":
+            server.write()
+
+    def three_seconds():
+        server.s += 3
+
+    server.run(None, copy_records)
+    if since_the_copy == "token":
+        server.run(None)
+    shutil.copytree(server.folder / "copied", server.folder / "writers", dirs_exist_ok=True)
+    (server.folder / "lock").rename(server.folder / "old lock")
+    (server.folder / "lock").touch()
+    for _ in range(8):
+        server.write(50)
+    server.store.release_before(400)
+    assert server.store.first_index() > 20
+
+    error = server.run(*[three_seconds] * 20)
+    if since_the_copy == "nothing":
+        assert error is None and server.events(LeaseDenied) and server.events(SegmentArchived)[-1].index == 405
+    else:
+        assert isinstance(error, HistoryMismatch) and not server.events(SegmentArchived)

@@ -7,6 +7,7 @@ from itertools import count, pairwise
 import pytest
 from fsspec.implementations.memory import MemoryFileSystem
 
+from rewinddb.backup.stores.connection import StoreConnection
 from rewinddb.backup.vaults.archiving import compaction_plan
 from rewinddb.backup.vaults.archiving.compaction import REMOVAL_DELAY_S, HistoryMismatch
 from rewinddb.backup.vaults.archiving.compaction_plan import MIN_MERGE_SEGMENTS
@@ -111,7 +112,7 @@ def shipper_to(vault, log, time=None, slice_bytes=40):
 
 def begun(vault, log, is_last_writer=True, **options):
     shipper = shipper_to(vault, log, **options)
-    shipper.begin(False, 0, log.known, is_last_writer)
+    shipper.begin(False, 0, log.known, lambda index: is_last_writer)
     return shipper
 
 
@@ -264,7 +265,7 @@ def test_partial_segment_of_this_attempt_is_rewritten(tmp_path, log):
     vault = OfflineVault(f"file://{tmp_path}/vault")
     shipper = begun(vault, log)
     shipper.ship(log.known)
-    whole = vault._open
+    whole = vault._connection.connect
 
     def breaking_off():
         store, root = whole()
@@ -275,12 +276,12 @@ def test_partial_segment_of_this_attempt_is_rewritten(tmp_path, log):
 
             def write(self, path, content, sync_directory):
                 store.write(path, content[:9], sync_directory)
-                vault._open = whole
+                vault._connection.connect = whole
                 raise OSError("quota exceeded")
 
         return Copying(), root
 
-    vault._open, vault._store = breaking_off, None
+    vault._connection = StoreConnection(breaking_off)
     for _ in range(2):
         with pytest.raises(VaultUnavailable):
             shipper.ship(log.known)
@@ -648,6 +649,8 @@ def test_segments_of_another_cluster_are_not_merged(url):
 
 class Turn:
     """A lease that the test grants and revokes."""
+
+    deletion_refusal = ""
 
     def __init__(self, vault):
         self.vault = vault

@@ -80,7 +80,7 @@ def outcome(images: list[ImageManifest], segments: list[SliceName], stop: StopPo
         assert error.message.startswith(("The vault ", "The log is known", "The oldest base backup")), (
             "the hint comes second"
         )
-        return type(error), [int(number) for number in re.findall(r"\d+", error.message)]
+        return type(error), [int(number) for number in re.findall(r"\d+", error.message.partition("The earliest")[0])]
     have = plan.image.log_index
     for replay in plan.replays:
         piece = replay.segment

@@ -184,7 +184,7 @@ def test_newest_object_decides_which_key_writers_need(images, log, is_refused):
     for name, kind in named:
         stored = seal(name, b"", mine if kind == "mine" else other).stored
         spoilt = {"cut": b"RWND", "short": stored[:30], "noise": bytes(99)}
-        gone.append(name) if kind == "gone" else vault.put_stored(name, spoilt.get(kind, stored))
+        gone.append(name) if kind == "gone" else replace_stored(vault, name, spoilt.get(kind, stored))
     vault.put("images/i9/t/0", b"")
     with pytest.raises(UnknownKey) if is_refused else nullcontext():
         check_keys(vault)

@@ -8,13 +8,18 @@ import pytest
 from rewinddb.backup.images.expire import expire
 from rewinddb.backup.recovery.checks.drill import drill
 from rewinddb.backup.recovery.checks.verify_history import verify_history
+from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.vaults.archiving.lease_tokens import LeaseToken
+from rewinddb.backup.vaults.format.access import VaultRef, access_for_url
 from rewinddb.backup.vaults.format.claims import Claim, NewestClaim, list_claims
+from rewinddb.backup.vaults.format.plan import NoBaseImage
+from rewinddb.backup.vaults.format.vault_contents import list_segments, read_manifest, record_expired_index
 from rewinddb.backup.vaults.inheritance.history_copy import copy_history
 from rewinddb.backup.vaults.inheritance.spreading import spread_claim
 from rewinddb.backup.vaults.lifecycle.retention import DAY_MS, RetentionPolicy
 from rewinddb.backup.vaults.planning.lineage import AmbiguousCluster
 from rewinddb.backup.vaults.planning.successors import ancestry_in, cluster_location
+from rewinddb.model.formatting import format_time
 from rewinddb.model.succession import Ancestry, ArchiveEnd
 from tests.backup.family_kit import A, B, C, D, first  # noqa: F401  (a fixture)
 from tests.backup.vault_kit import OfflineVault, no_progress
@@ -143,3 +148,33 @@ def test_claim_does_not_replace_a_competing_one(first):
     second = first.recover(B)
     first.recover(C).claim(Claim(A))
     assert spread_claim(second.vault, CLAIM, no_progress).cluster_id == C and len(list_claims(first.vault)) == 1
+
+
+def test_expiry_in_the_source_does_not_excuse_a_gap_in_the_copy(first, tmp_path):
+    second, copy = first.switch_over(B), OfflineVault((tmp_path / "copy").as_uri())
+    second.back_up()
+    second.back_up()
+    assert not copy_history(second.vault, copy, no_progress).problems
+    lost = list_segments(copy)[3]
+    for vault in (copy, second.vault):
+        vault.delete(lost.name)
+    record_expired_index(second.vault, second.last_index - 2)
+    copy_history(second.vault, copy, no_progress)
+    assert f"lacks the entries {lost.first_index} to" in verify_history(copy, "manifest", no_progress).problems[0]
+
+
+def test_expired_time_of_a_middle_cluster_names_the_earliest_restorable_one(first):
+    second = first.switch_over(B).work(4)
+    third = second.switch_over(C)
+    earliest = format_time(read_manifest(third.vault, third.back_up()).time_ms)
+    shutil.rmtree(first.directory / "images")
+    source = HistorySource(vault=VaultRef(access_for_url(first.vault.url)), is_chosen=True)
+    with pytest.raises(NoBaseImage, match=f"earliest restorable time is {earliest}"):
+        source.plan(format_time(12_000))
+    assert source.plan(earliest).plan.image.cluster_id == C
+
+
+def test_successor_that_archived_nothing_is_left_behind(first):
+    assert (first.lineage.left_behind(A, A), first.lineage.left_behind(A, B)) == ([], [B])
+    first.switch_over(B).recover(C)
+    assert [first.lineage.left_behind(one, B) for one in (A, B, C)] == [[C, B], [C], []]

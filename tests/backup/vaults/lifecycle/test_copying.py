@@ -49,8 +49,7 @@ def test_missing_objects_are_copied_and_counted(source, target, there, images):
     reported = []
     copied = copy_vault(source, target, lambda *step: reported.append(step))
     assert copied == CopyResult(images, len(lacking), sum(map(len, lacking)))
-    compared = [("files", 1, 1)] if there == "images/i2/t/0" else []
-    assert reported == [*compared, *(("objects", done + 1, len(lacking)) for done in range(len(lacking)))]
+    assert list(dict.fromkeys(reported)) == [("objects", done + 1, len(lacking)) for done in range(len(lacking))]
     assert objects(target) == objects(source)
     assert (target.label()["cluster_id"], target.label()["created_ms"]) == (CLUSTER, 1)
 
@@ -66,7 +65,8 @@ def test_damaged_object_is_reported_and_the_rest_is_copied(source, target, name)
     corrupt_object(source, name)
     [problem] = copy_vault(source, target, no_progress).problems
     assert name in problem and "damaged" in problem
-    assert objects(target).keys() == {one for one in objects(source) if not one.startswith(name.partition("/t/")[0])}
+    left_out = (lost := name.partition("/t/")[0], lost.replace("images", "holds"))
+    assert objects(target).keys() == {one for one in objects(source) if not one.startswith(left_out)}
 
 
 def test_truncated_segment_in_the_target_is_replaced(source, target):

@@ -5,12 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from rewinddb.backup.vaults.format.plan import IdleMark
+from rewinddb.backup.vaults.format.plan import IdleMark, missing_entries
 from rewinddb.backup.vaults.lifecycle.retention import (
     DAY_MS,
     ExpiryPlan,
     RetentionPolicy,
-    missing_entries,
     parse_policy,
     plan_expiry,
     qualifying_images,

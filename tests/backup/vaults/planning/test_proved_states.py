@@ -2,6 +2,7 @@
 
 import pytest
 
+from rewinddb.backup.recovery.reading import growing_log
 from rewinddb.backup.recovery.reading.target_scan import scan_to_target
 from rewinddb.backup.recovery.restore.gap_report import judge_tables
 from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES, LOOKAHEAD_MS
@@ -78,3 +79,25 @@ def test_period_of_a_release_without_proofs_stays_valid(past, left_over):
     past.write(put_row(1, 2))
     past.ship()
     assert nearest(past, "latest") is nearest(past, 4500) is PROVED
+
+
+@pytest.mark.parametrize(
+    ("outcome", "expected", "polls"),
+    [
+        (in_sync(500, proved_ms=20_000, proved_index=20), PROVED, 20),
+        (lost(1901), (format_time(1900), None), 20),
+        (put_row(1, 2), (format_time(1900), None), 35),  # then the server stops
+    ],
+)
+def test_proof_of_a_fixed_target_is_awaited_while_the_vault_grows(past, monkeypatch, outcome, expected, polls):
+    slept, coming = [], [outcome, *[put_row(1, 1)] * 19]
+
+    def archive_one_entry(seconds):
+        slept.append(seconds)
+        if coming:
+            past.ship((past.write(coming.pop()),) * 2)
+
+    past.ship()
+    monkeypatch.setattr(growing_log, "sleep", archive_one_entry)
+    monkeypatch.setattr(growing_log, "wall_seconds", lambda: past.last_index)
+    assert (nearest(past, "latest"), len(slept)) == (expected, polls)

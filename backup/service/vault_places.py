@@ -1,0 +1,35 @@
+"""Records whether a successor's vault is the place that its predecessor used (see `ExpectedLabel`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec import UNSET
+
+from rewinddb.backup.service.documents import ARCHIVER_USER, BACKUPS, VAULTS, VaultDocument, change_images, new_backup
+from rewinddb.backup.vaults.format.vault import Label
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace
+from rewinddb.model.effect import Effect
+from rewinddb.server.jobs.documents import Timestamp
+
+
+def place_effects(
+    opened: VaultDocument, label: Label | None, lacks_predecessor: bool, now_ms: int, catalog: Catalog
+) -> Iterator[Effect]:
+    """Yields the effects of what the archiver has found in a vault. `label` is that of the cluster's own location.
+
+    A volume that is mounted late hides the backups on the mount point, so it gets a new one.
+    """
+    vault = VAULTS.get(catalog, opened.id)
+    if vault is None or vault.url != opened.url or vault.expected is UNSET:
+        return
+    expected = replace(vault.expected, is_absent=True) if lacks_predecessor else UNSET
+    updated = replace(vault, claimed=True, label=label or vault.label, expected=expected)
+    if vault.expected.is_absent and not lacks_predecessor and label != vault.label:
+        updated = replace(updated, added=Timestamp.at(now_ms))
+        yield from change_images(vault.name, lambda _, image: replace(image, expired=True), catalog)
+        job = new_backup([vault.name], now_ms, ARCHIVER_USER)
+        yield BACKUPS.put(catalog, job.id, job)
+    if updated != vault:
+        yield VAULTS.put(catalog, vault.id, updated)

@@ -1,0 +1,57 @@
+"""Classifies the errors of the stores' client libraries, which are optional and therefore not imported."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from http import HTTPStatus
+from typing import Final
+
+_BUSY_STATUSES: Final = frozenset({408, 429, 500, 502, 503, 504})
+_BUSY_CODES: Final = frozenset({"SlowDown", "RequestTimeout", "OperationAborted"})
+_ARCHIVED_CODES: Final = frozenset({"InvalidObjectState", "BlobArchived"})
+_REFUSAL_TYPES: Final = frozenset({"PermissionError", "SFTPPermissionDenied", "SFTPOpUnsupported", "SFTPFailure"})
+_DISCONNECTION_TYPES: Final = frozenset(
+    {
+        "ConnectionError",  # Python's and botocore's
+        *("ConnectionClosedError", "ResponseStreamingError", "IncompleteReadError"),  # botocore
+        *("ClientConnectionError", "ClientPayloadError"),  # aiohttp
+        *("ServiceRequestError", "ServiceResponseError"),  # Azure
+        *("ConnectionLost", "ChannelOpenError", "SFTPConnectionLost", "SFTPNoConnection"),  # asyncssh
+    }
+)
+
+
+class Failure(Enum):
+    """Why a request has failed."""
+
+    BUSY = auto()  # the store asks for a later attempt
+    DISCONNECTED = auto()
+    REFUSED = auto()  # the store has answered that it does not allow the request
+    ARCHIVED = auto()  # the object's storage class needs a restore request
+    OTHER = auto()
+
+
+def classify(error: BaseException | None) -> Failure:
+    """Judges an error by its innermost known cause, which has the store's own answer."""
+    if error is None:
+        return Failure.OTHER
+    if (inner := classify(error.__cause__)) is not Failure.OTHER:
+        return inner
+    (status, code), types = http_answer(error), {kind.__name__ for kind in type(error).__mro__}
+    if code in _ARCHIVED_CODES:
+        return Failure.ARCHIVED
+    if status in _BUSY_STATUSES or code in _BUSY_CODES:
+        return Failure.BUSY
+    is_client_error = HTTPStatus.BAD_REQUEST <= status < HTTPStatus.INTERNAL_SERVER_ERROR
+    if is_client_error or types & _REFUSAL_TYPES or str(error).startswith("Forbidden"):  # gcsfs has only that text
+        return Failure.REFUSED
+    is_timeout = any("Timeout" in name for name in types)  # the request has had its time already
+    return Failure.DISCONNECTED if types & _DISCONNECTION_TYPES and not is_timeout else Failure.OTHER
+
+
+def http_answer(error: BaseException | None) -> tuple[int, str]:
+    """Returns the HTTP status and the store's error code, or 0 and "" for what an error does not carry."""
+    if isinstance(response := getattr(error, "response", None), dict):
+        return response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0), response.get("Error", {}).get("Code", "")
+    status, code = getattr(error, "status_code", None) or getattr(error, "code", 0), getattr(error, "error_code", "")
+    return status if isinstance(status, int) else 0, str(getattr(code, "value", code) or "")
