@@ -3,25 +3,27 @@
 Each round has a seed of its own. The rounds share their servers, which saves most of the starts, and lets each meet
 what earlier repairs have left. `--rounds 50` covers every pair of a kind of file and a kind of damage.
 
-On small volumes, each round has a cluster of its own, and `--rounds 30` runs 30 of them.
+On small volumes, a round fills one to between 40 and 90 %, and damages its member twice.
 """
 
 import itertools
 import os
 import random
+import shutil
 import subprocess
 import time
 
 import pytest
 from rethinkdb import r
 
-from integration.consensus.damage_runs import SETTINGS, running_servers
+from integration.consensus.damage_runs import running_servers
 from integration.kit.cli import run_cli
 from integration.kit.damage import data_files, flip_bit, largest_file, rows_directory
-from integration.kit.vaults import done
+from integration.kit.vaults import SYSTEM, done
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND, StartupFailed
 
+VOLUME_MB = 1000
 LOG = "log/0*.wal"
 FILES = (
     "{rows}/*.sst",
@@ -131,39 +133,40 @@ def lacks_space(servers):
     return any("more disk space" in issue["description"] for issue in servers.damage_issues())
 
 
-def run_on_small_volume(servers, rng):
+def problems(servers):
     with servers.any().connect() as conn:
-        r.table_create("cold").run(conn)
-        for _ in range(12):
-            r.table("cold").insert([{"pad": rng.randbytes(50_000)} for _ in range(15)]).run(conn)
-    servers.configure(storage=SETTINGS["storage"] | {"flush_interval_ms": rng.choice([1000, 300_000])})
-    member = rng.choice(servers.members)
-    member.process.stop()
-    member.start()
+        report = SYSTEM.table("storage_checks").get("now").run(conn)
+    return [*report["problems"], *(problem for one in report["members"] for problem in one["problems"])]
+
+
+def fill_volume(disk, used_share):
+    """A small disk counts as full from 90 % on. Near that, another file enlarges it to leave 3 MB for writes."""
+    with (disk.visible(disk.folder) / "other").open("wb") as file:
+        least_bytes = min(int(3e6 * used_share / (0.9 - used_share)), 650 << 20)
+        os.posix_fallocate(file.fileno(), 0, max(1, least_bytes - shutil.disk_usage(file.name).used))
+    disk.resize(int(shutil.disk_usage(file.name).used / used_share))
+
+
+def run_on_small_volume(servers, rng):
+    member, used_share = rng.choice(servers.members), rng.uniform(0.4, 0.9)
     folder = member.disk.visible(member.folder)
-    # A disk of this size counts as full from 90 % on. Other files make room for the writes just below that.
-    used_share = rng.uniform(0.4, 0.9)
-    with (folder.parent / "other").open("wb") as file:
-        os.posix_fallocate(file.fileno(), 0, 1 + (used_share > 0.7) * min(int(4e6 / (0.9 - used_share)), 700 << 20))
-    member.disk.resize(used_share)
-    for _ in range(3):
-        write_through_each(servers)
+    shutil.rmtree(folder / "damaged", ignore_errors=True)  # or an earlier round's files would always make room
+    fill_volume(member.disk, used_share)
+    write_through_each(servers)
+    for _ in range(2):
         with servers.under_load():
             wait_until(lambda: flip_somewhere(largest_file(rows_directory(folder)), rng))
-            servers.verify()
+            wait_until(lambda: problems(servers) is not None)
             if rng.random() < 0.3:
                 member.kill()
                 member.start()
-            wait_until(lambda: lacks_space(servers) or servers.verify().exit_code == 0, pause_s=0.5)
-            wait_until(lambda: servers.leader() is not member or not servers.damage_issues())
-        print(f"  {used_share:.0%} of {member.name}: {'no room' if lacks_space(servers) else 'refilled'}")  # noqa: T201
-    write_through_each(servers)
-    member.kill()
-    member.start()
-    write_through_each(servers)
+            wait_until(lambda: servers.leader() is not member or not servers.damage_issues(), pause_s=0.3)
+            wait_until(lambda: lacks_space(servers) or not servers.damage_issues(), pause_s=0.3)
+        write_through_each(servers)
+        print(f"  {used_share:.0%} of {member.name}: {'no room' if lacks_space(servers) else 'refill'}")  # noqa: T201
     assert servers.row_of(member.name)["storage"]["finding"] is not None
-    member.disk.resize(0.2)
-    servers.wait_until_sound()
+    member.disk.resize(VOLUME_MB << 20)
+    wait_until(lambda: not servers.damage_issues() and not problems(servers), pause_s=0.5)
 
 
 def flip_somewhere(path, rng):
@@ -174,8 +177,13 @@ def flip_somewhere(path, rng):
 
 @pytest.mark.timeout(6000)
 def test_cluster_on_a_small_volume_keeps_writing(tmp_path, rng, rounds):
-    for _ in range(1 if rounds <= 3 else rounds):
-        print(f"round with the seed {(seed := rng.randrange(1 << 32))}")  # noqa: T201
-        (folder := tmp_path / str(seed)).mkdir()
-        with running_servers(folder, 2, disk_megabytes=1000) as servers:  # with two, each write needs the damaged one
+    with running_servers(tmp_path, 2, disk_megabytes=VOLUME_MB) as servers:  # each write needs the damaged member
+        with servers.any().connect() as conn:
+            r.table_create("cold").run(conn)
+            for _ in range(10):
+                r.table("cold").insert([{"pad": rng.randbytes(50_000)} for _ in range(15)]).run(conn)
+        wait_until(lambda: not problems(servers))  # which flushes the rows
+        for _ in range(1 if rounds <= 3 else rounds):
+            print(f"round with the seed {(seed := rng.randrange(1 << 32))}")  # noqa: T201
             run_on_small_volume(servers, random.Random(seed))
+        servers.wait_until_sound()

@@ -59,10 +59,8 @@ class SmallDisk:
         """The path by which this process reaches a file on the disk."""
         return Path(f"/proc/{self._holder.pid}/root{path}")
 
-    def resize(self, used_share):
-        """Changes the size of the disk, so that this share of it is in use."""
-        size = int(shutil.disk_usage(self.visible(self.folder)).used / used_share)
-        self.run("mount", "--options-mode", "ignore", "-o", f"remount,size={size}", str(self.folder))
+    def resize(self, size_bytes):
+        self.run("mount", "--options-mode", "ignore", "-o", f"remount,size={size_bytes}", str(self.folder))
 
     def fill(self, leave_bytes=0):
         """Fills the free space, leaving the given number of bytes (rounded to a megabyte)."""
