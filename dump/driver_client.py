@@ -128,7 +128,12 @@ class ConnectionParams:
 
 
 def _is_timeout(error: ReqlError) -> bool:
-    """The driver reports a timeout of the TLS handshake as a general failure."""
+    """The driver reports a timeout of the TLS handshake, or between two reads over TLS, as a general failure."""
+    cause = error.__context__
+    while cause is not None:
+        if isinstance(cause, ssl.SSLWantReadError):
+            return True
+        cause = cause.__context__
     return isinstance(error, ReqlTimeoutError) or "handshake operation timed out" in error.message
 
 

@@ -1,6 +1,7 @@
 """Connection errors and retries, and passing rows as raw JSON."""
 
 import socket
+import ssl
 import threading
 from contextlib import suppress
 from functools import partial
@@ -301,6 +302,20 @@ def test_cursor_can_be_abandoned_after_its_connection_is_lost(server):
         abort_connection(connection)
         batches.close()
         assert not connection.is_open()
+
+
+@in_thread
+def test_login_is_repeated_after_a_deadline_between_two_tls_reads(server, monkeypatch):
+    def expire(wrapper, length, deadline):
+        monkeypatch.undo()
+        try:
+            raise ssl.SSLWantReadError
+        except OSError as error:
+            raise ReqlDriverError("Connection interrupted") from error
+
+    monkeypatch.setattr("rethinkdb.net.SocketWrapper.recvall", expire)
+    with ConnectionParams("127.0.0.1", server.port).connect() as connection:
+        assert connection.is_open()
 
 
 @in_thread

@@ -1,6 +1,7 @@
 """Reading a server's tables for a dump, including after lost connections."""
 
 import threading
+from types import SimpleNamespace
 
 import orjson
 import pytest
@@ -10,8 +11,8 @@ from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError, ReqlPermissionE
 from rewinddb.dump import source as module
 from rewinddb.dump.driver_client import MAX_ATTEMPTS, ConnectionParams, DriverSession
 from rewinddb.dump.source import TablePrefetcher, check_tables_not_replaced, open_source, read_accounts, table_rows
-from rewinddb.model.errors import ToolFailed
-from rewinddb.model.selection import Selection
+from rewinddb.model.errors import STREAM_LOST, ToolFailed
+from rewinddb.model.selection import Selection, TableName
 from tests.dump.fake_server import LINES, FakeServer, fail_query, populated_server
 from tests.whole_server import in_thread, whole_server
 
@@ -56,6 +57,28 @@ def test_reading_resumes_after_lost_connection(server, monkeypatch):
         monkeypatch.setattr(module, "read_rows", lambda *_: (_ for _ in ()).throw(ReqlDriverError("no")))
         with pytest.raises(ToolFailed, match="was lost"):
             list(table_rows(session, source, table))
+
+
+@pytest.mark.parametrize("message", [STREAM_LOST, "View `v` does not exist."])
+def test_reading_resumes_only_after_a_lost_stream(monkeypatch, message):
+    """The member that relays a view's rows may stop while the view's own member stays."""
+    table = module.SourceTable(TableName("test", "t"), "", "id", {}, [], None, {})
+    attempts = iter([(b'{"id":1}', ReqlOpFailedError(message)), (b'{"id":2}', None)])
+
+    def read(*arguments):
+        row, error = next(attempts)
+        yield [row]
+        if error is not None:
+            raise error
+
+    monkeypatch.setattr(module, "read_rows", read)
+    session = SimpleNamespace(connection=None, options={}, close=lambda: None)
+    batches = table_rows(session, SimpleNamespace(view="v"), table)
+    if message == STREAM_LOST:
+        assert list(batches) == [[b'{"id":1}'], [b'{"id":2}']]
+    else:
+        with pytest.raises(ReqlOpFailedError):
+            list(batches)
 
 
 @pytest.mark.parametrize("has_rows_between", [True, False])
