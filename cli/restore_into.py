@@ -171,6 +171,7 @@ def _write(output: Output, writer: RemoteRestore, url: str, tables: Sequence[Tab
     document = {
         "into": url,
         "state": "planned",
+        "warnings": output.warnings,
         "tables": [plan.as_plain() for plan in plans],
         **gaps_field([table.gap for table in tables if table.gap is not None]),
     }

@@ -45,4 +45,7 @@ def promote(discard: tuple[str, ...], **flags: Any) -> None:
     output = Output(flags)
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
         row = client.run_job(TABLE, {"action": "promote", "discard": list(discard)}, "promotion", quiet=output.quiet)
-    output.done(["This cluster is current, and accepts writes", "promotion successful"], row)
+    for warning in row.get("warnings", ()):
+        output.warn(warning)
+    resumed = [f"It replicates {url} again"] if (url := row.get("resumed_source")) else []
+    output.done(["This cluster is current, and accepts writes", *resumed, "promotion successful"], row)

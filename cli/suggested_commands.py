@@ -13,7 +13,8 @@ from click.core import ParameterSource
 from rewinddb.cli.click_classes import SERVER, VAULT, SectionOption
 
 _ON_VAULT: Final = ("backups", "verify", "drill", "consolidate", "expire", "hold")  # these accept --vault URL
-_SUGGESTED: Final = re.compile(rf"`rewinddb ({'|'.join(_ON_VAULT)}|backup|vault (?:list|resume))( [^`]*)?`")
+_ON_SERVER: Final = r"backup|vault (?:list|resume)|replicate(?= rethinkdb://)|writes(?= [^`]*--since \d)"
+_SUGGESTED: Final = re.compile(rf"`rewinddb ({'|'.join(_ON_VAULT)}|{_ON_SERVER})( [^`]*)?`")
 
 
 def complete_commands(message: str) -> str:

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
-import shlex
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from io import TextIOWrapper
@@ -92,7 +90,7 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
             row = client.run_job("undos", request, "undo", quiet=output.quiet, cancellation_hint=cancellation_hint)
             exported = None if handle is None else _export_conflicts(client, request, row, handle)
         for warning in row.get("warnings", ()):
-            output.warn(re.sub(r"`rewinddb (writes [^`]*--since [^`]+)`", _for_same_server, warning))
+            output.warn(warning)
         lines = list(format_undo(row, terminal_width()))
         if exported is not None:
             lines += ["", f"{plural(exported, 'conflict', grouped=True)} written to {file}."]
@@ -100,10 +98,6 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
             row["command"] = same_server("undo", *_previewed_arguments(row, keys, file))
             lines += ["", f"To carry this out: {row['command']}"]
         output.done(lines, row)
-
-
-def _for_same_server(command: re.Match[str]) -> str:
-    return f"`{same_server(*shlex.split(command[1]))}`"
 
 
 def _previewed_arguments(row: Row, keys: tuple[str, ...], file: Path | None) -> Iterator[object]:

@@ -35,11 +35,14 @@ EXTENDED = (
     "test_peers.py::test_many_starts*",  # CI founds a cluster from the Kubernetes manifest, once
     "test_peers.py::*of_compose]",
     "test_query_limits.py*",
+    "test_rebuilt_proxy.py::*[[]p* *]",  # CI resumes replication by `promote`
+    "test_rebuilt_proxy.py::test_preview*",
     "test_rethinkdb_files.py*",
     "test_reverse_proxy.py*",
     "test_sharded_*",
     "test_site.py*",
     "test_soak.py*",
+    "test_undo_orm.py*",
     "test_user_limits.py*",
     # Repetitions of a case that CI runs
     "test_backup_stores.py::*from_the_environment",
@@ -115,7 +118,14 @@ REQUIREMENTS = (
     ),
     ("the extra `gcs`", lambda: find_spec("gcsfs"), ("test_buckets.py*gcs]",)),
     ("the extra `azure`", lambda: find_spec("adlfs"), ("test_buckets.py*azure]",)),
-    ("a C compiler, to give servers their own clocks", _has("cc"), ("test_*clocks.py*",)),
+    (
+        "a C compiler, to give servers their own clocks",
+        _has("cc"),
+        (
+            "test_*clocks.py*",
+            "test_undo_orm.py*",
+        ),
+    ),
     (
         "a RethinkDB server, named by the environment variable RETHINKDB",
         lambda: BINARY,

@@ -38,7 +38,8 @@ from rewinddb.consensus.messages import (
     decode_conf_change,
     encode_conf_change,
 )
-from rewinddb.migration.replication.documents import current_source, stop_replication_effects
+from rewinddb.migration.replication.documents import stop_replication_effects
+from rewinddb.migration.replication.resumption import ending_effects
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import put_effect, replace, to_datum
 from rewinddb.model.effect import Effect, time_of
@@ -46,7 +47,7 @@ from rewinddb.model.effect_types import DeleteSystem
 from rewinddb.model.formatting import format_time
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.stretches import inheriting_effects
-from rewinddb.model.succession import Handover, Succession, succession_of
+from rewinddb.model.succession import Succession, succession_of
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.server.alerts.documents import ALERTS
 from rewinddb.server.cluster.discovery_state import update_discovery_state
@@ -200,8 +201,8 @@ def separation_effects(
     if keeps_source:
         replication = set(stop_replication_effects(catalog))
         effects = [one for one in effects if not DeleteSystem.includes(one) or one not in replication]
-    elif predecessor and (source := current_source(catalog)) is not None:
-        effects.append(Handover(cluster_id=cluster_id, ended_source=source.url, ended_ms=now_ms).put(catalog))
+    elif predecessor:
+        effects += ending_effects(catalog, cluster_id, now_ms)
     vaults = VAULTS.all(catalog)
     for key, vault in vaults.items():
         url = cluster_location(vault.url, cluster_id, predecessor)

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Any, NamedTuple, Protocol
 
@@ -13,6 +13,8 @@ from rewinddb.backup.service.restore.request import RestoreJob
 from rewinddb.backup.service.undo.conflict_files import ConflictFile
 from rewinddb.backup.service.undo.request import UndoJob
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Effect
 from rewinddb.server.jobs.queue import Job, Work
 
 
@@ -29,8 +31,23 @@ class Proofs(NamedTuple):
         return " ".join(f"{', '.join(names)}: {reason.rstrip('.')}." for reason, names in by_reason.items())
 
 
+class Resumption(NamedTuple):
+    """The source that a promoted proxy replicates again and the effects that do so, or why it cannot."""
+
+    url: str | None = None
+    effects: Callable[[Catalog], Iterable[Effect]] = lambda catalog: ()
+    warnings: Sequence[str] = ()
+
+
 class ReplicatedSource(Protocol):
     """Its methods raise RewindError."""
+
+    @property
+    def is_proxy(self) -> bool:
+        """Whether applications read another cluster through this server."""
+
+    async def prepare_resumption(self, job: Job[Any]) -> Resumption:
+        """Checks whether this is the proxy of the cluster that its predecessor replicated."""
 
     async def prove(self, job: Job[Any], names: Sequence[str]) -> Proofs:
         """Waits for a proof of the source's tables among these databases and tables, or of all."""

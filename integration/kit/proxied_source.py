@@ -1,6 +1,7 @@
 """A source cluster, and a RewindDB that is its proxy and replicates it over a link that can be slowed down."""
 
 import os
+import shutil
 import socket
 import sys
 import threading
@@ -104,10 +105,10 @@ class Proxy:
         add_vault(self.conn, self.vault)
         follow(self.conn, self.link, full_speed=True, **replication)
 
-    def _start(self):
+    def _start(self, *flags):
         self.server = ServerProcess(
             self._folder / "data",
-            *("--config", str(self._folder / "proxy.yaml"), "--driver-port", str(self.port)),
+            *("--config", str(self._folder / "proxy.yaml"), "--driver-port", str(self.port), *flags),
             command=(sys.executable, "-m", "integration.kit.faults.proving_server", self._how),
             environment={**os.environ, "PYTHONPATH": str(ROOT)},
         )
@@ -117,6 +118,13 @@ class Proxy:
         self.conn.close(noreply_wait=False)
         self.server.kill()
         self._start()
+
+    def rebuild(self):
+        """Replaces the server with one that is bootstrapped from its vault."""
+        self.conn.close(noreply_wait=False)
+        self.server.stop()
+        shutil.rmtree(self._folder / "data")
+        self._start("--bootstrap-vault", self.vault)
 
     def close(self):
         self.conn.close(noreply_wait=False)

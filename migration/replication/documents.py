@@ -9,7 +9,7 @@ from msgspec import UNSET, UnsetType
 from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES
 from rewinddb.migration.cutover.worker.layouts import Layout
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.documents import Collection, Document, Number
+from rewinddb.model.documents import Collection, Document, Number, replace
 from rewinddb.model.effect import Effect
 from rewinddb.server.jobs.documents import Timestamp
 
@@ -34,7 +34,7 @@ class SourceDocument(SourceSettings, frozen=True, kw_only=True):
     """The replicated cluster. There is at most one.
 
     Attributes:
-        databases: The IDs of the databases that it had, which identify the cluster.
+        databases, servers: The IDs of those that it had. Any one of them identifies the cluster.
         configured: The settings at the last start, if they named this source.
         replace: Whether local tables with the source's names become replicas. Reset once applied.
     """
@@ -42,6 +42,7 @@ class SourceDocument(SourceSettings, frozen=True, kw_only=True):
     id: str
     added: Timestamp | None = None
     databases: list[str] = []
+    servers: list[str] = []
     configured: SourceSettings | UnsetType = UNSET
     compare: ComparisonRequest | None = None
     replace: bool = False
@@ -74,8 +75,21 @@ class ReplicatedUser(Document, frozen=True, kw_only=True):
     source: str
 
 
+class EndedReplication(Document, frozen=True, kw_only=True):
+    """What a predecessor replicated; see `resumption`."""
+
+    source: SourceDocument
+    tables: dict[str, ReplicaDocument]
+    users: list[str]
+
+
 class SyncState(Document, frozen=True, kw_only=True):
-    """See `backup.vaults.planning.replication_gaps`."""
+    """See `backup.vaults.planning.replication_gaps`.
+
+    Attributes:
+        unbroken: `since_ms`, and `ReplicatedTable.unbroken_ms` then. An older leader carries the field over into its
+            own periods, which the first item reveals.
+    """
 
     in_step: bool
     since_ms: Number
@@ -84,6 +98,12 @@ class SyncState(Document, frozen=True, kw_only=True):
     proved_index: int | UnsetType = UNSET
     in_backup: bool | UnsetType = UNSET
     dropped: bool | UnsetType = UNSET
+    unbroken: tuple[Number, Number] | UnsetType = UNSET
+
+    @property
+    def unbroken_ms(self) -> Number:
+        """The time from which the log has each single change, up to the end of this proved period."""
+        return self.unbroken[1] if self.unbroken and self.unbroken[0] == self.since_ms else self.since_ms
 
 
 class LeaderHeartbeat(Document, frozen=True, kw_only=True):
@@ -103,6 +123,12 @@ UserPermissions = dict[str, dict[str, bool]]
 """The permissions that are set on one database or table, by user."""
 
 
+class SourceAccounts(Document, frozen=True, kw_only=True):
+    """The source's users except `admin`, with their global grants and those on system tables, or None if unknown."""
+
+    users: dict[str, list[tuple[tuple[str, ...], dict[str, bool]]] | None]
+
+
 class Placement(Document, frozen=True, kw_only=True):
     """Where a table is stored at the source, and who may use it there.
 
@@ -110,6 +136,7 @@ class Placement(Document, frozen=True, kw_only=True):
         id: Its ID at the source.
         servers: The IDs of the servers in `shards`; empty if unknown.
         grants, database_grants: None if the source's permissions could never be read.
+        accounts: Added by `placement_of`, since they are stored once for all tables.
     """
 
     id: str
@@ -117,6 +144,7 @@ class Placement(Document, frozen=True, kw_only=True):
     servers: list[str] = []
     grants: UserPermissions | None = None
     database_grants: UserPermissions | None = None
+    accounts: SourceAccounts | None = None
 
 
 class DifferingKey(Document, frozen=True, kw_only=True):
@@ -145,6 +173,9 @@ HEARTBEATS: Final = Collection(COPY_STATES, LeaderHeartbeat)
 COMPARISONS: Final = Collection("copy_comparisons", ComparisonDocument)  # the last one, by local table ID
 PAST_GAPS: Final = Collection("copy_gaps", PastGaps)  # by local table ID
 PLACEMENTS: Final = Collection("copy_placements", Placement)  # by local table ID
+ACCOUNTS: Final = Collection("source_accounts", SourceAccounts)
+ENDED_REPLICATION: Final = Collection("ended_replication", EndedReplication)
+ONLY_KEY: Final = "source"  # of these two
 PER_TABLE: Final = (SYNC_STATES, COMPARISONS, PAST_GAPS, PLACEMENTS)
 
 NEVER_IN_SYNC: Final = SyncState(in_step=False, since_ms=0)
@@ -160,7 +191,21 @@ def replicas(catalog: Catalog) -> dict[str, Table]:
     return {key: by_uuid[link.table] for key, link in REPLICATED_TABLES.all(catalog).items() if link.table in by_uuid}
 
 
+def known_servers(catalog: Catalog, source: SourceDocument) -> list[str]:
+    """Returns the IDs of the source's servers. Version 0.6.0 recorded them only with each table."""
+    return source.servers or sorted({key for one in PLACEMENTS.all(catalog).values() for key in one.servers})
+
+
+def placement_of(catalog: Catalog, table_id: int) -> Placement | None:
+    """Returns what a restore needs to create a replicated table again."""
+    unknown = SourceAccounts(users=dict.fromkeys(catalog.documents(REPLICATED_USERS.name)))
+    placement = PLACEMENTS.get(catalog, str(table_id))
+    return placement and replace(placement, accounts=ACCOUNTS.get(catalog, ONLY_KEY) or unknown)
+
+
 def stop_replication_effects(catalog: Catalog) -> list[Effect]:
     """Returns the effects that end replication. Replicated tables and users become ordinary ones."""
-    collections = (SOURCES, REPLICATED_TABLES, *PER_TABLE, REPLICATED_USERS)
+    collections: list[Collection[Any]] = [SOURCES, REPLICATED_TABLES, *PER_TABLE, REPLICATED_USERS, ACCOUNTS]
+    if replicas(catalog):  # an attempt that failed has not superseded it
+        collections.append(ENDED_REPLICATION)
     return [collection.delete(key) for collection in collections for key in catalog.documents(collection.name)]

@@ -4,11 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from rewinddb.migration.replication.documents import PLACEMENTS, Placement, UserPermissions, replicas
+from rewinddb.migration.replication.documents import (
+    ACCOUNTS,
+    ONLY_KEY,
+    PLACEMENTS,
+    Placement,
+    SourceAccounts,
+    UserPermissions,
+    replicas,
+)
 from rewinddb.migration.replication.worker.messages import SourceCatalog
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
+from rewinddb.reql.context.permissions import ADMIN
 
 
 def placement_effects(catalog: Catalog, source: SourceCatalog) -> Iterator[Effect]:
@@ -40,3 +49,18 @@ def placement_effects(catalog: Catalog, source: SourceCatalog) -> Iterator[Effec
         )
         if placement != stored:
             yield PLACEMENTS.put(catalog, key, placement)
+
+
+def account_effects(catalog: Catalog, source: SourceCatalog) -> Iterator[Effect]:
+    """Records the users, and the grants that belong to no ordinary database."""
+    if source.users is None:
+        return
+    stored = ACCOUNTS.get(catalog, ONLY_KEY)
+    known, ordinary = {} if stored is None else stored.users, {*source.all_databases, *source.unlisted_databases}
+    users = {
+        user: known.get(user) if grants is None else [one for one in grants if ordinary.isdisjoint(one[0])]
+        for user, grants in source.users.items()
+        if user != ADMIN
+    }
+    if users != known:
+        yield ACCOUNTS.put(catalog, ONLY_KEY, SourceAccounts(users=users))

@@ -18,9 +18,9 @@ from twisted.python.failure import Failure
 
 from rewinddb.backup.service.restore.writing import PipelinedData
 from rewinddb.migration.cutover.worker.messages import RequestResult
-from rewinddb.migration.replication.documents import SYNC_STATES, SourceDocument, SyncState, replicas
+from rewinddb.migration.replication.documents import SOURCES, SYNC_STATES, SourceDocument, SyncState, replicas
 from rewinddb.migration.replication.local_copy import BATCH_ROWS, LocalCopy, RowWriter, Scan
-from rewinddb.migration.replication.placements import placement_effects
+from rewinddb.migration.replication.placements import account_effects, placement_effects
 from rewinddb.migration.replication.replicated_table import ComparisonResult, ReplicatedTable
 from rewinddb.migration.replication.schema import SchemaSync
 from rewinddb.migration.replication.source_requests import SourceRequests
@@ -468,6 +468,7 @@ class Replicator:
             lambda catalog, next_id: [
                 *user_effects(catalog, self.source.id, source),
                 *placement_effects(catalog, source),
+                *account_effects(catalog, source),
             ]
         )
         self._catalog = source
@@ -482,6 +483,8 @@ class Replicator:
     def _change_catalog(self, make_effects: Callable[[Catalog, Callable[[], int]], list[Effect]]) -> None:
         def change(catalog: Catalog, next_id: Callable[[], int]) -> tuple[list[Any], None]:
             self._check_running()  # it may have ended while waiting for the lock
+            if SOURCES.get(catalog, self.source.id) is None:
+                raise RewindError("The source was removed.")
             return make_effects(catalog, next_id), None
 
         self._data.change_catalog(change, WritingQuery(*self._origin))

@@ -20,6 +20,7 @@ from rewinddb.migration.replication.documents import (
     SOURCES,
     SYNC_STATES,
     ReplicaDocument,
+    known_servers,
     replicas,
 )
 from rewinddb.migration.replication.worker.messages import SourceCatalog, TableSchema
@@ -48,7 +49,7 @@ log = logging.getLogger("rewinddb.server")
 
 
 class SourceIdentityChanged(RewindError):
-    """The source has none of the databases that it had."""
+    """The source has none of the databases and servers that it had."""
 
 
 class SchemaSync:
@@ -90,13 +91,15 @@ class SchemaSync:
 
     def _check_identity(self) -> None:
         document, listed = self._document, self._source.all_databases
-        if document.databases and set(document.databases).isdisjoint(listed):
+        connected, known = self._source.connected_servers, known_servers(self._catalog, document)
+        if document.databases and {*document.databases, *known}.isdisjoint([*listed, *connected]):
             raise SourceIdentityChanged(
                 "The server at this address has none of the replicated databases: it belongs to another cluster, or "
                 "has been emptied. The local tables are left unchanged.",
                 "To replicate the new cluster, run `rewinddb replicate --stop` and start again.",
             )
         updated = replace(document, databases=sorted({*listed, *self._source.unlisted_databases}), replace=False)
+        updated = replace(updated, servers=connected or document.servers)
         if updated != document:
             self.effects.append(SOURCES.put(self._catalog, document.id, updated))
 

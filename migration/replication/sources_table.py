@@ -45,9 +45,15 @@ def sources_table(statuses: Callable[[], Iterable[SourceStatus]], now_ms: Callab
             source = replace(_parse_source(change.key, change.new, now_ms()), added=Timestamp.at(now_ms()))
         elif old.id == change.key:
             source = _parse_source(change.key, _settable_fields(change.old or {}, change.new), now_ms())
-            source = replace(source, databases=old.databases, added=old.added, configured=old.configured)
+            source = replace(
+                source, databases=old.databases, servers=old.servers, added=old.added, configured=old.configured
+            )
             if change.old is not None and change.new.get("compare") == change.old.get("compare"):
                 source = replace(source, compare=old.compare)
+        elif change.new.get("replace") is True and change.new.get("url") == old.url:  # a promotion may have resumed it
+            source = replace(_parse_source(change.key, change.new, now_ms()), added=Timestamp.at(now_ms()))
+            source = replace(source, databases=old.databases, servers=old.servers, configured=old.configured)
+            change.effects.append(SOURCES.delete(old.id))
         else:
             raise refuse(
                 f"{old.url} is already being replicated, and only one source is supported. "

@@ -93,6 +93,8 @@ def _next_state(
     proofs = table.proofs
     if not stored.in_step or stored.since_ms != proofs.since_ms:
         stored = SyncState(in_step=True, since_ms=table.proofs.since_ms, lost_ms=_gap_start(stored, table, heartbeat))
+        if table.unbroken_ms is not None:
+            stored = replace(stored, unbroken=(stored.since_ms, table.unbroken_ms))
     elif not is_forced and table.last_change_ms < (stored.proved_ms or 0) <= proofs.proved_ms:
         return stored
     return replace(stored, proved_ms=proofs.proved_ms, proved_index=proofs.proved_index)

@@ -3,8 +3,8 @@
 Passwords cannot be read, so a replicated user is locked here and authenticated by the source (`logins`).
 
 A replicated user gets no permissions on anything but replicas: a global grant becomes a grant on each replicated
-database, and grants on system tables are omitted. Existing local users are not changed. A cutover replaces these grants
-with exact copies (`cutover.accounts`).
+database, and grants on system tables are omitted. Local users are not changed, except locked ones, whom only the source
+can admit. A cutover replaces these grants with exact copies (`cutover.accounts`).
 """
 
 from __future__ import annotations
@@ -12,7 +12,13 @@ from __future__ import annotations
 import secrets
 from collections.abc import Iterable, Mapping
 
-from rewinddb.migration.replication.documents import REPLICATED_USERS, ReplicatedUser, replicas
+from rewinddb.migration.replication.documents import (
+    ENDED_REPLICATION,
+    ONLY_KEY,
+    REPLICATED_USERS,
+    ReplicatedUser,
+    replicas,
+)
 from rewinddb.migration.replication.worker.messages import Grant, SourceCatalog
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
@@ -30,14 +36,16 @@ def user_effects(catalog: Catalog, source_id: str, source: SourceCatalog) -> lis
     effects: list[Effect] = []
     for name, grants in source.users.items():
         old = documents.get(name)
-        if grants is None or name == ADMIN or (old is not None and name not in replicated):
+        if grants is None or name == ADMIN or (old is not None and not old.is_locked and name not in replicated):
             continue
         document = replace(old or locked_user(), permissions=_permissions(catalog, source.databases, grants))
         if name not in replicated:
             effects.append(REPLICATED_USERS.put(catalog, name, ReplicatedUser(source=source_id)))
         if document != old:
             effects.append(USERS.put(catalog, name, document))
-    for name in sorted(replicated.keys() - source.users.keys()):
+    ended = ENDED_REPLICATION.get(catalog, ONLY_KEY)
+    inherited = {name for name in (ended.users if ended else ()) if name in documents and documents[name].is_locked}
+    for name in sorted((replicated.keys() | inherited) - source.users.keys()):
         effects.append(REPLICATED_USERS.delete(name))
         if name in documents:
             effects.append(USERS.delete(name))

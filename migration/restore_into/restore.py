@@ -27,6 +27,7 @@ from rewinddb.dump.schema import (
     wait_for_table,
 )
 from rewinddb.dump.stored_functions import is_same_index
+from rewinddb.migration.restore_into.accounts import account_notices
 from rewinddb.migration.restore_into.conditional_writes import ConditionalWriter
 from rewinddb.migration.restore_into.equal_rows import skipped_rows
 from rewinddb.migration.restore_into.permissions import Need, require_permissions, row_needs
@@ -52,7 +53,7 @@ class TablePlan:
         ranges: (after, upto) of the key ranges that differ.
         not_there: requested keys that had no document at the recovery target.
         blockers: see `unique_keys`. None if the table has no unique index.
-        notices: what the user should know about its constraints.
+        notices: what the user should know about its constraints. The first plan also has those about users.
     """
 
     past: TableAtTarget
@@ -110,7 +111,7 @@ class RemoteRestore:
         listed = (
             r.db(SYSTEM_DATABASE)
             .table("table_config")
-            .pluck("db", "name", "primary_key", "indexes", "write_hook", EXPIRY)
+            .pluck("id", "db", "name", "primary_key", "indexes", "write_hook", EXPIRY)
         )
         configs = {TableName(one["db"], one["name"]): one for one in self._session.run("list tables", listed)}
         bar.measure_by_rows(sum(past.rows for past, _ in self._tables))
@@ -139,6 +140,9 @@ class RemoteRestore:
             if not plan.is_new and (indexes := (target := self._side(plan)).unique_indexes()):
                 plan.blockers = find_blockers(past.side, target, indexes, self._changes(plan))
         require_proved(plan.past.verdict for plan in plans if plan.is_destructive)
+        if plans and self._keys is None:
+            table_ids = {name: config["id"] for name, config in configs.items()}
+            plans[0].notices += account_notices(self._session, self._tables, table_ids)
         return plans
 
     def _plan(self, past: TableAtTarget, name: TableName, is_new: bool, bar: ProgressBar) -> TablePlan:

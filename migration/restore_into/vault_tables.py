@@ -17,7 +17,7 @@ from rewinddb.backup.recovery.reading.target_scan import TargetScan, scan_to_tar
 from rewinddb.backup.recovery.restore.gap_report import judge_tables
 from rewinddb.backup.recovery.restore.rebuild import TableSubset
 from rewinddb.dump.formats.archive_format import parse_info
-from rewinddb.migration.replication.documents import PLACEMENTS
+from rewinddb.migration.replication.documents import placement_of
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
 from rewinddb.model.catalog import Table
 from rewinddb.model.row_digests import KeyDigests, row_digest
@@ -82,7 +82,7 @@ def rebuilt_from_scan(
                 one.rows,
                 RebuiltRows(image, one.table.table_id),
                 verdicts.get(one.table.table_id),
-                PLACEMENTS.get(catalog, str(one.table.table_id)),
+                placement_of(catalog, one.table.table_id),
             )
             for one in rebuilt
         ]

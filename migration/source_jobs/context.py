@@ -12,8 +12,8 @@ from rewinddb.backup.recovery.reading.history_source import HistoryRequest
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.vaults.planning.recovery_target import table_name
 from rewinddb.conf.settings import Settings
-from rewinddb.migration.replication.documents import current_source, replicas
-from rewinddb.migration.replication.ownership import is_held
+from rewinddb.migration.replication.documents import SourceDocument, current_source, known_servers, replicas
+from rewinddb.migration.replication.ownership import is_held, is_owner
 from rewinddb.migration.replication.service import ReplicationService
 from rewinddb.migration.source_jobs.proving import Prover
 from rewinddb.migration.source_jobs.worker.messages import Proceed, SourceAccess, SourceTable
@@ -33,17 +33,27 @@ class SourceContext:
     prover: Prover
     applied_index: Callable[[], int]
 
+    @property
+    def is_proxy(self) -> bool:
+        """Whether applications read another cluster through this server."""
+        return bool(parse_servers(self.settings.driver.upstream.servers)) and not is_owner(
+            self.backups.documents.catalog()
+        )
+
     def access(self) -> SourceAccess | None:
         """Returns None unless this server is a proxy, and the cluster that it replicates owns the data."""
-        source, upstream = current_source(self.backups.documents.catalog()), self.settings.driver.upstream
-        if source is None or not (servers := parse_servers(upstream.servers)):
-            return None
+        source = current_source(self.backups.documents.catalog())
+        return self.access_to(source) if source is not None and self.is_proxy else None
+
+    def access_to(self, source: SourceDocument) -> SourceAccess:
+        upstream = self.settings.driver.upstream
         return SourceAccess(
             url=source.url,
             password_file=source.password_file,
             tls_ca_file=source.tls_ca_file,
             databases=source.databases,
-            upstream=servers,
+            servers=known_servers(self.backups.documents.catalog(), source),
+            upstream=parse_servers(upstream.servers),
             upstream_ca_file=upstream.ca_file,
         )
 

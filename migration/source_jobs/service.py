@@ -10,15 +10,17 @@ from twisted.internet.defer import Deferred
 
 from rewinddb.backup.recovery.restore.gap_report import format_gap
 from rewinddb.backup.service.history_tables import computed_table
-from rewinddb.backup.service.replicated_source import Proofs
+from rewinddb.backup.service.replicated_source import Proofs, Resumption
 from rewinddb.backup.service.restore.request import RestoreJob, target_text
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.undo.conflict_files import ConflictFile
 from rewinddb.backup.service.undo.request import UndoJob
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport, ReplicationGap
 from rewinddb.migration.replication.documents import PAST_GAPS, SYNC_STATES, replicas
+from rewinddb.migration.replication.resumption import resumable_replication, resuming_effects
 from rewinddb.migration.replication.service import ReplicationService
 from rewinddb.migration.source_jobs.context import SourceContext
+from rewinddb.migration.source_jobs.hidden_tables import JobT, replication_advice, with_hidden_warning
 from rewinddb.migration.source_jobs.proving import Prover, selects
 from rewinddb.migration.source_jobs.restore import SourceRestore
 from rewinddb.migration.source_jobs.undo import SourceUndo
@@ -54,6 +56,28 @@ class SourceJobs:
             applied_index=lambda: server.node.applied_index,
         )
         server.system_tables.add(computed_table(REPLICA_STATES, self._replica_states, is_open=True))
+        server.documents.queues.amend_success = self._amend_success
+
+    @property
+    def is_proxy(self) -> bool:
+        return self._context.is_proxy
+
+    async def prepare_resumption(self, job: Job[Any]) -> Resumption:
+        context, ended = self._context, resumable_replication(self._documents.catalog())
+        if ended is None or not context.is_proxy:
+            return Resumption()
+        identity_check = DeleteAtSource(access=context.access_to(ended.source), rows=[])
+        try:
+            await job.wait_for(context.backups.launcher.start(identity_check).done)
+        except RewindError as error:
+            job.check_cancelled()
+            reason = error.message.removeprefix("Nothing was written: ").rstrip(".")
+            advice = replication_advice(self._documents.catalog())
+            return Resumption(warnings=[f"This proxy has not resumed replication: {reason}. {advice}"])
+        return Resumption(ended.source.url, lambda catalog: resuming_effects(catalog, self._documents.now_ms()))
+
+    def _amend_success(self, row: JobT) -> JobT:
+        return with_hidden_warning(self._documents.catalog(), row) if self.is_proxy else row
 
     async def prove(self, job: Job[Any], names: Sequence[str]) -> Proofs:
         return await self._prover.prove(names, job.check_cancelled)
@@ -136,7 +160,11 @@ class SourceJobs:
             return states
         return ReplicaStates(
             [
-                replace(one, placement=one.placement and replace(one.placement, grants=None, database_grants=None))
+                replace(
+                    one,
+                    placement=one.placement
+                    and replace(one.placement, grants=None, database_grants=None, accounts=None),
+                )
                 for one in states.tables
                 if _may_read(env, one)
             ]

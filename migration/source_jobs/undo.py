@@ -78,10 +78,8 @@ class SourceUndo:
             self._context.check_writable()
 
     async def _begin(self) -> None:
-        """Checks the period. Once that is in the log, an interruption of the feed no longer stops the job."""
+        """Fixes the end of the period."""
         job = self._job
-        if not any(map(self._is_continued, self._documents.all(UNDOS).values())):
-            self._check_unbroken()
         (_, until_ms), requested_ms = period_ms(job.row), round(job.row.requested.epoch_time * 1000)
         job.row = replace(job.row, source=self._access.url, until=Timestamp.at(min(until_ms, requested_ms)))
         await self._documents.change(partial(job.record, job.row))
@@ -93,19 +91,8 @@ class SourceUndo:
     def _is_continued(self, earlier: UndoJob) -> bool:
         row = self._job.row
         is_same = (earlier.tables, period_ms(earlier)) == (row.tables, period_ms(row))
-        return is_same and earlier.state == FAILED and bool(earlier.source) and not earlier.dry_run
-
-    def _check_unbroken(self) -> None:
-        table = self._replica()
-        unbroken_ms, proofs = table.unbroken_ms, table.proofs
-        if unbroken_ms is not None and unbroken_ms <= period_ms(self._job.row)[0]:
-            return
-        starts = [one for one in (*proofs.gap_starts, proofs.since_ms or 0) if unbroken_ms and one >= unbroken_ms]
-        earliest = f"The nearest proved time for `since` is {format_time(starts[0])}. " if starts else ""
-        raise RewindError(
-            f"Nothing was written. The changefeed of {self._table.name} was interrupted after the start of the period, "
-            "so the log does not have each change.",
-            f"{earliest}`rewinddb restore` can return the table or single rows to an earlier proved time.",
+        return (
+            is_same and earlier.state == FAILED and bool(earlier.source and earlier.taken_back) and not earlier.dry_run
         )
 
     def _replica(self) -> ReplicatedTable:
@@ -130,6 +117,7 @@ class SourceUndo:
             table=self._table,
             last_index=source.log.last_index,
             unbroken_ms=self._replica().unbroken_ms or self._documents.now_ms(),
+            is_continued=bool(job.row.taken_back) or any(map(self._is_continued, self._documents.all(UNDOS).values())),
         )
         try:
             return await self._context.run_worker(job, request, self._log_step, self._on_progress)

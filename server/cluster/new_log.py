@@ -36,6 +36,8 @@ CLUSTER_LOCAL_COLLECTIONS: Final = (
     "copy_comparisons",
     "copy_gaps",
     "copy_placements",
+    "source_accounts",
+    "ended_replication",
     "alerts",
     BARRIER_COLLECTION,
 )

@@ -340,6 +340,8 @@ class JobQueue(Generic[JobT]):
     def ended(self, job: Job[JobT], row: JobT, error: str | None = None) -> JobT:
         """Returns the final document of a job that ends now."""
         seconds = self.seconds() - job.began_s
+        if error is None:
+            row = self.documents.queues.amend_success(row)
         row = replace(row, state=SUCCESSFUL, percent=100) if error is None else replace(row, state=FAILED)
         rows_per_s = round(row.rows / max(seconds, 0.001))
         return replace(row, error=error, seconds=round(seconds, 3), finished=self._now(), rows_per_s=rows_per_s)

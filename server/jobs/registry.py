@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Protocol
+from collections.abc import Callable
+from typing import Any, Protocol
 
 
 class Queue(Protocol):
@@ -14,7 +15,11 @@ class Queue(Protocol):
 
 
 class QueueRegistry(dict[str, Queue]):
-    """The queues by the name of their collection."""
+    """The queues by the name of their collection. `amend_success` may add to the document of each successful job."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.amend_success: Callable[[Any], Any] = lambda row: row
 
     def tick(self) -> None:
         """Call once per second."""

@@ -21,6 +21,7 @@ if TYPE_CHECKING:  # a standby imports this module too
 UPTIME_STEP_S: Final = 3600
 ENDED_SOURCE_ISSUE_MS: Final = 7 * 86_400_000
 SOURCES: Final = "sources"  # a collection of `migration`, which is above this package
+REPLICAS: Final = "followed_tables"  # another
 EXTENDING_ERASURES: Final = (
     "If this cluster has replaced that one for good, `rewinddb promote` extends all its erasures there, and makes that "
     "cluster read-only. Do not run it on a copy."
@@ -38,6 +39,7 @@ class HandoverRecorder:
     """Call `tick` once per second."""
 
     def __init__(self, backups: BackupService, fence: Fence, rivals: Rivals) -> None:
+        self._backups = backups
         self._documents = backups.documents
         self._seconds = backups.launcher.seconds
         self._cluster_id = backups.context.cluster_id
@@ -69,12 +71,15 @@ class HandoverRecorder:
         for claim in filter(None, self._fence.claims.values()):
             if claim.cluster_id == self._cluster_id and handover.number < claim.number == number and not claim.problem:
                 handover = replace(handover, claim=claim.content, number=number)
-        return replace(handover, ended_source="") if catalog.documents(SOURCES) else handover
+        is_replicating = catalog.documents(SOURCES) and (catalog.documents(REPLICAS) or not catalog.tables)
+        return replace(handover, ended_source="") if is_replicating else handover
 
     def issues(self) -> Iterator[Issue]:
         handover = handover_of(self._documents.catalog(), self._cluster_id)
-        if (url := handover.ended_source) and self._documents.now_ms() < handover.ended_ms + ENDED_SOURCE_ISSUE_MS:
-            yield Issue("replication_ended", "", False, describe_ended_replication(url), {"url": url})
+        is_proxy = self._backups.replicated is not None and self._backups.replicated.is_proxy
+        is_recent = self._documents.now_ms() < handover.ended_ms + ENDED_SOURCE_ISSUE_MS
+        if (url := handover.ended_source) and (is_proxy or is_recent):
+            yield Issue("replication_ended", "", is_proxy, describe_ended_replication(url), {"url": url})
         for vault, standing in self._rivals.standings():
             erasures = self._documents.all(ERASURE_LIST).values() if standing.unclaimed else ()
             if any(one.cluster_id in standing.unclaimed for one in erasures):

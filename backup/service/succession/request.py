@@ -25,11 +25,14 @@ class RoleChange(JobDocument, frozen=True, kw_only=True):
     Attributes:
         discard: the IDs of the clusters that a promotion may replace, or prefixes of them.
         claim: the number of the claim that a promotion has written.
+        resumed_source: the URL of the cluster that a promoted proxy replicates again.
     """
 
     action: str
     discard: list[str] = []
     claim: int | None = None
+    resumed_source: str | None = None
+    warnings: list[str] = []
 
 
 ROLE_CHANGES: Final = Collection("role_changes", RoleChange)

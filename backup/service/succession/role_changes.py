@@ -16,6 +16,7 @@ from typing import Final
 from msgspec import UNSET
 
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, VaultDocument, new_backup
+from rewinddb.backup.service.replicated_source import Resumption
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.succession.fence import Fence
 from rewinddb.backup.service.succession.request import DEMOTE, RoleChange
@@ -103,6 +104,8 @@ class RoleChanger:
         if any(view.lease_error for view in views.values()) and not self._fence.state.is_current:
             with self._backups.archiver.resumed():  # it takes the lease over, as after a move of the data directory
                 await job.wait_for(self._archive(self._backups.state.archivable_index, ARCHIVE_TIMEOUT_S))
+        source = self._backups.replicated
+        resumption = Resumption() if source is None else await source.prepare_resumption(job)
         state, content = self._fence.state, self._claim_content(job.row.discard, list(views.values()))
         request = WriteClaims(
             claims=[self._claim_in(vault, views[vault.id], content) for vault in self._vaults() if vault.id in views],
@@ -112,7 +115,7 @@ class RoleChanger:
         )
         job.disable_cancel()
         won = await self._backups.tasks.wait_for(self._backups.launcher.start(request))
-        row = replace(job.row, claim=won.number)
+        row = replace(job.row, claim=won.number, resumed_source=resumption.url, warnings=list(resumption.warnings))
 
         def effects(catalog: Catalog) -> list[Effect]:
             backup = new_backup(won.emptied, self._documents.now_ms(), row.requested_by)
@@ -121,6 +124,7 @@ class RoleChanger:
                 *self._fence.promotion_effects(won.number, catalog),
                 *_confirm_places(catalog),
                 *queued,
+                *resumption.effects(catalog),
                 *job.finish(row, catalog),
             ]
 

@@ -60,6 +60,7 @@ class ReplicationGaps:
         self.ended_ms: dict[int, int] = {}
         self._proved_ms: dict[int, int] = {}
         self._all_proved_ms = 0
+        self._stopped_ms: dict[int, int] = {}  # where the gap of a table begins if it becomes a replica again
         for key, document in catalog.documents(COPY_STATES).items():
             self._record(key, document)
 
@@ -114,7 +115,7 @@ class ReplicationGaps:
                 gaps.pop()
         elif not document["in_step"]:
             if not is_open:
-                gaps.append(ReplicationGap(document["since_ms"]))
+                gaps.append(ReplicationGap(document["since_ms"] or self._stopped_ms.get(int(key), 0)))
         elif is_open:
             gaps[-1].until_ms = document["since_ms"]
         elif not gaps or gaps[-1].until_ms != document["since_ms"]:
@@ -124,6 +125,8 @@ class ReplicationGaps:
         """Ends the open gap of a table whose replication has stopped."""
         if key == HEARTBEAT_KEY:
             return
+        proved_ms = self.proved_until(int(key))
+        self._stopped_ms[int(key)] = time_ms if proved_ms is None else proved_ms + 1
         self._proved_ms.pop(int(key), None)
         gaps = self._gaps.get(int(key))
         if gaps and gaps[-1].until_ms is None:

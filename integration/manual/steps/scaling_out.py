@@ -26,14 +26,35 @@ orders.insert([{"id": 1, "price": 10, "note": None}, {"id": 100, "price": 10}], 
 # %% Move the rows: after block 3
 moved = orders.order_by("id").run(old)
 assert orders.order_by("id").run(there) == moved
+r.db("rethinkdb").table("users").insert({"id": "app", "password": "secret"}).run(there)
+r.grant("app", {"read": True}).run(there)
+r.db("shop").grant("app", {"write": True}).run(there)
 
 # %% Undo a bad write: start
-guide.replace("-10m", now())
+guide.replace("-10m", since := now())
+guide.replace("2026-03-01T12:15:00.000Z", since)
 
 # %% Undo a bad write: after block 1
 conn = guide.main.connect()
 wait_until(lambda: orders.sum("price").run(conn, at="latest") == 0, "what five minutes leave time for")
-guide.replace("-5m", now())
+guide.replace("-5m", until := now())
+guide.replace("2026-03-01T12:20:00.000Z", until)
 
-# %% Restore a dropped table: after block 3
-assert orders.order_by("id").run(there) == moved
+# %% Rebuild everything from the vault: start
+last = orders.order_by("id").run(there)
+guide.main.stop()
+stack.close()
+(guide.directory / "new").mkdir()
+node = (
+    stack.enter_context(rethinkdb_cluster(guide.directory / "new", 2))[0] if BINARY else guide.machine("new1").serve()
+)
+guide.replace("rethinkdb://admin@new1:28015", f"rethinkdb://admin@127.0.0.1:{node.port}")
+guide.replace("new1:28015", f"127.0.0.1:{node.port}")
+Path("rewinddb.yaml").write_text(Path("rewinddb.yaml").read_text().replace(address, f"127.0.0.1:{node.port}"))
+
+# %% Rebuild everything from the vault: after block 3
+app = guide.main.connect(user="app", password="secret")
+assert orders.order_by("id").run(app) == last and "Warning" not in guide.output
+assert len(orders.config()["shards"].run(node.connect())) == 2
+orders.insert({"id": "next"}).run(app)
+wait_until(lambda: orders.count().run(app, at="latest") == 101, "the replication of a new order")

@@ -99,7 +99,8 @@ class CatalogReader:
         names = {ref.full_name for ref in listed.values()}
         superseded = {key for key, ref in self._last_refs.items() if ref.full_name in names} - listed.keys()
         unlisted = self._absent_tables.update(listed, dropped=superseded)
-        self._drops.update(self._read_servers(), {key: config.get("shards") for key, config in configs.items()})
+        connected = self._read_servers()
+        self._drops.update(connected, {key: config.get("shards") for key, config in configs.items()})
         if dropped := self._drops.dropped(unlisted, delivering, is_urgent):
             unlisted = self._absent_tables.update(listed, dropped)
         self._drops.keep_only({*listed, *unlisted})
@@ -119,6 +120,7 @@ class CatalogReader:
             unlisted_databases=self._absent_databases.update(databases),
             all_tables=sorted([*listed, *unlisted]),
             unlisted_tables=unlisted,
+            connected_servers=sorted(connected.values()),
             layouts={one.id: configs[one.id].get("shards", []) for one in tables},
             servers={one.id: self._drops.servers.get(one.id, []) for one in tables},
         )

@@ -55,6 +55,7 @@ class SourceCatalog(Event, tag="catalog", frozen=True, kw_only=True):
         all_tables: The IDs of all tables that exist or may still exist.
         unlisted_tables: Those of them that are not listed.
         layouts, servers: The shards of `tables`, and the IDs of their servers, by table ID.
+        connected_servers: The IDs of all that are connected; none without permission.
         refresh: The number of the last `RefreshCatalog` that it reflects.
     """
 
@@ -70,6 +71,7 @@ class SourceCatalog(Event, tag="catalog", frozen=True, kw_only=True):
     unlisted_tables: list[str] = []
     layouts: dict[str, Layout] = {}
     servers: dict[str, list[str]] = {}
+    connected_servers: list[str] = []
     refresh: int = 0
 
 

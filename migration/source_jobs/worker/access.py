@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 
-from rewinddb.dump.driver_client import ConnectionParams, DriverSession, ServerUnreachable, r
+from rewinddb.dump.driver_client import ConnectionParams, DriverSession, PermissionDenied, ServerUnreachable, r
 from rewinddb.migration.replication.worker.connect import find_reachable_server
 from rewinddb.migration.restore_into.permissions import require_permissions, row_needs
 from rewinddb.migration.source_jobs.worker.messages import SourceAccess, SourceTable
@@ -16,13 +16,13 @@ from rewinddb.model.selection import SYSTEM_DATABASE
 def open_source(access: SourceAccess) -> ConnectionParams:
     """Raises ToolFailed unless it is the cluster that was replicated, and the one that applications read."""
     target = find_reachable_server(access.url, access.password_file, access.tls_ca_file)
-    databases = _database_ids(target)
-    if access.databases and databases.isdisjoint(access.databases):
+    ids = _cluster_ids(target)
+    if access.databases and ids.isdisjoint([*access.databases, *access.servers]):
         raise ToolFailed(
             f"Nothing was written: {access.url} has none of the replicated databases.",
             "To write to it all the same, use `rewinddb restore --into URL`.",
         )
-    if (target.host, target.port) not in access.upstream and databases.isdisjoint(_upstream_ids(access, target)):
+    if (target.host, target.port) not in access.upstream and ids.isdisjoint(_upstream_ids(access, target)):
         raise ToolFailed(
             f"Nothing was written: this server replicates {access.url}, but is the proxy of another cluster.",
             "Correct `driver.upstream.servers`, or name the destination with `rewinddb restore --into URL`.",
@@ -45,7 +45,7 @@ def _upstream_ids(access: SourceAccess, source: ConnectionParams) -> set[str]:
     reasons = []
     for host, port in access.upstream:
         try:
-            return _database_ids(replace(source, host=host, port=port, tls_cert=access.upstream_ca_file or None))
+            return _cluster_ids(replace(source, host=host, port=port, tls_cert=access.upstream_ca_file or None))
         except ToolFailed as error:
             reasons.append(error.message)
             if not isinstance(error, ServerUnreachable):
@@ -53,6 +53,10 @@ def _upstream_ids(access: SourceAccess, source: ConnectionParams) -> set[str]:
     raise ToolFailed(f"Nothing was written: the proxied cluster may not be {access.url}. {' '.join(reasons)}")
 
 
-def _database_ids(target: ConnectionParams) -> set[str]:
+def _cluster_ids(target: ConnectionParams) -> set[str]:
+    """Returns the IDs of the databases and, with permission, of the servers."""
     with closing(DriverSession(target)) as session:
-        return set(session.run("list databases", r.db(SYSTEM_DATABASE).table("db_config")["id"]))
+        ids = set(session.run("list databases", r.db(SYSTEM_DATABASE).table("db_config")["id"]))
+        with suppress(PermissionDenied):
+            ids.update(session.run("list servers", r.db(SYSTEM_DATABASE).table("server_config")["id"]))
+        return ids

@@ -21,12 +21,13 @@ REPLICA_STATES: Final = "replica_states"  # a system table
 
 
 class SourceAccess(Struct, frozen=True, kw_only=True):
-    """How to log in to the source, the IDs of its databases, and the servers to which the proxy forwards."""
+    """How to log in to the source, the IDs of its databases and servers, and those to which the proxy forwards."""
 
     url: str
     password_file: str
     tls_ca_file: str
     databases: list[str]
+    servers: list[str]
     upstream: tuple[tuple[str, int], ...]
     upstream_ca_file: str
 
@@ -112,6 +113,7 @@ class UndoAtSource(HistoryRequest[UndoJob, UndoStep, Proceed], tag="undo_at_sour
     Attributes:
         last_index: The log is read up to this entry, which follows a proof.
         unbroken_ms: See `ReplicatedTable`.
+        is_continued: An earlier attempt has found the feed unbroken during the period.
     """
 
     row: UndoJob
@@ -119,6 +121,7 @@ class UndoAtSource(HistoryRequest[UndoJob, UndoStep, Proceed], tag="undo_at_sour
     table: SourceTable
     last_index: int
     unbroken_ms: int
+    is_continued: bool
 
 
 class DeleteAtSource(SimpleRequest[None], tag="delete_at_source", frozen=True, kw_only=True):

@@ -14,14 +14,17 @@ from rewinddb.backup.recovery.reading.key_sorter import KeySorter, RowWrite
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
 from rewinddb.backup.recovery.reading.spill import SpilledBytes
 from rewinddb.backup.recovery.reading.target_scan import scan_to_target
-from rewinddb.backup.vaults.format.row_filter import rows_of
+from rewinddb.backup.vaults.format.row_filter import NO_ROWS, rows_of
 from rewinddb.backup.vaults.planning.proved_states import ReachedTarget, judge_target, require_proved
+from rewinddb.migration.replication.documents import SYNC_STATES, SyncState
 from rewinddb.migration.source_jobs.undo_journal import JOURNAL, Attempt, RecognizedRow, Version, build_history
 from rewinddb.migration.source_jobs.worker.messages import UndoAtSource, period_ms
 from rewinddb.model.clock_steps import corrected_ms
 from rewinddb.model.effect import decode_stored, payload_row_changes
 from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.erasure import HIDDEN_KEY
+from rewinddb.model.errors import ToolFailed
+from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.undo_rules import WriteSelection
 
@@ -48,12 +51,14 @@ class PeriodReader:
         self._sorter = KeySorter(scratch)
 
     def read(self) -> None:
-        """Raises UnprovedState if the period begins or ends in a gap."""
+        """Reads the log. Raises ToolFailed if the period begins or ends in a gap, or lacks single changes."""
         state, names = scan_to_target(self._source).state, {self._table_id: str(self._request.table.name)}
         for end, time_ms in (("start", self._since_ms), ("end", self._until_ms)):
             target = ReachedTarget(state.catalog, state.log_index, time_ms, True, {})
             verdicts = judge_target(target, self._source.log, names).values()
             require_proved(verdicts, f"at the {end} of the period", "Choose a proved time.")
+        if not self._request.is_continued and self._request.unbroken_ms > self._since_ms:
+            self._check_unbroken(state.log_index + 1)
         touched = self._add_base_versions(state.log_index + 1)
         only, collection = rows_of([self._table_id], touched.exact), JOURNAL.name.encode()
         first = self._source.plan.image.log_index + 1
@@ -71,6 +76,31 @@ class PeriodReader:
         for _, key, items in self._sorter.rows():
             if (row := _recognize(items, spilled, selection)) is not None:
                 yield key, row
+
+    def _check_unbroken(self, first: int) -> None:
+        """Raises ToolFailed if a new feed began within the period. What a later one finds counts as a later write."""
+        inner = [one for one in self._proved_periods(first) if self._since_ms < one.since_ms <= self._until_ms]
+        if (unbroken_ms := max((one.unbroken_ms for one in inner), default=0)) > self._since_ms:
+            earliest = format_time(int(min(one.since_ms for one in inner if one.unbroken_ms == unbroken_ms)))
+            raise ToolFailed(
+                f"Nothing was written. The changefeed of {self._request.table.name} was interrupted after the start "
+                "of the period and before its end, so the log does not have each change.",
+                f"The nearest proved time for `since` is {earliest}. Undo the part before the gap separately, with an "
+                "earlier `until`. `rewinddb restore` can return the table or single rows to a proved time.",
+            )
+
+    def _proved_periods(self, first: int) -> Iterator[SyncState]:
+        """Yields each one once, up to the first that begins after the undo's period."""
+        collection, since_ms = SYNC_STATES.name.encode(), 0.0
+        for *_, payload in self._source.log.read(first, self._request.last_index, only=NO_ROWS):
+            for put in PutSystem.among(decode_stored(payload).effects if collection in payload else ()):
+                if (put.collection, put.key) == (SYNC_STATES.name, str(self._table_id)):
+                    state = SYNC_STATES.decode(put.document)
+                    if state.in_step and state.since_ms != since_ms:
+                        since_ms = state.since_ms
+                        yield state
+            if since_ms > self._until_ms:
+                return
 
     def _is_in_period(self, log_index: int, time_ms: int) -> bool:
         return self._since_ms <= corrected_ms(self._corrections, log_index, time_ms) <= self._until_ms

@@ -19,7 +19,7 @@ from rewinddb.backup.service.restore.request import (
 )
 from rewinddb.dump.driver_client import DriverSession, r
 from rewinddb.dump.progress import ProgressBar
-from rewinddb.migration.replication.documents import PLACEMENTS
+from rewinddb.migration.replication.documents import ENDED_REPLICATION, ONLY_KEY, placement_of
 from rewinddb.migration.restore_into.placement import temporary_name
 from rewinddb.migration.restore_into.restore import RemoteRestore, TablePlan
 from rewinddb.migration.restore_into.vault_tables import rebuilt_from_scan
@@ -33,7 +33,9 @@ from rewinddb.migration.source_jobs.worker.messages import (
     RestoreToSource,
     send_for_approval,
 )
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
+from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import SYSTEM_DATABASE, Selection, TableName, parse_name
@@ -54,7 +56,7 @@ def judge_replicas(request: JudgeReplicas, pipe: SimplePipe) -> ReplicaStates:
                 id=catalog.tables[key].uuid,
                 database_id=catalog.tables[key].database,
                 verdict=verdict,
-                placement=PLACEMENTS.get(catalog, str(key)),
+                placement=placement_of(catalog, key),
             )
             for key, verdict in verdicts.items()
         ]
@@ -93,7 +95,12 @@ def restore_to_source(request: RestoreToSource, pipe: Pipe) -> RestoreJob | None
         plans = writer.survey(_PipeProgress(pipe, "comparing", sum(table.rows for table in past)))
         if row.keys is None and not row.replace:  # an application may have created one meanwhile
             refuse_taken_names([plan.name for plan in plans if not plan.is_new])
-        warnings = [*planned.notes, *planned.damage_warnings(), *(one for plan in plans for one in plan.notices)]
+        warnings = [
+            *_check_stale(state.catalog, plans),
+            *planned.notes,
+            *planned.damage_warnings(),
+            *(one for plan in plans for one in plan.notices),
+        ]
         row = replace(
             row,
             into=request.access.url,
@@ -115,6 +122,21 @@ def restore_to_source(request: RestoreToSource, pipe: Pipe) -> RestoreJob | None
         written = _PipeProgress(pipe, "writing", sum(plan.inserted + plan.changed for plan in plans))
         writer.write(plans, written, warnings.append)
         return replace(row, rows=written.rows, bytes=writer.written_bytes, warnings=warnings)
+
+
+def _check_stale(catalog: Catalog, plans: Sequence[TablePlan]) -> list[str]:
+    """Returns warnings for former replicas of a rebuilt proxy. Raises ToolFailed if one would overwrite rows."""
+    ended, warnings = ENDED_REPLICATION.get(catalog, ONLY_KEY), []
+    former = set() if ended is None else {link.table for link in ended.tables.values()}
+    for plan in plans:
+        if plan.past.verdict is None and plan.past.uuid in former:
+            warnings.append(f"At the recovery target, this rebuilt proxy did not replicate {plan.past.name} yet.")
+            if plan.is_destructive:
+                raise ToolFailed(
+                    f"Nothing was written. {warnings[-1]}",
+                    "Choose a proved time, or restore into a new table with --as.",
+                )
+    return warnings
 
 
 def _check_names_free(session: DriverSession, targets: Sequence[TableToRestore]) -> None:

@@ -3,7 +3,14 @@
 from rewinddb.backup.service.documents import SCHEDULES, VAULTS
 from rewinddb.backup.service.erasure.member import PURGES
 from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES
-from rewinddb.migration.replication.documents import PER_TABLE, REPLICATED_TABLES, REPLICATED_USERS, SOURCES
+from rewinddb.migration.replication.documents import (
+    ACCOUNTS,
+    ENDED_REPLICATION,
+    PER_TABLE,
+    REPLICATED_TABLES,
+    REPLICATED_USERS,
+    SOURCES,
+)
 from rewinddb.migration.replication.ownership import OWNERSHIP
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, delete_effect, put_effect
@@ -17,7 +24,7 @@ from rewinddb.server.system_tables.server_info import SERVERS
 
 def test_collection_names_match_their_owners():
     backup = (VAULTS, PURGES)
-    replication = (SOURCES, REPLICATED_TABLES, REPLICATED_USERS, *PER_TABLE, OWNERSHIP)
+    replication = (SOURCES, REPLICATED_TABLES, REPLICATED_USERS, *PER_TABLE, ACCOUNTS, ENDED_REPLICATION, OWNERSHIP)
     assert set(DROPPED_COLLECTIONS) ^ {comparison.COMPARISONS.name} == {
         SERVERS.name,
         COPY_STATES,
