@@ -41,7 +41,7 @@ from rewinddb.backup.service.vault_progress import ArchiveAtStop
 from rewinddb.branches.diff.service import branch_diffs_table
 from rewinddb.branches.erasure import BranchErasures
 from rewinddb.branches.process import BranchEntryPoint
-from rewinddb.branches.service import create_branch_service
+from rewinddb.branches.service import branch_issues, create_branch_service
 from rewinddb.branches.table import branches_table
 from rewinddb.conf.settings import Http, Settings
 from rewinddb.consensus.core import SoftState
@@ -626,6 +626,7 @@ class Assembly:
         yield from [*self.space.issues()] or disk_issues(self.context.cluster)
         yield from self.integrity.issues()
         yield from certificate_issues()
+        yield from branch_issues(self.branches)
         if self._unused_data is not None and not self.machine.catalog.tables:
             yield self._unused_data
         yield from self.cluster_service.issues()

@@ -436,7 +436,7 @@ def create_branch_service(
     launcher: WorkerLauncher,
     entry_point: BranchEntryPoint,
 ) -> BranchService:
-    """Builds a server's branch service and registers its issues."""
+    """Builds a server's branch service."""
     directory, now_ms = context.directory, context.log_time.now_ms
     host = BranchHost(
         loop=context.loop,
@@ -457,9 +457,7 @@ def create_branch_service(
         pause=partial(deferLater, context.reactor),
         now_ms=now_ms,
     )
-    branches = BranchService(context.settings, directory.path, host, builder)
-    context.issues.add(lambda catalog, identifier_format: branch_issues(branches))
-    return branches
+    return BranchService(context.settings, directory.path, host, builder)
 
 
 def branch_issues(branches: BranchService) -> Iterator[Issue]:

@@ -241,7 +241,7 @@ class Replica:
             self._wait_for_soft_writes()
             return True
         self._wait_for_soft_writes(staged_at)
-        return self.newest_soft[0] <= self._log.applied_index
+        return self._leadership.newest_soft[0] <= self._log.applied_index
 
     def refuse_writes(self, reason: str, writable_collections: Collection[str] = ()) -> None:
         """Rejects later writes with this message, except those of system documents in these collections; "" ends it."""

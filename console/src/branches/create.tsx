@@ -1,8 +1,9 @@
 // Dialog that creates a branch from the current data or from the viewed time.
+import { own } from './branch';
 import { useState } from 'preact/hooks';
 import { formatTime } from '../format';
 import { Choice, Dialog, Field } from '../components/controls';
-import { type Term, r, system } from '../reql/terms';
+import { type Term, r } from '../reql/terms';
 import { viewedTime, viewedMs } from '../state/route';
 import { write } from '../state/session';
 import type { BranchRow } from '../reql/rows';
@@ -50,7 +51,7 @@ export function NewBranch({ onClose, onDone }: { onClose: () => void; onDone: ()
       ...(of === 'then' ? { at: viewedTime.value } : {}),
     };
     const response = await write<{ changes: { new_val: BranchRow }[] }>(
-      system('branches').insert(row, { returnChanges: true }),
+      own('branches').insert(row, { returnChanges: true }),
     );
     setCreated(response.changes[0]!.new_val);
     onDone();

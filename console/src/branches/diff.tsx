@@ -1,9 +1,9 @@
 // What a branch has changed since its creation, or how another branch differs from it.
+import { own } from './branch';
 import { count, formatLine, plural } from '../format';
 import { Empty, ErrorMessage, Pill } from '../components/controls';
 import { Changes } from '../components/document';
 import type { BranchDiff as Diff, Renaming, TableChanges } from '../reql/rows';
-import { system } from '../reql/terms';
 import { branchUrl } from '../state/branch';
 import { useQuery } from '../state/query';
 import { href, query, setParams } from '../state/route';
@@ -137,7 +137,7 @@ function TableCard({ table }: { table: TableChanges }) {
 export function BranchDiff({ name, names }: { name: string; names: string[] }) {
   const other = query.value.get(WITH);
   const { value, error, isLoading, reload } = useQuery(
-    signal => fetchNow<Diff>(system('branch_diffs').get([name, other]), {}, signal),
+    signal => fetchNow<Diff>(own('branch_diffs').get([name, other]), {}, signal),
     [name, other],
   );
   return (

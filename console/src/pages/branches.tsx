@@ -2,7 +2,7 @@ import { useState } from 'preact/hooks';
 import { NewBranch } from '../branches/create';
 import { ConnectSnippet } from '../branches/connect';
 import { BranchDiff } from '../branches/diff';
-import { describeOrigin } from '../branches/branch';
+import { describeOrigin, own } from '../branches/branch';
 import { ago, bytes, msOf, seconds } from '../format';
 import { Dialog, Empty, Pill, ErrorMessage, notify } from '../components/controls';
 import { Icon } from '../components/icons';
@@ -88,11 +88,27 @@ function Card({ branch, onStep }: { branch: BranchRow; onStep: (step: Step) => v
   );
 }
 
+function OtherMembers({ shown }: { shown: BranchRow[] }) {
+  const { value, error } = useQuery(
+    signal => fetchNow<BranchRow[]>(system('branches').orderBy('name').coerceTo('array'), {}, signal),
+    [],
+    POLL_S,
+  );
+  const others = value?.filter(branch => branch.server && branch.server !== shown[0]?.server) ?? [];
+  if (others.length === 0) return <ErrorMessage error={error} />;
+  return (
+    <p class="muted">
+      The consoles of other members have these branches:{' '}
+      {others.map(branch => `${branch.name} (on ${branch.server})`).join(', ')}.
+    </p>
+  );
+}
+
 export default function Branches() {
   const isAllowed = isAdmin.value;
   const { value, error, reload } = useQuery(
     async signal =>
-      isAllowed ? fetchNow<BranchRow[]>(system('branches').orderBy('name').coerceTo('array'), {}, signal) : [],
+      isAllowed ? fetchNow<BranchRow[]>(own('branches').orderBy('name').coerceTo('array'), {}, signal) : [],
     [isAllowed],
     POLL_S,
   );
@@ -122,7 +138,7 @@ export default function Branches() {
       </header>
       <ErrorMessage error={error} />
       {value?.length === 0 && (
-        <Empty title="There are no branches">
+        <Empty title="This server has no branches">
           <p>
             A branch is a writable copy of the whole database, ready in a second and served on its own port. Use one for
             staging with real data, to rehearse a migration, or to investigate an incident.
@@ -137,6 +153,7 @@ export default function Branches() {
           </Isolated>
         ))}
       </div>
+      {value && <OtherMembers key={value.length} shown={value} />}
       {query.value.has(NEW) && <NewBranch onClose={() => setParams({ [NEW]: null })} onDone={reload} />}
       {step && (
         <Dialog
@@ -145,7 +162,7 @@ export default function Branches() {
           action={step.kind === 'drop' ? 'Delete' : 'Reset'}
           onClose={() => setStep(undefined)}
           onAction={async () => {
-            const branch = system('branches').get(step.branch.name);
+            const branch = own('branches').get(step.branch.name);
             await write(step.kind === 'drop' ? branch.delete() : branch.update({ reset: true }));
             notify(`${step.branch.name} was ${step.kind === 'drop' ? 'deleted' : 'reset'}.`);
             reload();

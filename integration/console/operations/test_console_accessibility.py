@@ -14,7 +14,7 @@ PAGES = {
     "explore": "shows ten documents",
     "queries": "Rows read",
     "time": "Choose a time",
-    "branches": "There are no branches",
+    "branches": "This server has no branches",
     "backups": "There is no vault yet",
     "users": "Has all permissions",
     "cluster": "Single server",

@@ -13,7 +13,7 @@ BRANCHES = r.db("rethinkdb").table("branches")
 
 def test_branch_is_created_reset_and_deleted(conn, people, page):
     browser = page("branches")
-    browser.until("#main", "There are no branches")
+    browser.until("#main", "This server has no branches")
     browser.click("text=New branch")
     browser.fill(".dialog input", "incident")
     browser.click("text=Create")
@@ -31,7 +31,7 @@ def test_branch_is_created_reset_and_deleted(conn, people, page):
     browser.click("[aria-label='Actions for incident']")
     browser.click("[aria-label=incident] .menu .bad")
     browser.click(".dialog .danger")
-    browser.until("#main", "There are no branches")
+    browser.until("#main", "This server has no branches")
     assert BRANCHES.count().run(conn) == 0
     assert browser.errors() == []
 
