@@ -749,6 +749,7 @@ export interface SourceDocument {
   id: string;
   added: Timestamp | null;
   databases: string[];
+  servers: string[];
   configured?: SourceSettings;
   compare: ComparisonRequest | null;
   replace: boolean;
