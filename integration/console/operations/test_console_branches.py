@@ -1,11 +1,13 @@
 """Branches in the console."""
 
 import re
+from contextlib import closing
 
 import pytest
 from rethinkdb import r
 
-from integration.kit.branches import enter
+from integration.kit.branches import enter, make
+from integration.kit.clusters import Cluster, branch_port_flags
 from integration.kit.console import address, capture, now, paste
 
 BRANCHES = r.db("rethinkdb").table("branches")
@@ -187,3 +189,19 @@ def test_connection_line_of_a_card_works_with_the_branch_password(conn, people, 
                 assert people.count().run(branch) == 30
     finally:
         BRANCHES.delete().run(conn)
+
+
+def test_console_of_a_follower_opens_its_own_branches(browser, tmp_path):
+    with closing(Cluster(tmp_path, *branch_port_flags(tmp_path), has_web=True)) as cluster:
+        leader, [follower] = cluster.grow(2).leader(), cluster.followers()
+        with leader.connect() as conn:
+            make(conn, "elsewhere")
+        browser.open(f"{address(follower.process)}/#/branches")
+        browser.click("text=New branch")
+        browser.fill(".dialog input", "here")
+        browser.click("text=Create")
+        browser.click("text=Close")
+        browser.until("#main", rf"here[\s\S]*Browse[\s\S]*branches: elsewhere \(on {leader.name}\)\.")
+        with leader.connect() as conn:
+            assert BRANCHES.get("here")["server"].run(conn) == follower.name
+        browser.open("about:blank")

@@ -25,6 +25,7 @@ OPT_OUTS = {
         "test_lifecycle.py*",
         "test_released_data.py*",
         "test_replaced_members.py*",
+        "test_replication_stress.py*",
         "test_resumed_feeds.py::*after_a_crash",
         "test_rethinkdb_files.py*",
         "test_standby.py*",
@@ -59,6 +60,7 @@ OPT_OUTS = {
         "test_beside_rethinkdb.py::*requires_empty_servers",
         "test_drivers_js.py*",
         "test_load_generator.py*",
+        "test_source_jobs.py::test_proxy_of_another_cluster*",
     ),
 }
 
