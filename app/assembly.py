@@ -30,6 +30,7 @@ from rewinddb.app.storage_files import open_storage, rocks_settings
 from rewinddb.app.storage_startup import check_files
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.lifecycle import create_checkpoint_manager
+from rewinddb.backup.service.declared.service import DeclaredBackups
 from rewinddb.backup.service.documents import VAULTS, VaultDocument
 from rewinddb.backup.service.erasure.local_purge import PurgePorts
 from rewinddb.backup.service.erasure.service import ErasureService
@@ -514,6 +515,7 @@ class Assembly:
         self.departures = self.cluster_service.create_departures(ArchiveAtStop(self.backups.progress))
 
         self.succession = SuccessionService(context, self.backups, self._end_feeds)
+        self.declared_backups = DeclaredBackups(context, self.backups)
 
         history = self.backups.history
         self.time_travel = create_time_travel(context, history=history)
@@ -626,6 +628,8 @@ class Assembly:
         yield from [*self.space.issues()] or disk_issues(self.context.cluster)
         yield from self.integrity.issues()
         yield from certificate_issues()
+        if self.is_started:  # until then, the catalog may be outdated
+            yield from self.declared_backups.issues()
         yield from branch_issues(self.branches)
         if self._unused_data is not None and not self.machine.catalog.tables:
             yield self._unused_data
@@ -645,6 +649,7 @@ class Assembly:
             self.cluster_service.tick,
             self.backups.tick,
             self.succession.tick,
+            self.declared_backups.tick,
             self.context.documents.queues.tick,
             self.context.shared_status.tick,
             self.replication.tick,

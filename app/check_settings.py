@@ -7,20 +7,26 @@ are the ones that startup uses.
 from __future__ import annotations
 
 import os
+from collections.abc import Callable, Iterable
 from pathlib import Path
+from typing import Final
 
 from rewinddb.app.conversion.location import preview_location
-from rewinddb.app.initial_data import check_initial_password, initial_password
+from rewinddb.app.initial_data import check_initial_password, initial_password, read_password_file
 from rewinddb.app.launch import FOREGROUND, Launch
 from rewinddb.app.new_cluster.bootstrap import bootstrap_vault_access
+from rewinddb.backup.vaults.format.access import check_files
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import BadSetting, FolderInUse, RewindError
 from rewinddb.server.cluster.discovery import read_peer_key
 from rewinddb.server.cluster.join_protocol import decode_token
+from rewinddb.server.cluster.links import check_cluster_tls
 from rewinddb.server.host.data_directory import check_data_directory
 from rewinddb.server.host.log_output import read_logging_config
 from rewinddb.server.host.ports import check_ports_free
 from rewinddb.server.host.tls import FileCertificate
+
+Check = Callable[[Settings], object]
 
 
 def check_settings(settings: Settings, launch: Launch = FOREGROUND) -> tuple[str, ...]:
@@ -31,22 +37,38 @@ def check_settings(settings: Settings, launch: Launch = FOREGROUND) -> tuple[str
         settings = preview_location(settings, location)
     except RewindError as error:
         problems.append(str(error))
-    for check in (
-        _check_logging,
+    checks: tuple[Check, ...] = (
+        *FILE_CHECKS,
         *(() if problems else (lambda settings: _check_directory_and_ports(settings, own_files),)),
-        _check_certificates,
         _check_password,
+        _check_declared_vaults,
         lambda settings: bootstrap_vault_access(settings.bootstrap) if settings.bootstrap.vault else None,
         lambda settings: decode_token(settings.cluster.join) if settings.cluster.join else None,
-        lambda settings: read_peer_key(settings.cluster.secret_file) if settings.cluster.secret_file else None,
-    ):
+    )
+    if problems := problems + find_problems(settings, checks):
+        raise BadSetting("\n".join(problems))
+    return location.warnings
+
+
+def find_problems(settings: Settings, checks: Iterable[Check]) -> list[str]:
+    problems = []
+    for check in checks:
         try:
             check(settings)
         except RewindError as error:
             problems.append(str(error))
-    if problems:
-        raise BadSetting("\n".join(problems))
-    return location.warnings
+    return problems
+
+
+def _check_declared_vaults(settings: Settings) -> None:
+    """Reads their key and option files. The stores are not contacted."""
+    from rewinddb.backup.service.declared.entries import parse_declarations  # slow to import
+
+    for entry in parse_declarations(settings.backup).vaults:
+        try:
+            check_files(entry.document.access)
+        except BadSetting as error:
+            raise BadSetting(f"backup.vaults: {error.message}", error.hint) from error
 
 
 def _check_logging(settings: Settings) -> None:
@@ -81,6 +103,22 @@ def _check_password(settings: Settings) -> None:
 
 
 def _check_certificates(settings: Settings) -> None:
-    for section in (settings.driver, settings.cluster, settings.http):
-        if section.tls.is_on:
-            FileCertificate(section.tls.certificate_file, section.tls.key_file, section.tls.ca_file)
+    for name in ("driver", "cluster", "http"):
+        section = getattr(settings, name)
+        if section.tls.is_on and (name != "http" or section.enabled):
+            try:
+                FileCertificate(section.tls.certificate_file, section.tls.key_file, section.tls.ca_file)
+            except BadSetting as error:
+                raise BadSetting(f"{name}.{error.message}") from error
+    check_cluster_tls(settings.cluster.tls)
+
+
+def _check_secrets(settings: Settings) -> None:
+    if settings.cluster.secret_file and (settings.cluster.enabled or settings.cluster.peers):
+        read_peer_key(settings.cluster.secret_file)
+    if settings.admin.reset_password_file:
+        read_password_file(settings.admin.reset_password_file, "reset_password_file")
+
+
+FILE_CHECKS: Final = (_check_logging, _check_certificates, _check_secrets)
+"""The checks of the files that every start opens."""

@@ -38,7 +38,7 @@ def resolve_cluster(
         if settings.bootstrap.vault and not directory.has_cluster:
             from rewinddb.app.new_cluster.bootstrap import Bootstrapper
 
-            bootstrapper = stack.enter_context(closing(Bootstrapper(settings.bootstrap, directory, say)))
+            bootstrapper = stack.enter_context(closing(Bootstrapper(settings, directory, say)))
         if settings.cluster.peers:
             return find_cluster(ports, directory, None if bootstrapper is None else bootstrapper.attempt)
         if bootstrapper is not None and ports.run(_bootstrap_alone(ports, bootstrapper)):

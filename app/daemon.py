@@ -133,7 +133,7 @@ def _run(settings: Settings, own_files: list[Path], unused_data: Issue | None) -
                 from rewinddb.app.standby.startup import follow_until_promoted
 
                 follow_until_promoted(settings, directory, loop, print_line)
-            else:
+            if cluster.peers or not follows_vault:
                 settings = resolve_cluster(settings, directory, loop, print_line)
         except StartupInterrupted:
             print_line("Server got a signal before it had a cluster; shutting down...")
@@ -239,6 +239,7 @@ class Daemon:
         if self._is_stopping:
             return
         finish_promotion(self._directory)
+        self.assembly.declared_backups.log_new_issues()
         log_writer.flush(READY_FLUSH_TIMEOUT_S)
         for line in self._server.announcements():
             self._server.note(line)

@@ -17,6 +17,7 @@ from rethinkdb import r
 
 import rewinddb  # noqa: F401 - adds backup() and restore() to the driver
 from rewinddb.app.server_process import ServerProcess
+from rewinddb.cli.options import environment_without_login
 
 
 class Demo:
@@ -101,6 +102,7 @@ class Demo:
         click.echo(f"    $ rewinddb {' '.join(arguments)} -c 127.0.0.1:{self.server.port}")
         done = subprocess.run(
             [sys.executable, "-m", "rewinddb", *arguments, "-c", f"127.0.0.1:{self.server.port}"],
+            env=environment_without_login(),
             capture_output=True,
             text=True,
             check=False,

@@ -17,6 +17,7 @@ import click
 
 from rewinddb import conf
 from rewinddb.app.server_process import READY
+from rewinddb.cli.options import environment_without_login
 from rewinddb.conf.settings import load, resolve_data_dir
 from rewinddb.model.errors import RewindError
 
@@ -80,7 +81,7 @@ def is_member(config: Path) -> bool:
 def invite(port: int) -> str:
     """Returns a join token from the server on that driver port. Raises RewindError."""
     command = [sys.executable, "-m", "rewinddb", "member", "invite", "--json", "-c", f"127.0.0.1:{port}"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, env=environment_without_login(), capture_output=True, text=True, check=False)
     if done.returncode:
         raise RewindError(f"Cannot create an invitation: {done.stderr.strip()}")
     return str(json.loads(done.stdout)["token"])

@@ -20,12 +20,16 @@ from rewinddb.model.digits import parse_port
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.text_files import read_text
+from rewinddb.model.user_paths import expand_home
 
 if TYPE_CHECKING:
     from rewinddb.dump.driver_client import ConnectionParams
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
+# Not REWINDDB_PASSWORD_FILE: that has a server's initial password, which may be outdated.
+PASSWORD_FILE_VARIABLE: Final = "REWINDDB_CLIENT_PASSWORD_FILE"
+TLS_CERT_VARIABLE: Final = "REWINDDB_CLIENT_TLS_CERT"
 DIRECTORY: Final = PathArgument(exists=True, file_okay=False, path_type=Path)
 RECOVERY_TARGETS: Final = (
     'latest; index:N; 2026-03-01T12:00:00Z; "2026-03-01 12:00 Europe/Berlin"; -10m; before-drop:DB.TABLE; image:NAME.'
@@ -89,8 +93,14 @@ def connection_options(port_flag: str) -> Decorator:
             help="User to log in as. [$RETHINKDB_USER, else admin]",
         ),
         server("-p", "--password", "ask_password", is_flag=True, help="Prompt for the user's password."),
-        server("--password-file", type=file, help="Read the user's password from this file."),
-        server("--tls-cert", type=file, help="Connect with TLS, and trust the certificates in this file."),
+        server(
+            "--password-file", type=file, help=f"Read the user's password from this file. [${PASSWORD_FILE_VARIABLE}]"
+        ),
+        server(
+            "--tls-cert",
+            type=file,
+            help=f"Connect with TLS, and trust the certificates in this file. [${TLS_CERT_VARIABLE}]",
+        ),
     )
 
 
@@ -135,7 +145,22 @@ def pop_connection_params(flags: dict[str, Any]) -> ConnectionParams:
     named = os.environ.get("RETHINKDB_HOSTNAME", "localhost"), os.environ.get("RETHINKDB_DRIVER_PORT")
     if password is None and (host, str(port)) == named:  # `branch run` sets all three; other servers have their own
         password = os.environ.get("RETHINKDB_PASSWORD")
-    return ConnectionParams(host, port, user, password, flags.pop("tls_cert"))
+    if password is None and (file := _file_from_environment(PASSWORD_FILE_VARIABLE)):
+        password = read_password(file)
+    tls_cert = flags.pop("tls_cert") or _file_from_environment(TLS_CERT_VARIABLE)
+    return ConnectionParams(host, port, user, password, tls_cert)
+
+
+def _file_from_environment(variable: str) -> str | None:
+    file = expand_home(os.environ.get(variable, ""))
+    if file and (not os.access(file, os.R_OK) or Path(file).is_dir()):
+        raise BadSetting(f"{variable} names {file}, which is not a readable file.", "Correct or unset the variable.")
+    return file or None
+
+
+def environment_without_login() -> dict[str, str]:
+    """Returns the environment for commands on a temporary server, which has neither a password nor TLS."""
+    return {**os.environ, PASSWORD_FILE_VARIABLE: "", TLS_CERT_VARIABLE: ""}
 
 
 def same_server(*words: object) -> str:

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import json
 import shlex
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import click
 
+from rewinddb.backup.vaults.format.vault import DamagedLabel, Label
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.cli.admin_client import AdminClient, Row, without_none
@@ -29,6 +31,7 @@ from rewinddb.cli.options import (
 )
 from rewinddb.cli.output import EXIT_CODES, Output, RestoreProgressBar, format_missing_keys, format_rate, parse_key
 from rewinddb.cli.vault_arguments import (
+    OpenedVault,
     VaultArguments,
     image_option,
     now_ms,
@@ -218,7 +221,9 @@ def _restore_into_directory(
         raise
     if opened is None:
         raise BadSetting("--data-dir needs a vault: --vault URL, or --vault NAME for one of a running server's (-c).")
-    vault = opened.vault
+    vault, label = opened.vault, None
+    with suppress(DamagedLabel):  # which opening the vault has reported
+        label = vault.label()
 
     def run_restore(planned: RestorePlan | PartialRestorePlan) -> NewCluster:
         if dry_run:
@@ -233,31 +238,28 @@ def _restore_into_directory(
     planned, cluster = retry_with_older_image(
         partial(plan_full_restore, vault, target, image, history), run_restore, output.warn
     )
-    _report_new_cluster(output, vault_args, vault.url, data_dir, planned, cluster, vault_notes=opened.notes)
+    _report_new_cluster(output, opened, label, data_dir, planned, cluster)
 
 
 def _report_new_cluster(
     output: Output,
-    vault_args: VaultArguments,
-    vault_url: str,
+    opened: OpenedVault,
+    label: Label | None,
     data_dir: Path,
     planned: RestorePlan | PartialRestorePlan,
     cluster: NewCluster,
-    *,
-    vault_notes: tuple[str, ...],
 ) -> NoReturn:
     from rewinddb.backup.recovery.restore.gap_report import gaps_at_restore
     from rewinddb.backup.vaults.planning.successors import cluster_location
+    from rewinddb.cli.backup_steps import steps_to_continue_backups
 
     state, built, base = cluster.rebuilt, cluster.indexes, planned.base
     gaps = gaps_field(gaps_at_restore(state, base.source))
     warnings = [] if cluster.missing_data is None else list(cluster.missing_data.in_words())
     for line in (*warnings, *built.warnings, *paused_notices(state.catalog)):
         output.warn(line)
-    next_vault = cluster_location(vault_url, cluster.cluster_id)
-    add_vault = shlex.join(
-        ["rewinddb", "vault", "add", "main" if vault_args.is_url else str(vault_args.vault), next_vault]
-    )
+    next_vault = cluster_location(opened.vault.url, cluster.cluster_id)
+    steps = steps_to_continue_backups(state.catalog, opened.access, label, cluster.cluster_id)
     indexes = f"{plural(built.count, 'index', 'indexes')} built in {built.seconds:.2f} seconds"
     names = sorted(map(state.catalog.name_of, state.catalog.tables.values()))
     lines = [
@@ -268,7 +270,10 @@ def _report_new_cluster(
         *([f"Restored: {', '.join(names)}"] if warnings else []),
         *format_gap_lines(gaps),
         f"Start it with: rewinddb serve --data-dir {shlex.quote(str(data_dir))}",
-        f"It has no vault yet. To continue backups next to the old ones: {add_vault}{vault_args.as_flags()}",
+        "It has no vault yet. To continue backups next to the old ones, then run:",
+        *(f"    {step}" for step in steps),
+        f"It is a copy, so its own backups are restored with --vault {shlex.quote(next_vault)}",
+        "To replace a lost server, start one with --bootstrap-vault instead. That keeps its vaults and schedules.",
         "restore successful",
     ]
     document = {
@@ -280,7 +285,7 @@ def _report_new_cluster(
         "tables": cluster.tables,
         "restored": names,
         "not_restored": [] if cluster.missing_data is None else list(cluster.missing_data.tables),
-        "warnings": [*warnings, *built.warnings, *vault_notes],
+        "warnings": [*warnings, *built.warnings, *opened.notes],
         "next_vault": next_vault,
         "rows": state.rows,
         "log_entries": state.entries,

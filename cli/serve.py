@@ -208,6 +208,11 @@ def serve(
         from rewinddb.migration.replication.configured_sources import configured_sources
 
         configured_sources(settings.sources)
+    if settings.backup.vaults or settings.backup.schedules:
+        with gc_paused_for_imports():
+            from rewinddb.backup.service.declared.entries import parse_declarations
+
+        parse_declarations(settings.backup)
     with gc_paused_for_imports():
         from rewinddb.app.daemonize import daemonize
         from rewinddb.app.launch import Launch

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 import signal
 import threading
 import time
@@ -100,13 +99,6 @@ class VaultArguments:
     @property
     def is_given(self) -> bool:
         return any(one is not None for one in (self.vault, self.key, self.passphrase_file, self.options))
-
-    def as_flags(self) -> str:
-        """Formats the secret files as options of `vault add`."""
-        files = {"key-file": self.key, "passphrase-file": self.passphrase_file, "options-file": self.options}
-        return "".join(
-            f" --{name} {shlex.quote(str(file.absolute()))}" for name, file in files.items() if file is not None
-        )
 
     def access(self) -> VaultAccess:
         """Returns the settings of a vault given by URL. Raises BadSetting for a name."""

@@ -6,6 +6,7 @@ together.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import fields, is_dataclass
 from functools import partial
@@ -18,6 +19,7 @@ from rewinddb.model.user_paths import VARIABLE, expand_home, has_variable
 
 T = TypeVar("T")
 
+MAX_ROW_DEPTH = 8
 _TYPE_NAMES = {bool: "true or false", str: "a string"}
 
 
@@ -77,7 +79,25 @@ def _build_sections(cls: type[Any], raw: Any, at: str, errors: list[str]) -> Any
     if not isinstance(raw, list):
         errors.append(f"{at}: found {describe_value(raw)}; allowed: a list of sections")
         return None
-    return tuple(_build_section(cls, item, f"{at}[{number}].", errors) for number, item in enumerate(raw))
+    make = _parse_row if get_origin(cls) is dict else partial(_build_section, cls)
+    return tuple(make(item, f"{at}[{number}].", errors) for number, item in enumerate(raw))
+
+
+def _parse_row(raw: Any, at: str, errors: list[str]) -> Any:
+    """Accepts a row of a system table. The table's own parser checks its fields."""
+    if not isinstance(raw, dict):
+        errors.append(f"{at.rstrip('.')}: found {describe_value(raw)}; allowed: a section of settings")
+    elif not _is_json(raw, MAX_ROW_DEPTH):
+        errors.append(f"{at.rstrip('.')}: found a key or value that JSON lacks, such as a date; put strings in quotes")
+    return raw
+
+
+def _is_json(value: Any, depth: int) -> bool:
+    if isinstance(value, dict):
+        return all(isinstance(key, str) for key in value) and _is_json(list(value.values()), depth)
+    if isinstance(value, list):
+        return depth > 0 and all(_is_json(item, depth - 1) for item in value)
+    return math.isfinite(value) if isinstance(value, float) else isinstance(value, str | int | None)
 
 
 def _parse_strings(raw: Any, at: str, errors: list[str]) -> tuple[str, ...]:

@@ -200,6 +200,9 @@ class Backup:
     stall_timeout_ms: int = integer(600_000, 1_000, 86_400_000)
     alarm_gap_ms: int = integer(60_000, 1_000, 86_400_000)
     alarm_age_ms: int = integer(172_800_000, 0, 31_536_000_000)
+    # Rows of system tables, which `backup.service.declared` validates.
+    vaults: tuple[dict[str, Any], ...] = ()
+    schedules: tuple[dict[str, Any], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -311,7 +314,7 @@ def load(path: Path | None, overrides: Mapping[str, Any] | None = None) -> Setti
 def _check_standby(bootstrap: Bootstrap, cluster: Cluster) -> None:
     if bootstrap.delay_ms and not bootstrap.standby:
         raise BadSetting("bootstrap.standby: found false; allowed: true, because bootstrap.delay_ms is set")
-    for name in ("join", "peers", "as_new_cluster"):
+    for name in ("join", "as_new_cluster"):
         if bootstrap.standby and getattr(cluster, name):
             raise BadSetting(f"bootstrap.standby and cluster.{name} are both set; set only one of them")
 

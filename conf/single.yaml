@@ -195,7 +195,7 @@ reql:
   # Memory of each process for the statistics per shape of query (docs/query-statistics.md). 0: keep none.
   query_stats_bytes: 1048576
 
-# Settings for all vaults. The vaults and schedules themselves are rows of system tables (docs/backup.md).
+# Continuous backup (docs/backup.md).
 backup:
   # false: this server accepts no vaults or schedules.
   enabled: true
@@ -212,6 +212,10 @@ backup:
   # that check.
   alarm_gap_ms: 60_000
   alarm_age_ms: 172_800_000
+  # Rows of the system tables `vaults` and `backup_schedules`, which the leader creates if they are missing. The file
+  # never changes or deletes a row (docs/backup.md#in-the-settings-file).
+  vaults: []
+  schedules: []
 
 # The vault to restore from when no server has data (docs/disaster-recovery.md). A server with an empty data directory
 # restores the newest state in it, or stays unready and logs why. If the vault is empty, the cluster starts empty.

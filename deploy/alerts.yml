@@ -83,6 +83,14 @@ groups:
           summary: "Vault {{ $labels.vault }} lacks the changes of the last {{ $value | humanizeDuration }}"
           description: "`rewinddb vault check` says why."
 
+      - alert: RewindDBStandbyUnhealthy
+        expr: rewinddb_standby_healthy == 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "The standby {{ $labels.instance }} is not ready for a promotion"
+          description: "`rewinddb standby status --data-dir DIR` on its machine says why."
+
       - alert: RewindDBSlow
         expr: >-
           histogram_quantile(0.99, sum by (instance, le) (rate(rewinddb_query_duration_seconds_bucket[5m]))) > 1

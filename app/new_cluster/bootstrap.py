@@ -21,7 +21,7 @@ import msgspec
 from rewinddb.backup.vaults.format.access import VaultAccess, access_for_url
 from rewinddb.backup.vaults.format.locations import directory_url
 from rewinddb.backup.vaults.planning.url_resolution import CLUSTER_CHOICE
-from rewinddb.conf.settings import Bootstrap
+from rewinddb.conf.settings import Bootstrap, Settings
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import BadSetting
 from rewinddb.server.host.data_directory import RESTORING_SUFFIX, STAGING, DataDirectory
@@ -34,9 +34,8 @@ MAX_BACKOFF_S: Final = 60.0
 class BootstrapRequest(msgspec.Struct, frozen=True):
     """The input of the child process."""
 
-    settings: Bootstrap
+    settings: Settings
     staging: str
-    scrub_bytes_per_s: int = 0  # of a standby
 
 
 def bootstrap_vault_access(settings: Bootstrap) -> VaultAccess:
@@ -50,13 +49,11 @@ def bootstrap_vault_access(settings: Bootstrap) -> VaultAccess:
 class Bootstrapper:
     """Restores into the staging directory of an empty data directory. `DataDirectory.adopt_staged` activates it."""
 
-    def __init__(
-        self, settings: Bootstrap, directory: DataDirectory, say: Callable[[str], None], scrub_bytes_per_s: int = 0
-    ) -> None:
+    def __init__(self, settings: Settings, directory: DataDirectory, say: Callable[[str], None]) -> None:
         """Raises BadSetting."""
-        self._url = bootstrap_vault_access(settings).url
+        self._url = bootstrap_vault_access(settings.bootstrap).url
         self._staging = directory.path / STAGING
-        self._request = BootstrapRequest(settings, str(self._staging), scrub_bytes_per_s)
+        self._request = BootstrapRequest(settings, str(self._staging))
         self._say = say
         self._backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
         self._child: subprocess.Popen[bytes] | None = None

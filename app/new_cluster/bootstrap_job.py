@@ -53,6 +53,7 @@ def restore_newest(
     now_s: WallClock = wall_seconds,
     sleep: Callable[[float], None] = time.sleep,
     if_empty: str = "the cluster starts without data",
+    declares_vaults: bool = False,
 ) -> NewCluster | None:
     """Restores into `staging` a successor of the vault's cluster. Returns None if the vault is empty.
 
@@ -68,7 +69,8 @@ def restore_newest(
     if archive is None:
         _check_empty(open_at(base_url(access.url)))
         say(f"The vault {access.url} is empty, so {if_empty}")
-        say(f"Warning: nothing is backed up until you run `rewinddb vault add NAME {shlex.quote(access.url)}`")
+        if not declares_vaults:
+            say(f"Warning: nothing is backed up until you run `rewinddb vault add NAME {shlex.quote(access.url)}`")
         return None
     if not archive.is_restorable:
         raise RewindError(
@@ -78,9 +80,8 @@ def restore_newest(
     vault = open_at(archive.url)
     sleep(min(max(archive.end_ms / 1000 + QUIET_S - now_s(), 0), QUIET_S))
     _check_no_writer(vault, archive)
-    for other in lineage.archives:
-        if not other.is_restorable and other not in lineage.predecessors(archive) and other.end_ms > archive.end_ms:
-            say(f"Warning: {other.url} was written later, but has no backup: its changes cannot be restored")
+    for other in lineage.later_without_backup(archive):
+        say(f"Warning: {other.url} was written later, but has no backup: its changes cannot be restored")
     for other in lineage.later_writers(archive):
         say(
             f"Warning: {other.url} was written later, until {format_time(other.end_ms)}. If that cluster is the "
@@ -161,8 +162,10 @@ def receive_request() -> BootstrapRequest:
 
 def main() -> int:
     request, say = receive_request(), partial(print, flush=True)
+    bootstrap, declares_vaults = request.settings.bootstrap, bool(request.settings.backup.vaults)
     try:
-        restore_newest(bootstrap_vault_access(request.settings), request.settings.cluster, Path(request.staging), say)
+        access = bootstrap_vault_access(bootstrap)
+        restore_newest(access, bootstrap.cluster, Path(request.staging), say, declares_vaults=declares_vaults)
     except RewindError as error:
         say(" ".join(str(error).split()))
         return 1

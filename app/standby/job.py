@@ -16,11 +16,13 @@ from rewinddb.app.standby.control import MAX_LAG_S
 from rewinddb.app.standby.files import JobStatus, Refusal, Request, StandbyFiles, State
 from rewinddb.app.standby.follower import Follower
 from rewinddb.app.standby.promotion import Promoter
+from rewinddb.app.standby.readiness import check_ready_to_serve
 from rewinddb.app.standby.replayed_rows import ReplayedRows
 from rewinddb.app.standby.row_checks import RowChecks
 from rewinddb.app.standby.vault_watch import VaultWatch
 from rewinddb.conf.settings import Bootstrap
 from rewinddb.model.backoff import Backoff
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_duration
@@ -30,6 +32,7 @@ from rewinddb.server.host.heap import limit_malloc_arenas
 
 REQUEST_POLL_S: Final = 0.05
 MAX_RETRY_S: Final = 30.0
+READINESS_INTERVAL_S: Final = 10.0
 PROGRESS_INTERVAL_S: Final = 1.0
 
 
@@ -41,6 +44,7 @@ class StandbyJob:
         say: Callable[[str], None],
         *,
         scrub_bytes_per_s: int = 0,
+        check_ready: Callable[[Catalog | None], list[str]] = lambda catalog: [],
         seconds: MonotonicClock = boot_seconds,
         now_s: WallClock = wall_seconds,
         sleep: Callable[[float], object] = time.sleep,
@@ -50,6 +54,10 @@ class StandbyJob:
         self._say = say
         self._seconds = seconds
         self._sleep = sleep
+        self._check_ready = check_ready
+        self._readiness_due_s = seconds()
+        self._obstacle = ""  # why the server would not start
+        self._warnings: list[str] = []
         self._watch = VaultWatch(bootstrap_vault_access(settings), settings.cluster, seconds)
         self._rows = ReplayedRows(files, self._on_progress)
         self._checks = RowChecks(files, self._rows, scrub_bytes_per_s, say)
@@ -61,6 +69,7 @@ class StandbyJob:
             checks=self._checks,
             follower=self._follower,
             is_delayed=settings.delay_ms > 0,
+            check_ready=check_ready,
             say=say,
             report=partial(self._report, "promoting"),
             seconds=seconds,
@@ -100,13 +109,26 @@ class StandbyJob:
 
     def _follow(self) -> float:
         has_more, watch = self._follower.advance(), self._watch
-        if self._status.state not in ("following", "lagging"):
+        if self._status.state not in ("following", "lagging") and not self._obstacle:
             self._say(f"Following the cluster {watch.current.cluster_id} in {watch.current.url}")
         quiet = f"The vault has not been written for {format_duration(watch.quiet_s)}."
         state: State = "lagging" if watch.quiet_s > MAX_LAG_S else "following"  # which a delay would hide
-        self._report(state, quiet if watch.quiet_s >= QUIET_S else "")
+        self._check_readiness_if_due()
+        details = (self._obstacle, quiet if watch.quiet_s >= QUIET_S else "", *self._warnings)
+        self._report("failing" if self._obstacle else state, " ".join(filter(None, details)))
         self._backoff.reset()
         return 0.0 if has_more else watch.pause_s
+
+    def _check_readiness_if_due(self) -> None:
+        if self._seconds() < self._readiness_due_s:
+            return
+        self._readiness_due_s = self._seconds() + READINESS_INTERVAL_S
+        try:
+            self._obstacle, self._warnings = "", self._check_ready(self._rows.catalog)
+        except RewindError as error:
+            if (obstacle := " ".join(str(error).split())) != self._obstacle:
+                self._say(f"Warning: {obstacle}")
+            self._obstacle = obstacle
 
     # -- promotion
 
@@ -162,7 +184,13 @@ def main() -> int:
     try:
         files.status.write(None)  # the lock would make that of an earlier job valid again
         with locked_directory(files.path):
-            job = StandbyJob(request.settings, files, say, scrub_bytes_per_s=request.scrub_bytes_per_s)
+            job = StandbyJob(
+                request.settings.bootstrap,
+                files,
+                say,
+                scrub_bytes_per_s=request.settings.storage.scrub_bytes_per_second,
+                check_ready=partial(check_ready_to_serve, request.settings),
+            )
             job.run()
             os._exit(0)  # the working copy is discarded, so its compactions need not finish
     except (RewindError, OSError) as error:

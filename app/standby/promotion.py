@@ -61,7 +61,10 @@ FILE_FLAGS: Final = {
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
 class Promoter:
-    """The methods raise RewindError or OSError. `report` publishes what the promotion is doing."""
+    """Accepts and completes promotions. The methods raise RewindError or OSError.
+
+    `report` publishes what the promotion is doing. For `check_ready`, see `readiness`.
+    """
 
     files: StandbyFiles
     watch: VaultWatch
@@ -69,6 +72,7 @@ class Promoter:
     checks: RowChecks
     follower: Follower
     is_delayed: bool
+    check_ready: Callable[[Catalog | None], list[str]]
     say: Callable[[str], None]
     report: Callable[[str], None]
     seconds: MonotonicClock
@@ -82,6 +86,7 @@ class Promoter:
                 "A delayed standby needs a recovery target.",
                 "Give --to with a target before the mistake, or `--to latest` to replay everything.",
             )
+        self.check_ready(None)
         watch, target = self.watch, parse_recovery_target(request.to or LATEST, self._now_ms())
         try:
             self._survey()
@@ -234,6 +239,7 @@ class Promoter:
             self.rows.copy_to(directory.rows)
             with CheckpointReader(directory.rows) as reader:
                 catalog = reader.catalog
+            warnings += self.check_ready(catalog)
             newest = watch.newest_claim.number if watch.newest_claim else 0
             archive = None if promotion.obstacle else watch.lineage.named(position.cluster_id)
             predecessor, end = succession_of(catalog, position.cluster_id), None if archive is None else archive.end

@@ -25,6 +25,7 @@ from rewinddb.backup.recovery.restore.rebuild import LogReplay
 from rewinddb.backup.recovery.restore.restore_directory import check_space
 from rewinddb.backup.service.erasure.member import PURGES
 from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import PutSystem, named
 from rewinddb.model.erasure import ErasureList
@@ -51,6 +52,7 @@ class ReplayedRows:
         self._machine: Machine | None = None
         self._saved_s = boot_seconds()
         self.position: Position | None = None
+        self.catalog: Catalog | None = None  # once the rows have been restored or opened
         self.damage: Finding | None = None
         self.on_replaced: Callable[[], None] = lambda: None
         self._revert()
@@ -86,6 +88,7 @@ class ReplayedRows:
             )
             delete_damaged_files(self._files.data_dir)  # any restore may stand for a purge
             self._files.checkpoint.write(Checkpoint(directory.name, position))
+            self.catalog = rebuilt.catalog
             was_damaged, self.damage = self.damage is not None, None
             if was_damaged and self.position is not None and erased_index <= self.position.clean_index:
                 self.close()
@@ -165,6 +168,7 @@ class ReplayedRows:
             engine = RocksEngine(self._files.rows, ENGINE_SETTINGS)
             self._machine = Machine(engine, index_function, listeners=MachineListeners(on_catalog=self._note_purge))
             self._machine.replaced.disable()
+            self.catalog = self._machine.catalog
         return self._machine
 
     def _note_purge(self, effect: Effect) -> None:

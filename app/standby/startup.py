@@ -42,8 +42,7 @@ def follow_until_promoted(
             say(f"The process that follows the vault ended (exit code {code}), and restarts in {RESTART_DELAY_S:.0f} s")
             await ports.sleep(RESTART_DELAY_S)
 
-    scrub_bytes_per_s = settings.storage.scrub_bytes_per_second
-    with closing(Bootstrapper(settings.bootstrap, directory, say, scrub_bytes_per_s)) as bootstrapper:
+    with closing(Bootstrapper(settings, directory, say)) as bootstrapper:
         files.create()
         import_module("rewinddb.app.lifecycle")  # most of a server's startup time, which the promotion then saves
         gc.freeze()

@@ -8,6 +8,7 @@
     vault_probe                     ends the wait for a vault that hangs
     peers, peer_log, vault_checks   what the members of a cluster exchange about backups
     issues, metrics                 monitoring
+    declared/                       the vaults and schedules of the settings file
     checkpoints/, images/           local checkpoints and base backups
     restore/, undo/, time_travel/   restores, undo and time-travel queries
 

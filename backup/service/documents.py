@@ -347,7 +347,8 @@ def parse_task(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: int, 
     return job, waits
 
 
-def parse_schedule(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: int) -> ScheduleDocument:
+def parse_schedule(key: Any, row: Mapping[str, Any], catalog: Catalog | None, now_ms: int) -> ScheduleDocument:
+    """Without a catalog, the tables and vaults that it names are not checked."""
     fields = RowParser(SCHEDULES.name, row)
     fields.any("id")
     name, cron = fields.text("name") or key, fields.text("cron")
@@ -374,8 +375,9 @@ def parse_schedule(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: i
     if cron is None:
         raise refuse("A schedule needs a `cron` expression, such as '0 3 * * *' for every day at 03:00.")
     checked(lambda: check_cron(cron, schedule.timezone))
-    _check_selection(catalog, schedule.databases, schedule.tables)
-    _check_vault_names(catalog, [*schedule.vaults, *filter(None, [schedule.to])])
+    if catalog is not None:
+        _check_selection(catalog, schedule.databases, schedule.tables)
+        _check_vault_names(catalog, [*schedule.vaults, *filter(None, [schedule.to])])
     if schedule.action == "sync" and schedule.enabled and not schedule.to:
         raise refuse("A schedule with the action `sync` needs a destination `to`.")
     if schedule.full and schedule.action != "backup":

@@ -127,9 +127,7 @@ def _write_vault(service: BackupService, change: RowChange) -> Row | None:
     if old is not None:  # an unchanged path that an earlier version stored as typed keeps its meaning
         given, access = _settable_fields(change, VAULT_FIELDS), old.access.as_plain()
         given |= {name: access[name] for name in ("url", *FILE_FIELDS) if given.get(name) == getattr(old, name)}
-    for name in ("key_file", "passphrase_file"):
-        if given.get(name) == "" and (old is None or getattr(old, name)):
-            raise refuse(f"`{name}` is empty, perhaps because a variable is not set. For no encryption, leave it out.")
+    check_key_names(given, old)
     vault = parse_vault(change.key, given, service.state.archivable_index)
     changed = [name for name in ("url", "options") if old is None or getattr(vault, name) != getattr(old, name)]
     checked(lambda: check_no_secrets({name: getattr(vault, name) for name in changed}))
@@ -147,6 +145,13 @@ def _write_vault(service: BackupService, change: RowChange) -> Row | None:
             vault = replace(vault, noted_index=status.shipped_index)  # the next leader cannot query a paused vault
     change.effects.append(VAULTS.put(change.catalog, change.key, vault))
     return _visible_fields(VAULTS.row(change.catalog, change.key, vault))
+
+
+def check_key_names(given: Row, old: VaultDocument | None) -> None:
+    """Rejects an empty file name, which would turn encryption off unnoticed."""
+    for name in ("key_file", "passphrase_file"):
+        if given.get(name) == "" and (old is None or getattr(old, name)):
+            raise refuse(f"`{name}` is empty, perhaps because a variable is not set. For no encryption, leave it out.")
 
 
 def _check_location(service: BackupService, change: RowChange, url: str, must_be_creatable: bool) -> None:

@@ -6,7 +6,8 @@ read or write the present by mistake.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import time
+from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from typing import Any
 
@@ -44,7 +45,8 @@ class QuerySession:
     def __init__(self, server: ConnectionParams, db: str, options: Mapping[str, Any]) -> None:
         self._server = server
         self._options = options
-        self._connection = server.connect()
+        self._waited_s = 0.0
+        self._connection = self._connect()
         self.db = db
         self.names: dict[str, Any] = {"r": r, "conn": self, "true": True, "false": False, "null": None}
         self.names["__name__"] = "__main__"
@@ -69,8 +71,29 @@ class QuerySession:
             return list(query.run(connection, **self._options))
         return []
 
+    def take_waited_s(self) -> float:
+        """Returns the time spent waiting for the server since the last call, including the batches of cursors."""
+        waited_s, self._waited_s = self._waited_s, 0.0
+        return waited_s
+
+    def _connect(self) -> Any:
+        connection = self._server.connect()
+        socket = connection._instance._socket
+        socket.sendall, socket.recvall = self._timed(socket.sendall), self._timed(socket.recvall)
+        return connection
+
+    def _timed(self, transfer: Callable[..., object]) -> Callable[..., object]:
+        def call(*arguments: object) -> object:
+            began_s = time.perf_counter()
+            try:
+                return transfer(*arguments)
+            finally:
+                self._waited_s += time.perf_counter() - began_s
+
+        return call
+
     def _start(self, term: RqlQuery, **options: Any) -> Any:
         """Called by the driver's `run`."""
         if not self._connection.is_open():
-            self._connection = self._server.connect()
+            self._connection = self._connect()
         return self._connection._start(term, **{"db": self.db, "json_decoder": _Decoder, **self._options, **options})

@@ -18,6 +18,7 @@ from typing import Any, Final
 import click
 
 from rewinddb.cli.output import EXIT_FAILED, EXIT_OK
+from rewinddb.cli.querying.describing import describe_table, list_tables
 from rewinddb.cli.querying.query_output import FORMATS, print_result
 from rewinddb.cli.querying.query_session import QuerySession
 from rewinddb.cli.querying.script_text import COMMAND_FUNCTION, ScriptText, join_chains
@@ -32,6 +33,9 @@ _READ_BYTES: Final = 1 << 16
 HELP: Final = f"""\
 Type a query in the Python driver's syntax; it runs without .run(). Tab completes, and Ctrl-C cancels.
 A block runs after a blank line. Alt-Enter adds a line without running anything.
+  \\dt [DB]         list the tables, with their numbers of rows
+  \\d TABLE         show a table's primary key, indexes and fields
+  \\timing [on|off] show how long each result takes
   \\use DB          change the default database
   \\format FORMAT   {", ".join(FORMATS)}
   \\q               quit, as Ctrl-D does"""
@@ -60,6 +64,7 @@ class Shell:
         self._session = session
         self._form = form
         self._label = label
+        self._is_timing = False
         session.names[COMMAND_FUNCTION] = lambda line: self._parse_command(line)()
 
     def run(self) -> int:
@@ -85,12 +90,14 @@ class Shell:
 
     def _run(self, parts: Iterable[tuple[str, bool]], text: ScriptText) -> int:
         """Runs one script. Each part comes with whether it is the last."""
+        self._session.take_waited_s()  # of an input that failed
         script = Script(self._session, self._show, is_shell=True)
         try:
             with warn_of_unsent_writes(script):
                 for part, is_last in parts:
                     first_line = text.next_line
                     script.run(text.take(part, is_last=is_last), first_line, is_last=is_last)
+                    self._report_time()
                     sys.stdout.flush()  # the writer of the pipe may be waiting for what the script has printed
         except RewindError as error:
             click.echo(f"Error: {escape_indented(str(error))}", err=True)
@@ -99,6 +106,17 @@ class Shell:
 
     def _show(self, value: Any) -> None:
         print_result(value, self._form)
+        self._report_time()
+
+    def _report_time(self) -> None:
+        """Writes to standard error, which keeps JSON and CSV intact."""
+        if (waited_s := self._session.take_waited_s()) and self._is_timing:
+            click.echo(f"Time: {1000 * waited_s:.1f} ms", err=True)
+
+    def _set_timing(self, is_on: bool) -> None:
+        self._report_time()
+        self._is_timing = is_on
+        click.echo(f"Timing is {'on' if is_on else 'off'}.", err=True)
 
     def _set_format(self, form: str) -> None:
         self._form = form
@@ -109,6 +127,16 @@ class Shell:
                 return partial(click.echo, HELP)
             case ["\\q"]:
                 return sys.exit
+            case ["\\dt" | "\\d"]:
+                return lambda: self._show(list_tables(self._session, self._session.db))
+            case ["\\dt", db]:
+                return lambda: self._show(list_tables(self._session, db))
+            case ["\\d", table]:
+                return lambda: self._show(describe_table(self._session, table))
+            case ["\\timing"]:
+                return lambda: self._set_timing(not self._is_timing)
+            case ["\\timing", "on" | "off" as state]:
+                return partial(self._set_timing, state == "on")
             case ["\\use", db]:
                 return partial(self._session.use, db)
             case ["\\format", form] if form in FORMATS:

@@ -30,6 +30,7 @@ from prompt_toolkit.shortcuts import CompleteStyle
 from rethinkdb import r
 from rethinkdb.ast import DB, RqlQuery, Table
 
+from rewinddb.cli.querying.describing import field_names
 from rewinddb.cli.querying.query_session import QuerySession
 from rewinddb.cli.querying.script_text import join_chains
 from rewinddb.dump.driver_client import log as connection_log
@@ -45,19 +46,31 @@ _DRIVER_INTERNALS: Final = re.compile(
 )
 _MAY_HOLD_SECRET: Final = re.compile(r"passw|passphrase|secret|token", re.IGNORECASE)
 _TABLE: Final = r"""(?:db\(["'](?P<db>[\w-]+)["']\)\.)?table\(["']"""
-_OPEN_DB: Final = re.compile(r"""(?:\bdb\(["']|^\\use +)[\w-]*$""")
+_OPEN_DB: Final = re.compile(r"""(?:\bdb\(["']|^\\(?:use|dt) +)[\w-]*$""")
 _OPEN_TABLE: Final = re.compile(rf"{_TABLE}[\w-]*$")
 _OPEN_INDEX: Final = re.compile(rf"""{_TABLE}(?P<table>[\w-]+)["'].*\bindex *= *["'][\w-]*$""")
+_DESCRIBED_TABLE: Final = re.compile(r"^\\d +(?:(?P<db>[\w-]+)\.)?[\w-]*$")
+_FIELD_TERMS: Final = "avg|eq_join|get_field|group|has_fields|max|min|order_by|pluck|sum|with_fields|without|asc|desc"
+_BEFORE_FIELD: Final = "|".join(
+    (
+        r"\{|\{[^{}]*:[^\[{}]*,",  # a key of an object
+        r"[\w)]\[",  # a subscript
+        rf"\b(?:{_FIELD_TERMS})\((?:[^()]*,)?",
+    )
+)
+_OPEN_FIELD: Final = re.compile(rf"""{_TABLE}(?P<table>[\w-]+)["'](?!.*\btable\().*(?:{_BEFORE_FIELD}) *["'][\w-]*$""")
 
 
 def _names_query(line: str, db: str) -> RqlQuery | None:
     """Returns the query for the names that can follow `line`, if only the server knows them."""
     if _OPEN_DB.search(line):
         return r.db_list()
-    if match := _OPEN_TABLE.search(line):
+    if match := _OPEN_TABLE.search(line) or _DESCRIBED_TABLE.search(line):
         return r.db(match["db"] or db).table_list()
     if match := _OPEN_INDEX.search(line):
         return r.db(match["db"] or db).table(match["table"]).index_list()
+    if match := _OPEN_FIELD.search(line):
+        return field_names(r.db(match["db"] or db).table(match["table"]))
     return None
 
 
@@ -112,7 +125,13 @@ class _QueryCompleter(Completer):
         closing = before[-1:] if before[-1:] in "\"'" and document.current_char != before[-1:] else ""
         for name in sorted(local_names(before, self._session.names) if self._listed is None else self._listed):
             if name.startswith(word):
-                yield Completion(name + closing, -len(word), display=name)
+                text = _as_string_content(name)
+                yield Completion(text + closing, -len(word), display=text)
+
+
+def _as_string_content(name: str) -> str:
+    """Escapes a field's name, which is data and must not end the string that it completes."""
+    return "".join(f"\\{character}" if character in "\"'" else repr(character)[1:-1] for character in name)
 
 
 class _PrivateHistory(History):

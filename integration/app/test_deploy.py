@@ -17,6 +17,8 @@ from integration import ROOT
 from integration.kit.manifests import COMPOSE, KUBERNETES, of_compose
 from integration.kit.vaults import add_vault
 from rewinddb.app.daemon import FLUSH_TIMEOUT_S
+from rewinddb.app.standby.control import StandbyStatus
+from rewinddb.app.standby.ports import StandbyMetrics
 from rewinddb.conf.settings import Settings
 
 DEPLOY = ROOT / "deploy"
@@ -30,6 +32,7 @@ def test_alert_rules_use_existing_metrics(start, tmp_path):
     port = re.search(r"HTTP connections on port (\d+)", server.output)[1]
     with urlopen(f"http://127.0.0.1:{port}/metrics") as answer:
         reported = set(re.findall(r"^# TYPE (\w+)", answer.read().decode(), re.MULTILINE))
+    reported |= {metric.name for metric in StandbyMetrics(lambda: StandbyStatus(state="failing")).collect()}
     [group] = yaml.safe_load((DEPLOY / "alerts.yml").read_text())["groups"]
     alerts = [rule["expr"] for rule in group["rules"]]
     panels = json.loads((DEPLOY / "grafana.json").read_text())["panels"]

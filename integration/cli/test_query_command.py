@@ -207,6 +207,38 @@ class Terminal:
         os.close(self._fd)
 
 
+def test_shell_describes_tables_and_times_queries(server, shop):
+    r.table("people").index_create("tags", multi=True).run(shop)
+    r.table("people").index_wait().run(shop)
+    r.table("people").insert({"id": 3, "name": None}).run(shop)
+
+    def shell(text, *flags, expect=0):
+        return run_cli(*words(server, "shell", "--json", *flags), stdin=text, expect=expect)
+
+    assert json.loads(shell("\\dt").stdout) == [{"name": "people", "rows": 3}]
+    assert [tuple(row.values()) for row in json.loads(shell("\\d shell.people").stdout)] == [
+        ("primary key", "id", ""),
+        ("index", "tags", "multi, ready"),
+        ("field", "at", "time, in 1 of 3 sampled rows"),
+        ("field", "id", "number, in 3 of 3 sampled rows"),
+        ("field", "name", "null or string, in 2 of 3 sampled rows"),
+        ("field", "tags", "array, in 1 of 3 sampled rows"),
+    ]
+    assert "tags" in shell("\\d people", "--at", "latest").stdout
+    assert "does not exist" in shell("\\d nobody", expect=1).stderr
+    timed = shell("r.expr(1)\n\\timing\nr.expr(2)\n\\timing off\nr.expr(3)")
+    assert (timed.stdout.split(), timed.stderr.count("Time: ")) == (["1", "2", "3"], 1)
+
+
+def test_shell_completes_field_names(server, shop, tmp_path):
+    r.table("people").get(2).update({'odd"\n': 42}).run(shop)
+    terminal = Terminal([*COMMAND, *words(server, "shell")], tmp_path)
+    terminal.type('r.table("people").filter({"i\t', 'd"')
+    terminal.type(': 2}).sum("od\t', 'n"')
+    terminal.enter(")\r", "42\r\n")
+    terminal.quit()
+
+
 def test_shell_completes_cancels_and_remembers(server, shop, tmp_path):
     terminal = Terminal([*COMMAND, *words(server, "shell")], tmp_path)
     terminal.type('r.table("peo\t', 'ple"')

@@ -121,10 +121,14 @@ class LinkedNode:
             self._forwarder.lost(member)
 
 
-def cluster_certificate(tls: Tls) -> CertificateOptions | None:
-    """Returns the mutual TLS options for links, or None without TLS. Raises BadSetting."""
+def check_cluster_tls(tls: Tls) -> None:
     if tls.is_on and not tls.ca_file:
         raise BadSetting(
             "cluster.tls.ca_file: found nothing; allowed: a file, since servers verify each other's certificates"
         )
+
+
+def cluster_certificate(tls: Tls) -> CertificateOptions | None:
+    """Returns the mutual TLS options for links, or None without TLS. Raises BadSetting."""
+    check_cluster_tls(tls)
     return load_certificate(tls.certificate_file, tls.key_file, tls.ca_file, is_mutual=True)

@@ -28,7 +28,11 @@ def delete_member(member_id: int) -> bytes:
 
 
 def insert_invitation(row: Mapping[str, Any]) -> bytes:
-    return _query([int(Term.INSERT), [_table(INVITATIONS), _literal(row)]])
+    return insert_row(INVITATIONS, row)
+
+
+def insert_row(table: str, row: Mapping[str, Any]) -> bytes:
+    return _query([int(Term.INSERT), [_table(table), _literal(row)]])
 
 
 def delete_invitation(invitation_id: str) -> bytes:

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from rewinddb.backup.vaults.format.locations import absolute_url, resolve_stored_url
 from rewinddb.backup.vaults.format.manifest import SliceName
-from rewinddb.backup.vaults.format.sealing import DEFAULT_LEVEL, load_keyring
+from rewinddb.backup.vaults.format.sealing import DEFAULT_LEVEL, Keyring, load_keyring
 from rewinddb.backup.vaults.format.vault import RETRY_DELAYS_S, Vault, VaultUnavailable, check_new_url, check_url
 from rewinddb.backup.vaults.format.vault_contents import check_keys
 from rewinddb.backup.vaults.format.writable import WritableVault
@@ -111,9 +111,7 @@ def open_vault(access: VaultAccess, *, retries: bool = True, is_patient: bool = 
 
     The options are read again on every reconnect. Whatever must report an outage promptly is not `is_patient`.
     """
-    files = {"key_file": access.key_file, "passphrase_file": access.passphrase_file}
-    with _translate_file_errors(access):
-        keyring = load_keyring({name: file for name, file in files.items() if file})
+    keyring = _keyring(access)
     options = partial(_client_options, access)
     delays_s = RETRY_DELAYS_S if retries else ()
     return Vault(
@@ -125,6 +123,19 @@ def open_vault(access: VaultAccess, *, retries: bool = True, is_patient: bool = 
         index_entries=access.index_entries,
         is_patient=retries and is_patient,
     )
+
+
+def check_files(access: VaultAccess) -> None:
+    """Raises BadSetting unless a vault's key and option files can be used on this machine."""
+    _keyring(access)
+    with _translate_file_errors(access):
+        _read_options_file(access.options_file)
+
+
+def _keyring(access: VaultAccess) -> Keyring:
+    files = {"key_file": access.key_file, "passphrase_file": access.passphrase_file}
+    with _translate_file_errors(access):
+        return load_keyring({name: file for name, file in files.items() if file})
 
 
 def _client_options(access: VaultAccess) -> dict[str, Any]:

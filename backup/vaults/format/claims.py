@@ -48,12 +48,16 @@ class ClaimName(NamedTuple):
 
 
 class NewestClaim(msgspec.Struct, frozen=True):
-    """A family's newest claim. If `problem` says why it is invalid, `content` is empty."""
+    """A family's newest claim. If `problem` says why it is invalid, `content` is empty.
+
+    `key_hint` asks for the key, if the problem is only that it is missing.
+    """
 
     number: int
     cluster_id: str
     content: Claim = Claim()
     problem: str = ""
+    key_hint: str = ""
 
 
 def list_claims(base: Vault, family: str = "") -> list[ClaimName]:
@@ -74,7 +78,8 @@ def read_claim(base: Vault, name: ClaimName) -> NewestClaim:
     try:
         content = msgspec.json.decode(_open_claim(base, name), type=Claim)
     except UnfitArchive as error:
-        return NewestClaim(name.number, name.cluster_id, problem=error.message)
+        key_hint = error.hint if isinstance(error, UnknownKey) else ""
+        return NewestClaim(name.number, name.cluster_id, problem=error.message, key_hint=key_hint)
     except UNDECODABLE as error:
         return NewestClaim(name.number, name.cluster_id, problem=f"{name.name} is not a claim: {error}.")
     return NewestClaim(name.number, name.cluster_id, content)

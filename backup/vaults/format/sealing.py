@@ -253,8 +253,7 @@ def key_for(name: str, stored: bytes, keyring: Keyring) -> bytes | None:
     if key is None:
         raise UnknownKey(
             f"{name} is encrypted with key {stored[6:14].hex()}, which is not in the keyring.",
-            "Give the key file or passphrase that this vault was written with. To rotate the key, append the new "
-            "one: `rewinddb vault key --add FILE`.",
+            "Give the key file or passphrase that this vault was written with, including the keys of all rotations.",
         )
     return key
 

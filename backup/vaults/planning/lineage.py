@@ -39,6 +39,10 @@ class AmbiguousCluster(RewindError):
     """The vault does not show which of its clusters has the current data."""
 
 
+class LockedClaim(AmbiguousCluster):
+    """The vault shows its current cluster only with a key that is missing, so there is nothing to choose."""
+
+
 @dataclass(frozen=True, slots=True)
 class ClusterArchive:
     """One cluster's backups in a vault.
@@ -287,6 +291,11 @@ class Lineage:
         """Returns the clusters that have a backup and were written later, except predecessors and discarded ones."""
         return [one for one in self._undecided(archive) if one.end_ms > archive.end_ms]
 
+    def later_without_backup(self, archive: ClusterArchive) -> list[ClusterArchive]:
+        """Returns the clusters that were written later, and whose writes cannot be restored."""
+        later = (one for one in self.archives if not one.is_restorable and one.end_ms > archive.end_ms)
+        return [one for one in later if one not in self.predecessors(archive)]
+
     # -- its history
 
     def predecessors(self, archive: ClusterArchive) -> list[ClusterArchive]:
@@ -469,6 +478,8 @@ class Lineage:
         The base URL leads to the holder from anywhere but its successors, and through all its predecessors.
         """
         claim = self.claims.get(start.family)
+        if claim is not None and claim.key_hint:
+            raise LockedClaim(claim.problem, claim.key_hint)
         if claim is not None and claim.problem:
             raise self._ambiguous(f"Its newest claim cannot be used: {claim.problem.removesuffix('.')}")
         holder = None if claim is None else self._holder(claim)

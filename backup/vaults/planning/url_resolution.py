@@ -18,7 +18,13 @@ from typing import Final, NamedTuple
 
 from rewinddb.backup.vaults.format.access import VaultAccess, open_vault
 from rewinddb.backup.vaults.format.claims import list_claims
-from rewinddb.backup.vaults.planning.lineage import CLOCK_SLACK_MS, AmbiguousCluster, ClusterArchive, Lineage
+from rewinddb.backup.vaults.planning.lineage import (
+    CLOCK_SLACK_MS,
+    AmbiguousCluster,
+    ClusterArchive,
+    Lineage,
+    LockedClaim,
+)
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget
 from rewinddb.backup.vaults.planning.successors import base_url, nested_locations, read_lineage
 from rewinddb.model.formatting import format_time
@@ -55,6 +61,8 @@ def resolve_url(access: VaultAccess, target: RecoveryTarget, image: str | None, 
     try:
         needed = RecoveryTarget(image, image=image) if image else target
         *passed, chosen = lineage.select(url, choice[1] if choice else "", target=needed, now_ms=now_ms)
+    except LockedClaim:
+        raise
     except AmbiguousCluster as error:
         options = _as_options(lineage, lineage.archives)
         error.hint = f"Choose one with {options}." if options else "Check the URL."
@@ -80,6 +88,12 @@ def resolve_url(access: VaultAccess, target: RecoveryTarget, image: str | None, 
             f"The cluster at {other.url} was written later, until {format_time(other.end_ms)}. "
             f"For its data, use {_as_options(lineage, [other])}."
         )
+    notes += [
+        f"The cluster at {other.url} was written later, until {format_time(other.end_ms)}, but has no base backup, so "
+        "its writes cannot be restored. If it still runs, take one there."
+        for other in lineage.later_without_backup(chosen)
+        if other.has_data and other.cluster_id not in lineage.discarded
+    ]
     passed_urls, is_holder = tuple(map(lineage.exact_url, passed)), lineage.held_claim(chosen) is not None
     return ResolvedUrl(replace(access, url=chosen.url), tuple(notes), passed_urls, successors, is_holder)
 

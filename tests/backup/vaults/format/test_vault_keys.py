@@ -100,7 +100,7 @@ def test_no_image_is_written_without_the_key(history, filled, tmp_path, key, bef
     if not has_log:
         shutil.rmtree(tmp_path / "vault" / "log")
     before = files(tmp_path)
-    with pytest.raises(UnknownKey, match=f"encrypted with key {key_id(key).hex()}.*\n?.*vault key --add"):
+    with pytest.raises(UnknownKey, match=f"encrypted with key {key_id(key).hex()}.*\n?.*Give the key file"):
         take(history, tmp_path, access(tmp_path, **changes), "two")
     common = {"vault": VaultRef(parse_access(access(tmp_path, **changes))), "writer": ServerJob(tmp_path)}
     for handler, request in (

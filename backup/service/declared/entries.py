@@ -1,0 +1,131 @@
+"""Validates declared vaults and schedules with the parsers of their system tables, and compares them with the rows."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+from typing import Final, Generic, NamedTuple, TypeVar
+
+from rewinddb.backup.service.documents import (
+    SCHEDULES,
+    VAULTS,
+    ScheduleDocument,
+    VaultDocument,
+    parse_schedule,
+    parse_vault,
+)
+from rewinddb.backup.service.tables import SCHEDULE_FIELDS, VAULT_FIELDS, check_key_names
+from rewinddb.backup.vaults.format.access import check_no_secrets
+from rewinddb.backup.vaults.planning.successors import base_url
+from rewinddb.conf.settings import Backup
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import Row
+from rewinddb.model.errors import BadSetting, ReqlError
+
+DeclaredT = TypeVar("DeclaredT", VaultDocument, ScheduleDocument)
+
+SWITCHES: Final = ("pause", "enabled")  # commands turn these, so they are compared only if the file sets them
+
+
+@dataclass(frozen=True)
+class Entry(Generic[DeclaredT]):
+    """A declared row of the system table `table`: as it was written, and as it would be stored."""
+
+    table: str
+    row: Row
+    document: DeclaredT
+    fields: Collection[str]
+
+    @property
+    def name(self) -> str:
+        return self.document.name
+
+    @property
+    def title(self) -> str:
+        return f"{'vault' if self.table == VAULTS.name else 'schedule'} {self.name}"
+
+    def differences(self, stored: DeclaredT) -> Row:
+        """Returns the file's value of each field in which a row differs."""
+        compared = (name for name in sorted(self.fields) if name != "id" and (name in self.row or name not in SWITCHES))
+        found = {name: value for name in compared if (value := getattr(self.document, name)) != getattr(stored, name)}
+        if isinstance(stored, VaultDocument) and "url" in found and is_in_vault(stored, found["url"]):
+            del found["url"]
+        return found
+
+    def update_command(self, stored: DeclaredT) -> str:
+        """Returns the command that gives a row the file's values."""
+        fields = ", ".join(f'"{name}": {_as_source(value)}' for name, value in self.differences(stored).items())
+        return _query_command(self.table, f"get({json.dumps(stored.id)}).update({{{fields}}})")
+
+
+class Declarations(NamedTuple):
+    vaults: list[Entry[VaultDocument]]
+    schedules: list[Entry[ScheduleDocument]]
+
+
+def parse_declarations(settings: Backup) -> Declarations:
+    """Raises BadSetting with the mistake of each entry. The tables and vaults of a schedule need not exist yet."""
+    errors: list[str] = []
+
+    def parse_all(
+        setting: str, rows: Sequence[Row], parse: Callable[[Row], Entry[DeclaredT]]
+    ) -> list[Entry[DeclaredT]]:
+        entries: list[Entry[DeclaredT]] = []
+        for number, row in enumerate(rows):
+            try:
+                if not row.get("name") or any(other.name == row["name"] for other in entries):
+                    raise BadSetting("Each entry needs a `name` of its own.")
+                entries.append(parse(row))
+            except (BadSetting, ReqlError) as error:
+                errors.append(f"{setting}[{number}]: {error}")
+        return entries
+
+    vaults = parse_all("backup.vaults", settings.vaults, _vault_entry)
+    schedules = parse_all("backup.schedules", settings.schedules, _schedule_entry)
+    if len({entry.document.url.rstrip("/") for entry in vaults}) < len(vaults):
+        errors.append("backup.vaults: Each entry needs a `url` of its own.")
+    if errors:
+        raise BadSetting("\n".join(errors))
+    return Declarations(vaults, schedules) if settings.enabled else Declarations([], [])
+
+
+def is_in_vault(stored: VaultDocument, url: str) -> bool:
+    """Whether a row is at a URL, or at the location below it that a successor or a copy gets."""
+    return url.rstrip("/") in (stored.url.rstrip("/"), base_url(stored.url))
+
+
+def stored_vault(entry: Entry[VaultDocument], catalog: Catalog) -> VaultDocument | None:
+    """Returns the row with the entry's name, or else the one with its location."""
+    vaults = VAULTS.all(catalog).values()
+    named = next((vault for vault in vaults if vault.name == entry.name), None)
+    return named or next((vault for vault in vaults if is_in_vault(vault, entry.document.url)), None)
+
+
+def stored_schedule(entry: Entry[ScheduleDocument], catalog: Catalog) -> ScheduleDocument | None:
+    return next((schedule for schedule in SCHEDULES.all(catalog).values() if schedule.name == entry.name), None)
+
+
+def insert_command(table: str, row: Row) -> str:
+    return _query_command(table, f"insert({json.dumps(row, ensure_ascii=False)})")
+
+
+def _vault_entry(row: Row) -> Entry[VaultDocument]:
+    check_key_names(row, None)
+    check_no_secrets(row)
+    return Entry(VAULTS.name, row, parse_vault(row.get("id", ""), row, 0), VAULT_FIELDS)
+
+
+def _schedule_entry(row: Row) -> Entry[ScheduleDocument]:
+    return Entry(SCHEDULES.name, row, parse_schedule(row.get("id", ""), row, None, 0), SCHEDULE_FIELDS)
+
+
+def _query_command(table: str, write: str) -> str:
+    return shlex.join(["rewinddb", "query", f'r.db("rethinkdb").table("{table}").{write}'])
+
+
+def _as_source(value: object) -> str:
+    """Formats a value for `update`, which merges objects, and takes null for no file."""
+    text = json.dumps(None if value == "" else value, ensure_ascii=False)
+    return f"r.literal({text})" if isinstance(value, dict) else text

@@ -1,0 +1,254 @@
+"""Creates the declared rows that a cluster lacks, and reports where the settings and the cluster disagree.
+
+The leader acts on its own file. Every member compares its file with the rows.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import shlex
+from collections.abc import Iterator
+from typing import Final
+
+from twisted.internet.defer import ensureDeferred
+
+from rewinddb.backup.service.archiver import OK
+from rewinddb.backup.service.declared.entries import (
+    DeclaredT,
+    Entry,
+    insert_command,
+    parse_declarations,
+    stored_schedule,
+    stored_vault,
+)
+from rewinddb.backup.service.declared.vault_jobs import FindOtherOwner
+from rewinddb.backup.service.documents import BACKUPS, VAULTS, ScheduleDocument, VaultDocument, new_backup
+from rewinddb.backup.service.service import BackupService
+from rewinddb.backup.service.succession.first_backup import MAX_DELAY_S, MIN_DELAY_S
+from rewinddb.backup.service.tables import CHECK_PLACE
+from rewinddb.backup.vaults.format.access import VaultRef
+from rewinddb.backup.vaults.format.claims import NewestClaim
+from rewinddb.backup.vaults.format.locations import absolute_url, directory_url
+from rewinddb.backup.vaults.planning.successors import base_url, cluster_location
+from rewinddb.model.backoff import Backoff
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Effect
+from rewinddb.model.errors import BadSetting, ReqlError, RewindError
+from rewinddb.model.issue import Issue
+from rewinddb.model.succession import handover_of
+from rewinddb.server.cluster.member_queries import insert_row
+from rewinddb.server.context import ServerContext
+from rewinddb.server.jobs.documents import ignore_logged_failure
+from rewinddb.server.jobs.launcher import wait_unless_stalled
+from rewinddb.server.jobs.queue import ACTIVE
+
+log = logging.getLogger("rewinddb.backup")
+
+REQUESTED_BY: Final = "settings"
+FIRST_RETRY_S: Final = 2.0
+MAX_RETRY_S: Final = 30.0
+CHECK_TIMEOUT_S: Final = 60.0
+LEADER_WAIT_S: Final = 60.0  # after which a follower reports a row that the leader has not created
+NOT_CREATED: Final = "backup_not_set_up"
+
+
+class DeclaredBackups:
+    """Call `tick` once per second on every member."""
+
+    def __init__(self, server: ServerContext, backups: BackupService) -> None:
+        self._server = server
+        self._backups = backups
+        self._documents = server.documents
+        self._seconds = server.launcher.seconds
+        self._declared = parse_declarations(server.settings.backup)
+        self._bootstrap_url = _as_base_url(server.settings.bootstrap.vault)
+        self._errors: dict[str, str] = {}  # why a row could not be created, by the entry's title
+        self._logged: set[str] = set()
+        self._is_creating = False
+        self._creation_backoff = Backoff(FIRST_RETRY_S, MAX_RETRY_S)
+        self._backup_backoff = Backoff(MIN_DELAY_S, MAX_DELAY_S)
+        self._creation_due_s = self._backup_due_s = self._complete_s = self._seconds()
+
+    def tick(self) -> None:
+        now_s, is_complete = self._seconds(), not self._missing_vaults() and not self._missing_schedules()
+        if is_complete:
+            self._complete_s = now_s
+        if is_complete or not self._may_write:
+            self._errors.clear()
+            self._creation_backoff.reset()
+        elif not self._is_creating and now_s >= self._creation_due_s:
+            self._is_creating = True
+            ensureDeferred(self._create_rows()).addErrback(lambda failure: log.error("%s", failure.getTraceback()))
+        if self._may_write and now_s >= self._backup_due_s and self._without_backup(self._documents.catalog()):
+            self._backup_due_s = now_s + self._backup_backoff.next_delay_s()
+            self._documents.change(self._first_backup).addErrback(ignore_logged_failure)
+        self.log_new_issues()
+
+    def issues(self) -> Iterator[Issue]:
+        """Yields the issues of this server's settings."""
+        catalog = self._documents.catalog()
+        for vault in self._declared.vaults:
+            yield from self._entry_issues(vault, stored_vault(vault, catalog))
+        for schedule in self._declared.schedules:
+            yield from self._entry_issues(schedule, stored_schedule(schedule, catalog))
+        yield from self._bootstrap_issues(catalog)
+
+    def log_new_issues(self) -> None:
+        current = {issue.description for issue in self.issues()}
+        for description in sorted(current - self._logged):
+            log.warning("%s", description)
+        self._logged = current
+
+    # -- creating rows
+
+    @property
+    def _may_write(self) -> bool:
+        return self._documents.is_leader() and self._backups.context.succession.is_current
+
+    def _missing_vaults(self) -> list[Entry[VaultDocument]]:
+        return [one for one in self._declared.vaults if stored_vault(one, self._documents.catalog()) is None]
+
+    def _missing_schedules(self) -> list[Entry[ScheduleDocument]]:
+        return [one for one in self._declared.schedules if stored_schedule(one, self._documents.catalog()) is None]
+
+    async def _create_rows(self) -> None:
+        try:
+            for vault in await self._vaults_to_add():
+                await self._insert(vault, **{CHECK_PLACE: True})
+            if self._documents.all(VAULTS) or not self._declared.vaults:  # otherwise the vault's issue says enough
+                for schedule in self._missing_schedules():
+                    await self._insert(schedule)
+        finally:
+            self._is_creating = False
+            self._creation_due_s = self._seconds() + self._creation_backoff.next_delay_s()
+
+    async def _vaults_to_add(self) -> list[Entry[VaultDocument]]:
+        """Checks the missing vaults. With another cluster's file, even an empty vault is left to that cluster."""
+        usable, is_foreign_file = [], self._is_copy()
+        for entry in self._missing_vaults():
+            try:
+                owner = await self._other_owner(entry.document)
+            except RewindError as error:
+                self._errors[entry.title] = str(error)
+                continue
+            if owner:
+                self._errors[entry.title] = _describe_owner(entry.document.url, owner)
+                is_foreign_file |= not self._documents.all(VAULTS)
+            else:
+                usable.append(entry)
+        if not is_foreign_file:
+            return usable
+        for entry in usable:
+            self._errors[entry.title] = (
+                "The file also declares a vault of another cluster, so this one may be meant for that cluster. If it "
+                f"is not, run `{insert_command(entry.table, entry.row)}`."
+            )
+        return []
+
+    def _is_copy(self) -> bool:
+        """Whether this cluster archives as a copy into a vault that the file names by the original's URL."""
+        urls, cluster_id = (
+            {vault.url for vault in self._documents.all(VAULTS).values()},
+            self._backups.context.cluster_id,
+        )
+        declared = (entry.document.url for entry in self._declared.vaults)
+        return any(url not in urls and cluster_location(url, cluster_id) in urls for url in declared)
+
+    async def _other_owner(self, vault: VaultDocument) -> str:
+        launcher, cluster_id = self._server.launcher, self._backups.context.cluster_id
+        handover = handover_of(self._documents.catalog(), cluster_id)
+        claim = None if handover.claim is None else NewestClaim(handover.number, cluster_id, handover.claim)
+        worker = launcher.start(FindOtherOwner(vault=VaultRef(vault.access), cluster_id=cluster_id, claim=claim))
+        return await wait_unless_stalled(launcher, worker, CHECK_TIMEOUT_S)
+
+    async def _insert(self, entry: Entry[DeclaredT], **more: bool) -> None:
+        """Inserts into the system table, as the commands do."""
+        if not self._may_write:
+            return
+        query = insert_row(entry.table, {**entry.row, **more})
+        try:
+            await self._server.fibers.run_task(lambda: self._server.cluster.run_query(query))
+        except (ReqlError, RewindError) as error:
+            self._errors[entry.title] = error.message
+        else:
+            self._errors.pop(entry.title, None)
+            log.info("added the %s, which the settings declare", entry.title)
+
+    # -- the first backup
+
+    def _without_backup(self, catalog: Catalog) -> list[str]:
+        """Returns the working declared vaults that have never had a backup. Lost backups are left to their issue."""
+        inventory, names = self._backups.inventory, []
+        for vault in filter(None, (stored_vault(entry, catalog) for entry in self._declared.vaults)):
+            status, listing = self._backups.archiver.statuses.get(vault.id), inventory.listing(vault)
+            if status is None or status.state != OK or vault.pause or listing is None:
+                continue
+            if any(not image.selection for image in listing.images) or inventory.newest_s(vault) is not None:
+                continue
+            is_queued = any(job.state in ACTIVE and vault.name in job.vaults for job in BACKUPS.all(catalog).values())
+            if not is_queued and not inventory.has_lost_all(vault):
+                names.append(vault.name)
+        return names
+
+    def _first_backup(self, catalog: Catalog) -> Iterator[Effect]:
+        if vaults := self._without_backup(catalog):
+            job = new_backup(vaults, self._documents.now_ms(), REQUESTED_BY)
+            yield BACKUPS.put(catalog, job.id, job)
+
+    # -- issues
+
+    def _entry_issues(self, entry: Entry[DeclaredT], stored: DeclaredT | None) -> Iterator[Issue]:
+        info = {"table": entry.table, "name": entry.name}
+        if stored is not None:
+            if differences := entry.differences(stored):
+                listed = "; ".join(
+                    f"{name} is {json.dumps(getattr(stored, name))}, but {json.dumps(value)} in the file"
+                    if name != "options"  # an earlier version may have stored a secret there
+                    else "the options differ"
+                    for name, value in differences.items()
+                )
+                text = (
+                    f"The {entry.title} differs from the settings file, which never changes a row: {listed}. Correct "
+                    f"the file and restart, or apply it with `{entry.update_command(stored)}`."
+                )
+                yield Issue("backup_settings_differ", entry.title, False, text, {**info, "fields": [*differences]})
+        elif error := self._errors.get(entry.title):
+            text = f"The {entry.title} of the settings file could not be added, and is tried again. {error}"
+            yield Issue(NOT_CREATED, entry.title, entry.table == VAULTS.name, text, {**info, "error": error})
+        elif not self._documents.is_leader() and self._seconds() - self._complete_s > LEADER_WAIT_S:
+            text = (
+                f"The leader has not added the {entry.title} of this server's settings file. Unless the leader "
+                "reports why, restart it with the same file and version."
+            )
+            yield Issue(NOT_CREATED, entry.title, False, text, {**info, "error": None})
+
+    def _bootstrap_issues(self, catalog: Catalog) -> Iterator[Issue]:
+        """Reports a bootstrap vault that the cluster lacks. One that is about to be added has its own issue."""
+        if not (url := self._bootstrap_url):
+            return
+        vaults = [*VAULTS.all(catalog).values(), *(entry.document for entry in self._missing_vaults())]
+        if all(base_url(vault.url) != url for vault in vaults):
+            settings, words = self._server.settings.bootstrap, ["rewinddb", "vault", "add", "bootstrap", url]
+            for name in ("key_file", "passphrase_file", "options_file"):
+                words += [f"--{name.replace('_', '-')}", file] if (file := getattr(settings, name)) else []
+            text = (
+                f"bootstrap.vault is {url}, which is not a vault of this cluster, so a recovery would not find this "
+                "cluster's data there. To restore what it holds, start all servers with empty data directories. If "
+                f"it is empty, run `{shlex.join(words)}` and `rewinddb backup`."
+            )
+            yield Issue("bootstrap_vault_unused", "", False, text, {"url": url})
+
+
+def _as_base_url(text: str) -> str:
+    try:
+        return text and base_url(absolute_url(text) if "://" in text else directory_url(text))
+    except BadSetting:  # a server with data starts whatever the setting is, and reports it as unused
+        return text
+
+
+def _describe_owner(url: str, owner: str) -> str:
+    return (
+        f"{url} belongs to the cluster {owner}. If this cluster is a copy, give it its own vault in backup.vaults. "
+        "If it should have that cluster's data, set bootstrap.vault, and start all servers with empty data directories."
+    )

@@ -1,0 +1,30 @@
+"""The worker that checks a declared vault without writing to it, so that a refused vault never gets a row."""
+
+from __future__ import annotations
+
+from rewinddb.backup.vault_requests import VaultRequest
+from rewinddb.backup.vaults.format.access import open_vault
+from rewinddb.backup.vaults.format.claims import NewestClaim
+from rewinddb.backup.vaults.format.vault_contents import check_keys
+from rewinddb.backup.vaults.planning.successors import base_url, find_own_location, nested_locations
+from rewinddb.server.jobs.pipe import SimplePipe
+
+
+class FindOtherOwner(VaultRequest[str], tag="find_other_owner", frozen=True, kw_only=True):
+    """Returns the ID of the cluster to which a vault belongs, or "" if the cluster `cluster_id` may add it."""
+
+    cluster_id: str
+    claim: NewestClaim | None
+
+
+def find_other_owner(request: FindOtherOwner, pipe: SimplePipe) -> str:
+    vault = open_vault(request.vault.access, is_patient=False)
+    if find_own_location(vault, request.cluster_id, request.claim):
+        return ""
+    label = vault.label()
+    if label is None and vault.url.rstrip("/") == base_url(vault.url):  # the first cluster's files may have expired
+        label = next(filter(None, (vault.at(url).label() for url in nested_locations(vault.url, vault.at))), None)
+    if label is not None and label["cluster_id"] != request.cluster_id:
+        return str(label["cluster_id"])
+    check_keys(vault)
+    return ""
