@@ -142,6 +142,8 @@ def _refills(folder: Path, size_mb: int, label: str, program: Sequence[str]) -> 
         loaded.server.stop()
         loaded.server = start(loaded.server.data_dir)
         member = start(loaded.work_dir / "second", "--join", loaded.command("member", "invite")[1]["token"])
+        member.stop()  # which flushes its rows
+        member = start(member.data_dir)
 
         def turn() -> Times:
             time.sleep(SETTLE_S)
