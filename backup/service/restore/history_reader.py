@@ -163,12 +163,12 @@ class HistoryReader:
         for name, source in sources:
             policy = RetryPolicy()
             while True:
-                if source.log is not None and (policy.replans or self._is_stale(source)):
+                if source.log is not None and (policy.replans or self.is_stale(source)):
                     source = replace(source, log=await self._stable_log(source.now_ms))
                 try:
                     return await attempt(name, replace(source, without=policy.without))
                 except WorkerFailed as error:
-                    is_stale = self._is_stale(source)  # deleting files can cause any error, even one of corruption
+                    is_stale = self.is_stale(source)  # deleting files can cause any error, even one of corruption
                     if policy.plans_again(error.kind, is_stale):
                         continue
                     if is_stale:
@@ -184,7 +184,8 @@ class HistoryReader:
         assert first is not None
         raise self._explain_in_branch(first) if self._is_branch else self._explain_in_successor(first)
 
-    def _is_stale(self, source: HistorySource) -> bool:
+    def is_stale(self, source: HistorySource) -> bool:
+        """Whether the local history was deleted since the source was described."""
         return source.log is not None and source.log.generation != self._checkpoints.generation
 
     def _explain_in_successor(self, error: WorkerFailed) -> WorkerFailed:

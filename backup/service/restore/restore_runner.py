@@ -30,6 +30,7 @@ from rewinddb.backup.recovery.queries.restore_jobs import (
     TablesRead,
 )
 from rewinddb.backup.recovery.reading.history_source import HistorySource
+from rewinddb.backup.recovery.reading.restore_plan import MAX_REPLANS
 from rewinddb.backup.recovery.restore.entry_staging import StagedTable
 from rewinddb.backup.service.restore import index_builds
 from rewinddb.backup.service.restore.history_reader import HistoryReader, NamedSource
@@ -120,7 +121,7 @@ class RestoreRunner:
 
     # -- one restore
 
-    async def _restore(self, job: Job[RestoreJob], scratch: Path) -> RestoreJob:
+    async def _restore(self, job: Job[RestoreJob], scratch: Path, replans: int = 0) -> RestoreJob:
         """Tries each source in turn until one succeeds."""
         history = self._ports.history
         warnings: list[str] = []
@@ -145,7 +146,12 @@ class RestoreRunner:
         if not row.dry_run:
             return row
         if row.keys is None:
-            row = await self._preview_tables(job, row, targets, read, source)
+            try:
+                row = await self._preview_tables(job, row, targets, read, source)
+            except WorkerFailed:
+                if not history.is_stale(source) or replans == MAX_REPLANS:
+                    raise
+                return await self._restore(job, scratch, replans + 1)  # `latest` now means a later entry
         else:
             row = replace(row, effects=[preview_documents(self._data, targets[0], read.documents)])
         return replace(row, phase="planned", rows=0, bytes=0, lines=row.lines or found.lines)

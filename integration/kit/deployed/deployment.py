@@ -1,11 +1,13 @@
 """Clusters with the protections of the deployment guide."""
 
 import ssl
+from collections import defaultdict
 
+import yaml
 from rethinkdb import r
 
 from integration.kit.cli import run_cli
-from integration.kit.clusters import Cluster, free_port_range
+from integration.kit.clusters import PORT_RANGES, Cluster, free_port_range
 from integration.kit.deployed.balancer import Balancer
 from integration.kit.deployed.site.sitecustomize import PASSWORD
 from integration.kit.vaults import add_vault, done
@@ -48,13 +50,17 @@ class Deployment(SecureCluster):
         super().__init__(folder, *flags, **options)
         self.key_file = folder / "vault.key"
         self.vault_url = (folder / "vault").as_uri()
-        self.first_branch_ports = {}  # by member
+        self._first_branch_ports = defaultdict(free_port_range)  # by member
         self.balancer = None
 
     def default_settings(self, member):
-        if member not in self.first_branch_ports:
-            self.first_branch_ports[member] = free_port_range()
-        return super().default_settings(member) | {"branches": {"first_port": self.first_branch_ports[member]}}
+        return super().default_settings(member) | {"branches": {"first_port": self._first_branch_ports[member]}}
+
+    def branch_ports(self):
+        """The ports that branches may get. A test's own settings can choose them."""
+        files = (self.folder / f"{member.name}.yaml" for member in self.members)
+        firsts = (yaml.safe_load(file.read_text())["branches"]["first_port"] for file in files)
+        return {first + n for first in firsts for n in range(PORT_RANGES.step)}
 
     def deploy(self, has_vault=True):
         self.grow(3)

@@ -33,10 +33,13 @@ OPT_OUTS = {
     "it is about the disk of one server": (
         "test_branch_history.py*",
         "test_branches.py*",
+        "test_checkpoints.py::*key_filters*",
         "test_copied_directory.py*",
         "test_deleted_log.py*",
         "test_disk.py*",
+        "test_erasure.py::test_no_reader_of_the_past*",
         "test_lost_disk.py*",
+        "test_past_queries.py::test_table_is_rebuilt_only*",
         "test_slow_disk.py*",
     ),
     "it is about the memory, files or reader processes of one server": (
@@ -69,6 +72,7 @@ OWN_VAULTS = (
     "test_checkpoints.py*",
     "test_erasure.py*",
     "test_hanging_vault.py*",
+    "test_incremental_backups.py*",
     "test_interrupted_jobs.py*",
     "test_past_queries.py*",
     "test_time_travel.py*",

@@ -13,7 +13,6 @@ import pytest
 from rethinkdb import r
 
 from integration.kit import raw_driver
-from integration.kit.clusters import PORT_RANGES
 from integration.kit.deployed.deployment import Deployment
 from integration.kit.deployed.opt_outs import has_own_vault, opt_out_reason
 from integration.kit.deployed.site import sitecustomize
@@ -85,8 +84,7 @@ class StandIn:
         except BaseException:
             deployment.close()
             raise
-        branches = [first + n for first in deployment.first_branch_ports.values() for n in range(PORT_RANGES.step)]
-        for port in (self.port, *branches, *(member.driver_port for member in deployment.members)):
+        for port in (self.port, *deployment.branch_ports(), *(member.driver_port for member in deployment.members)):
             self._login_files.append(Path(os.environ["DEPLOYED_LOGINS"], str(port)))
             self._login_files[-1].write_text(json.dumps(deployment.login))
 

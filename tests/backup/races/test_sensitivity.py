@@ -31,7 +31,7 @@ def claim_without_lock(patch):
 def ignore_deleted_checkpoints(patch):
     """A reader neither waits for a purge to replace the checkpoints, nor retries if it has deleted them."""
     patch.setattr(CheckpointManager, "is_deleting", False)
-    patch.setattr(history_reader.HistoryReader, "_is_stale", lambda self, source: False)
+    patch.setattr(history_reader.HistoryReader, "is_stale", lambda self, source: False)
     patch.setattr(restore_plan, "HISTORY_DELETED", restore_plan.HISTORY_DELETED - {"CheckpointDeleted"})
 
 
