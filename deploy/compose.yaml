@@ -9,9 +9,11 @@ x-server: &server
     - --data-dir=/data/rewinddb
     - --peers=db1,db2,db3
     - --secret-file=/run/secrets/cluster
-    - --bootstrap-vault=file:///vault
+    - --config=/settings/rewinddb.yaml
   environment:
     REWINDDB_PASSWORD_FILE: /run/secrets/password
+    REWINDDB_CLIENT_PASSWORD_FILE: /run/secrets/password
+  configs: [{source: settings, target: /settings/rewinddb.yaml}]
   secrets: [cluster, password]
   restart: unless-stopped
   # Queries have 10 s to end, writing what is in memory takes 60 s at most.
@@ -36,24 +38,20 @@ services:
     volumes: ["db3:/data", "vault:/vault"]
     ports: ["127.0.0.1:28017:28015", "127.0.0.1:8082:8080"]
 
-  # Has all changes and an image each night kept in the vault, which is verified weekly. It ends once that is arranged.
-  backups:
-    image: rewinddb
-    entrypoint: [sh, -ec]
-    command:
-      - |
-        on="--connect db1 --password-file /run/secrets/password"
-        schedules=$$(rewinddb schedule list $$on)
-        if ! echo "$$schedules" | grep -q "^nightly:"; then
-          rewinddb vault list $$on | grep -q "^main:" || rewinddb vault add main file:///vault --window-days 14 $$on
-          rewinddb backup $$on
-          rewinddb schedule add nightly "0 3 * * *" $$on
-        fi
-        echo "$$schedules" | grep -q "^weekly-verify:" || rewinddb schedule add weekly-verify "0 5 * * 0" --action verify $$on
-    secrets: [password]
-    restart: on-failure
-    depends_on:
-      db1: {condition: service_healthy}
+configs:
+  settings:
+    content: |
+      bootstrap:
+        # Backups go here. If all data volumes are lost, the servers restore themselves from it.
+        vault: &vault file:///vault
+      backup:
+        vaults:
+          - name: main
+            url: *vault
+            retention: {window_days: 14}
+        schedules:
+          - {name: nightly, cron: "0 3 * * *"}
+          - {name: weekly-verify, cron: "0 5 * * 0", action: verify}
 
 volumes:
   db1:

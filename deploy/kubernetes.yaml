@@ -3,10 +3,20 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: rewinddb
+  name: rewinddb-settings
 data:
-  # Backups go here. If all volumes are lost, the servers restore themselves from it.
-  VAULT: s3://my-bucket/rewinddb
+  rewinddb.yaml: |
+    bootstrap:
+      # Backups go here. If all data volumes are lost, the servers restore themselves from it.
+      vault: &vault s3://my-bucket/rewinddb
+    backup:
+      vaults:
+        - name: main
+          url: *vault
+          retention: {window_days: 14}
+      schedules:
+        - {name: nightly, cron: "0 3 * * *"}
+        - {name: weekly-verify, cron: "0 5 * * 0", action: verify}
 ---
 # Each server has this address for the others.
 apiVersion: v1
@@ -78,11 +88,11 @@ spec:
             - --data-dir=/data/rewinddb
             - --peers=rewinddb-0.rewinddb,rewinddb-1.rewinddb,rewinddb-2.rewinddb
             - --secret-file=/secrets/cluster
-            - --bootstrap-vault=$(VAULT)
+            - --config=/settings/rewinddb.yaml
           env:
             - {name: REWINDDB_PASSWORD_FILE, value: /secrets/password}
+            - {name: REWINDDB_CLIENT_PASSWORD_FILE, value: /secrets/password}
           envFrom:
-            - configMapRef: {name: rewinddb}
             # For a vault on S3: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
             - secretRef: {name: rewinddb-vault, optional: true}
           ports:
@@ -107,7 +117,10 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: secrets, mountPath: /secrets, readOnly: true}
+            - {name: settings, mountPath: /settings, readOnly: true}
       volumes:
+        - name: settings
+          configMap: {name: rewinddb-settings}
         - name: secrets
           secret: {secretName: rewinddb, defaultMode: 0440}
   volumeClaimTemplates:
@@ -116,39 +129,3 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 20Gi}
----
-# Adds the vault, takes the first base backup, and schedules a nightly one and a weekly check, unless they exist.
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: rewinddb-set-up-backups
-spec:
-  # A Job's template cannot be changed, so a finished Job would make the next `kubectl apply` with a new image fail.
-  ttlSecondsAfterFinished: 0
-  # That also deletes a failed Job, with its logs. So this one never gives up, and stays listed until there are backups.
-  backoffLimit: 2147483647
-  template:
-    spec:
-      restartPolicy: OnFailure
-      securityContext: {runAsNonRoot: true, runAsUser: 999, runAsGroup: 999, fsGroup: 999}
-      containers:
-        - name: rewinddb
-          image: rewinddb
-          command: [sh, -ec]
-          args:
-            - |
-              on="--connect rewinddb-driver --password-file /secrets/password"
-              schedules=`rewinddb schedule list $on`
-              if ! echo "$schedules" | grep -q "^nightly:"; then
-                rewinddb vault list $on | grep -q "^main:" || rewinddb vault add main "$VAULT" --window-days 14 $on
-                rewinddb backup $on
-                rewinddb schedule add nightly "0 3 * * *" $on
-              fi
-              echo "$schedules" | grep -q "^weekly-verify:" || rewinddb schedule add weekly-verify "0 5 * * 0" --action verify $on
-          envFrom:
-            - configMapRef: {name: rewinddb}
-          volumeMounts:
-            - {name: secrets, mountPath: /secrets, readOnly: true}
-      volumes:
-        - name: secrets
-          secret: {secretName: rewinddb, defaultMode: 0440}

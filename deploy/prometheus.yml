@@ -10,6 +10,9 @@ scrape_configs:
     basic_auth:
       username: monitor
       password_file: rewinddb-monitor-password
+    # With http.tls, as in production.yaml:
+    # scheme: https
+    # tls_config: {ca_file: rewinddb-ca.pem}
     static_configs:
       - targets: ["127.0.0.1:8080"]
     # On Kubernetes, use this in place of static_configs. Scraping by annotation does not work: /metrics needs a login.

@@ -4,6 +4,7 @@ A pattern is matched against `FILE::TEST`, without the directory.
 """
 
 import functools
+import os
 import shutil
 import subprocess
 from fnmatch import fnmatchcase
@@ -34,6 +35,7 @@ EXTENDED = (
     "test_open_files.py*",
     "test_peers.py::test_many_starts*",  # CI founds a cluster from the Kubernetes manifest, once
     "test_peers.py::*of_compose]",
+    "test_production.py*",
     "test_query_limits.py*",
     "test_rebuilt_proxy.py::*[[]p* *]",  # CI resumes replication by `promote`
     "test_rebuilt_proxy.py::test_preview*",
@@ -75,6 +77,7 @@ REAL_STARTS = (
     "test_lifecycle.py*",
     "test_many_feeds.py*",
     "test_open_files.py*",
+    "test_production.py*",
     "test_public_surface.py*",
     "test_query_limits.py*",
     "test_recovery_time.py*",
@@ -133,6 +136,8 @@ REQUIREMENTS = (
     ),
     ("a C compiler, to slow down a server's disk", _has("cc"), ("test_slow_disk.py*",)),
     ("a C compiler, to build the load generator", _has("cc"), ("test_load_generator.py*",)),
+    ("root, to run servers under a service account", lambda: os.geteuid() == 0, ("test_production.py*",)),
+    ("openssl, rsync and setpriv", _has("openssl", "rsync", "setpriv"), ("test_production.py*",)),
     ("jq", _has("jq"), ("test_guides.py::*dump-and-restore*]",)),
     ("chromedriver", _has("chromedriver"), ("test_console*", "test_site.py*")),
     ("the site: run `make site`", (ROOT / "build/site").exists, ("test_site.py*",)),

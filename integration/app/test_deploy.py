@@ -14,7 +14,7 @@ from packaging.requirements import Requirement
 from rethinkdb import r
 
 from integration import ROOT
-from integration.kit.manifests import COMPOSE, KUBERNETES, of_compose
+from integration.kit.manifests import COMPOSE, KUBERNETES, of_compose, of_kubernetes
 from integration.kit.vaults import add_vault
 from rewinddb.app.daemon import FLUSH_TIMEOUT_S
 from rewinddb.app.standby.control import StandbyStatus
@@ -73,10 +73,9 @@ def test_the_manifest_for_kubernetes_is_valid(version):
 
 
 def test_the_manifest_applies_over_earlier_ones():
-    """Kubernetes refuses a change of a Job's template, and of most fields of a StatefulSet."""
+    """Kubernetes refuses a change of most fields of a StatefulSet."""
     found = {document["kind"]: document for document in yaml.safe_load_all(KUBERNETES.read_text())}
-    assert found["Job"]["metadata"]["name"] != "rewinddb-backups", "released manifests leave this Job behind"
-    assert found["Job"]["spec"]["ttlSecondsAfterFinished"] == 0
+    assert found["ConfigMap"]["metadata"]["name"] != "rewinddb", "earlier pods read it until they are replaced"
     servers = found["StatefulSet"]["spec"]
     assert {name: servers[name] for name in servers.keys() - {"replicas", "template", "updateStrategy"}} == {
         "serviceName": "rewinddb",
@@ -91,18 +90,18 @@ def test_the_manifest_applies_over_earlier_ones():
     }
 
 
-def test_the_backup_job_disappears_only_after_success():
-    """`ttlSecondsAfterFinished` also deletes a Job that has failed, so nothing may make it fail for good."""
-    [job] = [one["spec"] for one in yaml.safe_load_all(KUBERNETES.read_text()) if one["kind"] == "Job"]
-    assert job["backoffLimit"] == 2**31 - 1
-    assert not job.keys() & {"activeDeadlineSeconds", "podFailurePolicy"}
-    assert job["template"]["spec"]["restartPolicy"] == "OnFailure"  # one pod, and not one for each attempt
+def test_manifests_declare_the_backups_of_the_production_settings():
+    production = yaml.safe_load((ROOT / "conf/production.yaml").read_text())["backup"]
+    assert of_compose().settings == of_kubernetes().settings
+    declared = yaml.safe_load(of_compose().settings)["backup"]
+    assert declared["schedules"] == [one for one in production["schedules"] if one.get("action") != "drill"]
+    assert declared["vaults"][0]["retention"] == production["vaults"][0]["retention"]
 
 
 def test_the_compose_file_is_valid():
     read = yaml.safe_load(COMPOSE.read_text())
     services = PyCompose.from_json(json.dumps(read)).service_names()
-    assert services == [*of_compose().names, "backups"]
+    assert services == of_compose().names
     for name in of_compose().names:
         grace_s = int(read["services"][name]["stop_grace_period"].removesuffix("s"))
         assert grace_s > Settings().server.shutdown_timeout_ms / 1000 + FLUSH_TIMEOUT_S
@@ -118,7 +117,8 @@ def test_service_allows_enough_time_for_shutdown():
 
 def test_default_image_has_the_client_for_the_manifest_vault():
     [config] = [one for one in yaml.safe_load_all(KUBERNETES.read_text()) if one["kind"] == "ConfigMap"]
-    client = known_implementations[config["data"]["VAULT"].partition("://")[0]]["class"].partition(".")[0]
+    url = yaml.safe_load(config["data"]["rewinddb.yaml"])["bootstrap"]["vault"]
+    client = known_implementations[url.partition("://")[0]]["class"].partition(".")[0]
     extras = re.search(r"^ARG EXTRAS=(.*)$", (DEPLOY / "Dockerfile").read_text(), re.MULTILINE)[1].split(",")
     optional = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
     assert client in {Requirement(line).name for extra in filter(None, extras) for line in optional[extra]}

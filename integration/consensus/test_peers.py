@@ -7,7 +7,6 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
@@ -50,6 +49,7 @@ class Peers:
         (folder / "vault").mkdir()
         (self.secrets / "cluster").write_text("a secret that all servers know\n")
         (self.secrets / "password").write_text(f"{PASSWORD}\n")
+        manifest.write_settings(self.secrets, folder / "vault")
         self._pool = ThreadPoolExecutor(len(self.names))
 
     def begin(self, *names):
@@ -125,17 +125,9 @@ class Peers:
         assert len({one["cluster_id"] for one in members}) == 1
         return members
 
-    def arrange_backups(self, name):
-        """Runs the backup setup script twice, since it must be idempotent."""
-        script = self.here(self.manifest.backups).replace("--connect db1", f"--connect {name}")
-        script = script.replace("--connect rewinddb-driver", f"--connect {name}")
-        tools = f"PATH={Path(sys.executable).parent}:{os.environ['PATH']}"
-        for _ in range(2):
-            vault = f"VAULT=file://{self.folder}/vault"
-            command = (*self.hosts.machines[name].inside, "env", tools, vault, "sh", "-ec", script)
-            subprocess.run(command, check=True)
-        reported = self.query(name, "r.db('rethinkdb').table('backups')['state'].coerce_to('array')")
-        assert reported == "['successful']"
+    def wait_for_first_backup(self, name):
+        states = "r.db('rethinkdb').table('backups')['state'].coerce_to('array')"
+        wait_until(lambda: "successful" in self.query(name, states), "the first backup")
 
     def close(self):
         for server in self.servers.values():
@@ -182,7 +174,7 @@ def test_three_servers_with_the_same_command_found_one_cluster(peers_of, manifes
     assert [(one["id"], one["address"]) for one in before] == [
         (at, f"{name}:29015") for at, name in enumerate(names, 1)
     ]
-    peers.arrange_backups(second)
+    peers.wait_for_first_backup(second)
     assert peers.query(second, "r.table_create('t')") and peers.query(third, "r.table('t').insert({'id': 1})")
     for name in names:
         assert peers.servers[name].stop() == 0, peers.servers[name].output
@@ -228,8 +220,9 @@ def test_many_starts_with_changing_addresses_keep_one_cluster(peers_of, rounds, 
     for number in range(rounds):
         if number % 4 == 0:
             known = ""
-            for name in peers.names:
+            for name in (*peers.names, "vault"):
                 shutil.rmtree(peers.folder / name, ignore_errors=True)
+            (peers.folder / "vault").mkdir()
         for name, last in zip(peers.names, rng.sample(range(2, 255), 3), strict=True):
             peers.hosts.move(name, last)
         peers.hosts.publish()

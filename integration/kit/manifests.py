@@ -11,14 +11,15 @@ from integration import ROOT
 
 COMPOSE = ROOT / "deploy/compose.yaml"
 KUBERNETES = ROOT / "deploy/kubernetes.yaml"
+SETTINGS_FILE = "/settings/rewinddb.yaml"
 
 
 class Manifest(NamedTuple):
-    """`server` is each server's command line, `backups` the backup setup script, `secrets` the secrets' directory."""
+    """`server` is each server's command line, `settings` the text of its file, `secrets` the secrets' directory."""
 
     server: list[str]
     environment: dict[str, str]
-    backups: str
+    settings: str
     secrets: str
 
     @property
@@ -28,19 +29,23 @@ class Manifest(NamedTuple):
         return found.split(",")
 
     def here(self, text: str, data: Path, secrets: Path, vault: Path) -> str:
-        """Replaces the container's directories in an argument or script with local ones."""
+        """Replaces the container's directories in an argument or a file with local ones."""
         for there, place in ((self.secrets, secrets), ("/data", data), ("file:///vault", f"file://{vault}")):
             text = text.replace(there, str(place))
-        return text
+        return text.replace(SETTINGS_FILE, str(secrets / "rewinddb.yaml"))
+
+    def write_settings(self, secrets: Path, vault: Path) -> None:
+        (secrets / "rewinddb.yaml").write_text(self.settings.replace("file:///vault", f"file://{vault}"))
 
 
 def of_compose() -> Manifest:
     """The Compose file, whose servers are alike."""
-    services = yaml.safe_load(COMPOSE.read_text())["services"]
-    backups = services.pop("backups")
+    read = yaml.safe_load(COMPOSE.read_text())
+    services = read["services"]
+    assert all(one["configs"] == [{"source": "settings", "target": SETTINGS_FILE}] for one in services.values())
     ((server, environment),) = {(tuple(one["command"]), tuple(one["environment"].items())) for one in services.values()}
     assert list(services) == Manifest(_words(server), {}, "", "").names
-    return Manifest(_words(server), dict(environment), backups["command"][0].replace("$$", "$"), "/run/secrets")
+    return Manifest(_words(server), dict(environment), read["configs"]["settings"]["content"], "/run/secrets")
 
 
 def _words(arguments) -> list[str]:
@@ -50,13 +55,12 @@ def _words(arguments) -> list[str]:
 def of_kubernetes(file: Path = KUBERNETES) -> Manifest:
     """The manifest for Kubernetes, with the vault of the Compose file in place of its bucket."""
     found = {one["kind"]: one for one in yaml.safe_load_all(file.read_text())}
-    [server] = found["StatefulSet"]["spec"]["template"]["spec"]["containers"]
-    [backups] = found["Job"]["spec"]["template"]["spec"]["containers"]
-    for container in (server, backups):
-        assert {"configMapRef": {"name": found["ConfigMap"]["metadata"]["name"]}} in container["envFrom"]
-    assert list(found["ConfigMap"]["data"]) == ["VAULT"]
-    words = [word.replace("$(VAULT)", "file:///vault") for word in _words(server["args"])]
+    pod = found["StatefulSet"]["spec"]["template"]["spec"]
+    [server], [(name, settings)] = pod["containers"], found["ConfigMap"]["data"].items()
+    [volume] = [one["name"] for one in server["volumeMounts"] if f"{one['mountPath']}/{name}" == SETTINGS_FILE]
+    assert {"name": volume, "configMap": found["ConfigMap"]["metadata"]} in pod["volumes"]
+    settings = settings.replace(yaml.safe_load(settings)["bootstrap"]["vault"], "file:///vault")
     spec, environment = found["StatefulSet"]["spec"], {one["name"]: one["value"] for one in server["env"]}
-    manifest = Manifest(words, environment, backups["args"][0], "/secrets")
+    manifest = Manifest(_words(server["args"]), environment, settings, "/secrets")
     assert manifest.names == [f"rewinddb-{at}.{spec['serviceName']}" for at in range(spec["replicas"])]
     return manifest

@@ -73,6 +73,7 @@ class StatefulSet:
         ports = sorted(free_port() for _ in range(MAX_PODS))  # so that the addresses sort as the names do
         self.all_pods = {f"rewinddb-{at}": Pod(folder, f"rewinddb-{at}", port) for at, port in enumerate(ports)}
         self.manifest = of_kubernetes(self.file)
+        self.manifest.write_settings(self.secrets, self.vault)
 
     @property
     def pods(self):
@@ -106,13 +107,6 @@ class StatefulSet:
                 case _:
                     raise AssertionError(f"not a command that this test can execute: {line}")
 
-    def run_job(self):
-        """The Job that sets up backups."""
-        pod = self.pods[0]
-        script = self._here(self.manifest.backups, pod).replace("rewinddb-driver", f"127.0.0.1:{pod.driver_port}")
-        variables = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "VAULT": f"file://{self.vault}"}
-        subprocess.run(["sh", "-ec", script], env=os.environ | variables, check=True)
-
     def close(self):
         for pod in self.all_pods.values():
             if pod.process is not None:
@@ -139,11 +133,13 @@ class StatefulSet:
     def _start(self, pod):
         words = ["127.0.0.1" if word == "all" else self._here(word, pod) for word in self.manifest.server]
         ports = f"--driver-port={pod.driver_port} --cluster-port={pod.cluster_port} --http-port={pod.http_port}".split()
-        variables = {name: self._here(value, pod) for name, value in self.manifest.environment.items()}
         command = [*COMMAND, *words, *ports, f"--name={pod.name}", "--readers=0"]
         with pod.log.open("ab") as log:
-            pod.process = subprocess.Popen(command, stdout=log, stderr=log, env=os.environ | variables)
+            pod.process = subprocess.Popen(command, stdout=log, stderr=log, env=self._environment(pod))
         pod.template = self.manifest.server
+
+    def _environment(self, pod):
+        return os.environ | {name: self._here(value, pod) for name, value in self.manifest.environment.items()}
 
     def _roll_out(self):
         for pod in reversed(self.pods):
@@ -163,7 +159,10 @@ class StatefulSet:
     def _exec(self, pod, words):
         """`status` is repeated until it succeeds, as the runbooks say."""
         command = [*COMMAND, *(self._here(word, pod) for word in words), "-c", f"127.0.0.1:{pod.driver_port}"]
+        environment = self._environment(pod)
         if words[0] == "status":
-            wait_until(lambda: subprocess.run(command, check=False).returncode == 0, "a healthy status")
+            wait_until(
+                lambda: subprocess.run(command, env=environment, check=False).returncode == 0, "a healthy status"
+            )
         else:
-            subprocess.run(command, check=True)
+            subprocess.run(command, env=environment, check=True)

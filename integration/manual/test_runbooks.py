@@ -75,7 +75,7 @@ def lose_disks(servers, *numbers):
 
 
 def test_the_loss_of_the_majority_and_then_of_all_disks(servers):
-    servers.run_job()
+    wait_for_backup(servers)
     write(servers, "first")
     first = one_cluster(servers, "first")
 
@@ -95,7 +95,6 @@ def test_the_loss_of_the_majority_and_then_of_all_disks(servers):
     [restore] = runbook("All disks are lost")
     servers.run(*restore)
     assert one_cluster(servers, "first", "second", "last") not in (first, second)
-    servers.run_job()
     wait_for_backup(servers)
     enabled = SYSTEM.table("backup_schedules").filter({"enabled": True}).order_by("action")
     assert query(servers, enabled["action"]) == ["backup", "verify"]

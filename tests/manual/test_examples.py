@@ -14,8 +14,8 @@ from tests.manual.outputs import matches
 from tests.manual.reference import ROOT
 from tests.manual.steps import STEPS, Step, merge, read_with_steps, steps_file
 
-# From `rewinddb` or the deployment guide's `rdb` to the end of the code span, line or shell command.
-INVOCATION = re.compile(r"(?:`|^|^ {4}|\$ |-- |\| |/bin/)(?:rewinddb|rdb) ([a-z][^`#|>\n]*)", re.MULTILINE)
+# From `rewinddb` to the end of the code span, line or shell command.
+INVOCATION = re.compile(r"(?:`|^|^ {4}|\$ |-- |\| |/bin/)rewinddb ([a-z][^`#|>\n]*)", re.MULTILINE)
 
 
 def unknown_words(line):

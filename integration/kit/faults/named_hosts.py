@@ -26,7 +26,7 @@ def can_be_made():
 class Namespace:
     """A process in new namespaces, which exist until it exits. Skips the test where that is not permitted."""
 
-    def __init__(self, *how):
+    def __init__(self, *how, as_root=False):
         if not can_be_made():
             pytest.skip("the test needs ip, and permission to create network namespaces with `unshare`")
         self._holder = subprocess.Popen(
@@ -34,7 +34,8 @@ class Namespace:
         )
         assert self._holder.stdout.readline() == "made\n"
         self.pid = str(self._holder.pid)
-        self.inside = ("nsenter", "-t", self.pid, "-U", "-n", "-m", "--preserve-credentials", f"--wd={ROOT}", "--")
+        account = ("-u",) if as_root else ("-U", "--preserve-credentials")
+        self.inside = ("nsenter", "-t", self.pid, "-n", "-m", *account, f"--wd={ROOT}", "--")
 
     def run(self, script, *arguments):
         subprocess.run([*self.inside, "sh", "-ec", script, "sh", *map(str, arguments)], check=True)
@@ -48,15 +49,19 @@ class Namespace:
 class Hosts:
     """Hosts with the given names. `move` changes an address, and `publish` makes names resolvable."""
 
-    def __init__(self, folder, *names):
+    def __init__(self, folder, *names, as_root=False):
+        """`as_root` needs the real root. The hosts then have all accounts, and their own host names."""
         self._file = folder / "hosts"
         self._file.write_text("127.0.0.1 localhost\n")
-        self._bridge = Namespace("unshare", "-rnm")
+        self._bridge = Namespace("unshare", "-nmu" if as_root else "-rnm", as_root=as_root)
         self._bridge.run("ip link add hosts type bridge; ip link set hosts up")
         self.machines = {}
         self.addresses = {}
         for number, name in enumerate(names, 1):
-            machine = self.machines[name] = Namespace(*self._bridge.inside, "unshare", "-nm")
+            how = (*self._bridge.inside, "unshare", "-nmu" if as_root else "-nm")
+            machine = self.machines[name] = Namespace(*how, as_root=as_root)
+            if as_root:
+                machine.run('hostname "$1"', name)
             self._bridge.run('ip link add "to$1" type veth peer name eth0 netns "$2"', number, machine.pid)
             self._bridge.run('ip link set "to$1" master hosts up', number)
             machine.run('ip link set lo up; ip link set eth0 up; mount --bind "$1" /etc/hosts', self._file)

@@ -2,7 +2,6 @@
 
 # %% Upgrading: start
 guide.follow_backup_guide()
-guide.replace("rdb ", "rewinddb ")
 
 # %% Upgrading: after block 2
 guide.main.serve()  # the restart
