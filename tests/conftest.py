@@ -26,6 +26,7 @@ from itertools import count
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
+from rewinddb.os_calls import sync_file
 from rewinddb.storage import rocks, tombstone_ranges
 from tests.example_counts import FULL_EXAMPLES
 
@@ -72,6 +73,14 @@ def _simulated_scan_times():
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(rocks, "perf_counter", count(0.0, 1e-6).__next__)
         patch.setattr(tombstone_ranges, "thread_time", count(0.0, 1e-9).__next__)
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _plain_fsync():
+    """Tests observe `os.fsync`, which macOS would bypass with its slow F_FULLFSYNC. `test_os_calls` covers that."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sync_file, "__defaults__", (None, *sync_file.__defaults__[1:]))
         yield
 
 

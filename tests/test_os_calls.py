@@ -35,11 +35,14 @@ def test_fsync_is_fallback_only_if_full_sync_is_unsupported(monkeypatch, number,
 
 
 def test_fallbacks_without_fdatasync_and_boot_clock(monkeypatch):
-    monkeypatch.delattr(os, "fdatasync")
-    monkeypatch.delattr(time, "CLOCK_BOOTTIME")
+    monkeypatch.delattr(os, "fdatasync", raising=False)
+    monkeypatch.delattr("fcntl.F_FULLFSYNC", raising=False)
+    monkeypatch.delattr(time, "CLOCK_BOOTTIME", raising=False)
     calls = runpy.run_path(os_calls.__file__)
     assert calls["sync_data"] is os.fsync
-    assert time.monotonic() <= calls["boot_seconds"]() <= time.monotonic()
+    assert (
+        time.clock_gettime(time.CLOCK_MONOTONIC) <= calls["boot_seconds"]() <= time.clock_gettime(time.CLOCK_MONOTONIC)
+    )
 
 
 def test_sync_path(tmp_path):

@@ -26,7 +26,6 @@ from tests.manual.steps import Step, steps_file
 
 PROGRAMS = {"rewinddb", "cat", "chmod", "cp", "echo", "jq", "ls", "mkdir", "mv", "openssl"}
 ADDRESS = re.compile(r"\b(?!file:|s3:)\w+://\S*|\b2[89]01\d\b|\bhost=|--(?:advertise|peers) +[^ -]")
-FUNCTION = re.compile(r"(\w+)\(\) \{")
 COMMENT = re.compile(r"\s# .*")
 COMMAND_IN_TABLE = re.compile(r"^\| [^|]+ \| `(rewinddb [^`]+)` \|$", re.MULTILINE)
 
@@ -73,7 +72,7 @@ class Guide:
             "AWS_ENDPOINT_URL": f"http://127.0.0.1:{self._s3_port}",
             "AWS_EC2_METADATA_DISABLED": "true",
         }
-        self._machines, self._functions = {}, {}
+        self._machines = {}
         self.main = self.machine("").serve()
         (directory / "etc/rewinddb").mkdir(parents=True)
         monkeypatch.chdir(directory)
@@ -150,12 +149,10 @@ class Guide:
         """Runs one command and returns its output. `rewinddb serve` replaces the machine's server."""
         command = self._localize(command)
         words = shlex.split(command.replace("\\\n", ""), comments=True)
-        if function := FUNCTION.match(command):
-            self._functions[function[1]] = command
-        elif words[:2] == ["rewinddb", "serve"] and "--check-config" not in words:
+        if words[:2] == ["rewinddb", "serve"] and "--check-config" not in words:
             self.output = self.machine(machine).serve(*words[2:]).server.output
         else:
-            assert words[0] in {*PROGRAMS, *self._functions}, f"examples may not run `{words[0]}`: see PROGRAMS"
+            assert words[0] in PROGRAMS, f"examples may not run `{words[0]}`: see PROGRAMS"
             done = self._bash(command, machine)
             self.output = done.stdout
             assert done.returncode == 0, f"{command}\n{self.output}"
@@ -164,7 +161,7 @@ class Guide:
     def _bash(self, command, name):
         machine = self.machine(name)
         return subprocess.run(
-            ["bash", "-e", "-o", "pipefail", "-c", "\n".join([*self._functions.values(), command])],
+            ["bash", "-e", "-o", "pipefail", "-c", command],
             cwd=machine.directory,
             env=machine.environment,
             stdin=subprocess.DEVNULL,

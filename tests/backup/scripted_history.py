@@ -267,9 +267,3 @@ class RecordingPipe:
 
 def ignore_progress(*reported: Any) -> None:
     """A progress callback that does nothing."""
-
-
-def open_in(folder: Path) -> list[Path]:
-    """The files in a folder that this process has open."""
-    files = [link.readlink() for link in Path("/proc/self/fd").iterdir() if link.is_symlink()]
-    return [file for file in files if file.is_relative_to(folder)]

@@ -41,9 +41,7 @@ class PowerCuts:
         def watched(handle: int) -> None:
             sync(handle)
             if stat.S_ISDIR(os.fstat(handle).st_mode):
-                self.synced[os.fstat(handle).st_ino] = {
-                    entry.name: entry.inode() for entry in os.scandir(f"/proc/self/fd/{handle}")
-                }
+                self.synced[os.fstat(handle).st_ino] = {entry.name: entry.inode() for entry in os.scandir(handle)}
                 self.moments.append(self.left())
 
         patches.setattr(os_calls, "sync_file", watched)

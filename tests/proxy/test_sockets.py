@@ -7,6 +7,7 @@ import pytest
 
 from rewinddb.model.listen_address import ListenAddress
 from rewinddb.proxy.sockets import open_sockets
+from tests.platforms import needs_linux
 
 
 def bound(port, *addresses):
@@ -17,11 +18,13 @@ def bound(port, *addresses):
     return names
 
 
+@needs_linux("several loopback addresses")
 def test_each_address_is_bound_once_with_the_same_free_number():
     first, second = bound(0, *map(ListenAddress, ("127.0.0.2", "127.0.0.1", "127.0.0.2")))
     assert (first[0], second) == ("127.0.0.2", ("127.0.0.1", first[1]))
 
 
+@needs_linux("several loopback addresses")
 def test_address_in_use_is_skipped_only_if_it_is_implied():
     with socket.create_server(("127.0.0.1", 0)) as other:
         port, named = other.getsockname()[1], ListenAddress("127.0.0.2")

@@ -14,6 +14,7 @@ from rewinddb.storage.compactions import COMPACTIONS, NICENESS, THREAD
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
+from tests.platforms import needs_linux
 
 SMALL = RocksSettings(cache_bytes=8 << 20, memtable_bytes=4 << 20)
 FILES = 9  # of level 0: RocksDB compacts four
@@ -45,6 +46,7 @@ def nicenesses() -> list[int]:
     return [os.getpriority(os.PRIO_PROCESS, int(task.name)) for task in tasks]
 
 
+@needs_linux("a priority for each thread")
 def test_files_accumulate_until_resume(tmp_path: Path) -> None:
     engine = RocksEngine(tmp_path / "db", SMALL)
     COMPACTIONS.pause()

@@ -24,6 +24,7 @@ from rewinddb.storage.layout import CATALOG_HIGH, CATALOG_LOW, prefix_end, sinde
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import FORMAT_KEY, FORMAT_VERSION, PAUSES_S, RocksEngine, RocksReader, convert_error
 from rewinddb.storage.rocks_options import RocksSettings
+from tests.platforms import needs_linux
 from tests.storage.storage_log import NEW_DATABASE, AppliedLog, index_function, new_table
 
 SMALL = RocksSettings(cache_bytes=8 << 20, memtable_bytes=4 << 20)
@@ -607,7 +608,7 @@ engine.close()
 """
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has a priority for each thread")
+@needs_linux("a priority for each thread")
 def test_compactions_run_at_low_priority_and_flushes_do_not(tmp_path: Path) -> None:
     """In a process of its own: RocksDB's threads are shared by all engines, and other tests stop and start them."""
     printed = subprocess.check_output([sys.executable, "-c", THREAD_PRIORITIES, tmp_path / "db"], timeout=60)

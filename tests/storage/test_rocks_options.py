@@ -14,6 +14,7 @@ from rewinddb.storage import rocks_options
 from rewinddb.storage.bulk_load import write_sorted
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import BUFFER_SLOTS_SHARE, MAX_RECENT_BYTES, RocksSettings
+from tests.platforms import needs_linux
 from tests.storage.table_files import values_in
 
 
@@ -109,7 +110,7 @@ open_checked(Path(sys.argv[1])).close()
 """
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux counts the stacks of threads in both limits")
+@needs_linux("limits that count the stacks of threads")
 @pytest.mark.parametrize(("limit", "usage"), [("RLIMIT_DATA", "data"), ("RLIMIT_AS", "vms")])
 def test_storage_opens_near_a_memory_limit_of_the_process(tmp_path: Path, limit: str, usage: str) -> None:
     RocksEngine(tmp_path / "db", RocksSettings(cache_bytes=8 << 20)).close()

@@ -1,21 +1,10 @@
 """Fixtures that choose the sync mode and check for leaked files."""
 
-from contextlib import suppress
-from pathlib import Path
-
 import pytest
 
+from tests.platforms import open_in
 from tests.wal.log_session import LogSession
 from tests.wal.lossy_disk import DISKS
-
-
-def open_files(directory):
-    """The files below a directory that this process has open."""
-    found = []
-    for descriptor in Path("/proc/self/fd").iterdir():
-        with suppress(FileNotFoundError):  # the descriptor of the listing itself
-            found.append(str(descriptor.readlink()))
-    return [path for path in found if path.startswith(f"{directory}/")]
 
 
 @pytest.fixture(autouse=True)
@@ -23,7 +12,7 @@ def no_file_stays_open(tmp_path):
     """A leaked file keeps its disk space after removal and uses up a descriptor."""
     DISKS.clear()
     yield
-    assert open_files(tmp_path) == []
+    assert open_in(tmp_path) == []
     left = [len(disk.handles) for disk in DISKS]
     DISKS.clear()
     assert not any(left), f"files of the disks that are still open: {left}"

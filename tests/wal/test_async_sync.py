@@ -17,6 +17,7 @@ from rewinddb.wal.async_sync import AioSyncer, SyncTimer, open_aio_syncer
 from rewinddb.wal.reader import open_log
 from rewinddb.wal.record import Kind, Record
 from rewinddb.wal.writer import SHORT_BYTES, LogWriter
+from tests.platforms import needs_linux
 from tests.wal.log_session import ManualSyncer
 from tests.wal.lossy_disk import FOLDER, LossyDisk
 from tests.wal.test_writer import entries
@@ -385,10 +386,11 @@ def syncs_of(path, loop):
     syncs = open_aio_syncer(path, loop)
     if syncs is None:
         loop.close()
-    assert syncs is not None or sys.platform != "linux", "io_submit does not work here, so AIO syncs cannot be tested"
+    assert syncs is not None, "io_submit does not work here, so AIO syncs cannot be tested"
     return syncs
 
 
+@needs_linux("AIO")
 def test_aio_sync_completes_on_loop(tmp_path):
     """Uses its own thread, since the test's thread may already have a loop."""
     with ThreadPoolExecutor(1) as threads:
@@ -398,8 +400,6 @@ def test_aio_sync_completes_on_loop(tmp_path):
 def append_on_a_loop(path):
     loop = asyncio.new_event_loop()
     syncs = syncs_of(path, loop)
-    if syncs is None:
-        return
     directory = path / "log"
     writer = LogWriter(open_log(directory), syncs=syncs)
     writer.start()
@@ -432,11 +432,10 @@ def append_on_a_loop(path):
     assert open_log(directory).log_state.last_index == 100
 
 
+@needs_linux("AIO")
 def test_aio_sync_reports_errno(tmp_path):
     loop = asyncio.new_event_loop()
     syncs = syncs_of(tmp_path, loop)
-    if syncs is None:
-        return
     answers = []
     with ThreadPoolExecutor(1) as other:
         assert (syncs.is_completion_thread, other.submit(lambda: syncs.is_completion_thread).result()) == (True, False)

@@ -1,7 +1,5 @@
 """A restore into the data directory of a new cluster keeps all data, but no state of the old cluster."""
 
-from pathlib import Path
-
 import pytest
 from rethinkdb import r
 
@@ -23,6 +21,7 @@ from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.service.fake_server import SYSTEM, FakeServer
 from tests.backup.vault_kit import OfflineVault
+from tests.platforms import open_in
 
 
 def nothing(*_):
@@ -155,8 +154,7 @@ def test_restore_is_durable_and_closes_its_files(source, tmp_path, monkeypatch):
     monkeypatch.setattr(publishing, "sync_path", sync_path)
     restore_to_directory(plan, tmp_path / "new", nothing, lambda: 5)
     assert synced[-2:] == [("new.restoring", False), (tmp_path.name, True)]
-    handles = [link.readlink() for link in Path("/proc/self/fd").iterdir() if link.is_symlink()]
-    assert [path for path in handles if path.is_relative_to(tmp_path / "new")] == []
+    assert open_in(tmp_path / "new") == []
 
 
 def ids(world, table):

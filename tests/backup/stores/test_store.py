@@ -30,6 +30,7 @@ from rewinddb.backup.vaults.format.vault import NotInVault, VaultUnavailable
 from rewinddb.model.errors import BadSetting, UnfitArchive
 from tests.backup.sftp_server import PASSWORD, SftpServer
 from tests.backup.vault_kit import OfflineVault
+from tests.platforms import path_of
 
 NO_SPACE = OSError(errno.ENOSPC, "No space left on device")
 
@@ -132,9 +133,7 @@ def test_failed_rename_leaves_no_final_object(tmp_path, monkeypatch, call):
 def test_write_returns_only_when_durable(tmp_path, monkeypatch):
     """The file is synced before its name, and each new directory before its contents, also on a retry."""
     synced, sync = [], os.fsync
-    monkeypatch.setattr(
-        os, "fsync", lambda handle: (synced.append(Path(f"/proc/self/fd/{handle}").readlink()), sync(handle))
-    )
+    monkeypatch.setattr(os, "fsync", lambda handle: (synced.append(path_of(handle)), sync(handle)))
     store = DirectoryStore(f"{tmp_path}/vault")
     store.write(f"{tmp_path}/vault/images/one/0", b"rows", True)
     *folders, part, last = synced
@@ -423,7 +422,7 @@ def test_object_is_synced_at_once_and_its_name_on_sync(tmp_path, monkeypatch):
 
     def sync(handle):
         found = os.fstat(handle)
-        synced.append(found.st_size if stat.S_ISREG(found.st_mode) else Path(f"/proc/self/fd/{handle}").readlink())
+        synced.append(found.st_size if stat.S_ISREG(found.st_mode) else path_of(handle))
 
     def synced_by(call, *arguments):
         synced.clear()

@@ -7,10 +7,12 @@ from rewinddb.model.log_clock import MS, SECOND
 from rewinddb.os_calls import boot_ns
 from rewinddb.server.cluster.new_log import create_log
 from rewinddb.server.host.log_time import CLOCK_FILE, LogTime
+from tests.platforms import needs_linux
 
 IDLE = 3600 * SECOND
 
 
+@needs_linux("a boot ID")
 def test_time_until_the_first_start_is_not_a_clock_jump(tmp_path):
     create_log(tmp_path / "log", 7, 1, [], time.time_ns() // MS)
     store = LogStore(tmp_path / "log", 7)

@@ -8,6 +8,7 @@ import subprocess
 import sys
 
 from rewinddb.server.external.javascript import WORKER
+from tests.platforms import needs_linux
 
 CALLS = 400
 
@@ -17,6 +18,7 @@ def framed(document: object) -> bytes:
     return len(raw).to_bytes(4, "big") + raw
 
 
+@needs_linux("SOCK_SEQPACKET for local sockets")
 def test_replies_are_batched() -> None:
     """Each write wakes the server. A SOCK_SEQPACKET socket preserves the boundaries between writes."""
     ours, its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)

@@ -11,6 +11,7 @@ from threading import Thread
 from twisted.internet.task import Clock
 
 from rewinddb.server.host.cpu import DEFAULT_SLICE_S, LONG_SLICE_S, SHORT_SLICE_S, TimeSliceTuner, cpu_wait_s, set_slice
+from tests.platforms import needs_linux
 
 
 def test_wait_is_in_seconds(tmp_path):
@@ -23,6 +24,7 @@ def test_missing_schedstat_is_zero(tmp_path):
     assert cpu_wait_s(tmp_path / "none") == 0.0
 
 
+@needs_linux("these scheduler calls")
 def test_wait_grows_under_contention():
     processor = min(os.sched_getaffinity(0))
     busy = f"import os; os.sched_setaffinity(0, [{processor}]); print(flush=True)\nwhile True: pass"
@@ -61,6 +63,7 @@ def test_slice_follows_load_and_scans():
     assert used[3:] == [LONG_SLICE_S, DEFAULT_SLICE_S]
 
 
+@needs_linux("these scheduler calls")
 def test_set_slice_applies_to_the_thread():
     found = []
 

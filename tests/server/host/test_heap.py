@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from rewinddb.server.host.heap import BUSY_GROWTH_BYTES, BUSY_INTERVAL_S, CHANGED_BYTES, HeapTrimmer
+from tests.platforms import needs_linux
 
 needs_glibc = pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only the heap of glibc is tuned")
 
@@ -49,6 +50,7 @@ print(before - resident())
 """
 
 
+@needs_linux("/proc/self/statm")
 @needs_glibc
 def test_fragmented_free_memory_is_released():
     result = subprocess.run([sys.executable, "-c", FRAGMENTS], capture_output=True, text=True, check=True, timeout=60)

@@ -8,6 +8,7 @@ import pytest
 
 from rewinddb.server.host import memory
 from rewinddb.server.host.memory import GIB, available_bytes, cache_size
+from tests.platforms import needs_linux
 
 MIB = 1 << 20
 
@@ -68,6 +69,7 @@ def test_machine_memory_without_limits(system, tmp_path):
     assert available_bytes(tmp_path) == 5 * GIB
 
 
+@needs_linux("/proc/self/statm")
 @pytest.mark.parametrize("kind", [resource.RLIMIT_DATA, resource.RLIMIT_AS])
 def test_rlimit_headroom(system, kind, tmp_path):
     system[kind] = 1  # already exceeded

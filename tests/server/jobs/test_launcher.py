@@ -19,6 +19,7 @@ from twisted.internet.defer import Deferred
 from rewinddb.server.jobs import fork_client, launcher
 from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher, kill_stalled
 from rewinddb.server.jobs.messages import Command, Event, Progress, WorkerRequest
+from tests.platforms import needs_linux
 
 
 class Started(Event, tag="started", frozen=True):
@@ -136,7 +137,7 @@ async def test_kill_and_stop_end_the_process(workers, request_type, monkeypatch)
     await failure_of(workers.start(request_type()))
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="needs pidfd_open")
+@needs_linux("pidfd_open")
 @pytest_twisted.ensureDeferred
 async def test_worker_that_has_finished_unnoticed_does_not_count_as_stalled(workers, request_type):
     def finish_and_check(event):

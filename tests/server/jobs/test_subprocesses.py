@@ -14,6 +14,7 @@ import uvloop
 from twisted.internet.defer import Deferred
 
 from rewinddb.server.jobs.subprocesses import spawn
+from tests.platforms import needs_linux
 
 PAGES = 8192
 PROGRAMS = 300
@@ -56,6 +57,7 @@ async def test_output_and_exit_code_are_delivered():
     assert (program.get_returncode(), listener.heard) == (3, {1: b"hello\n", 2: b"oh\n"})
 
 
+@needs_linux("RUSAGE_THREAD")
 @pytest_twisted.ensureDeferred
 async def test_memory_is_not_copied():
     with mmap.mmap(-1, PAGES * mmap.PAGESIZE, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS) as memory:

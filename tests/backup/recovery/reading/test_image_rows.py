@@ -12,16 +12,9 @@ from rewinddb.backup.recovery.reading.image_rows import CheckpointRows, ImageRow
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
-from tests.backup.scripted_history import (
-    ScriptedHistory,
-    drop_table,
-    ignore_progress,
-    make_table,
-    open_in,
-    put_row,
-    row_of,
-)
+from tests.backup.scripted_history import ScriptedHistory, drop_table, ignore_progress, make_table, put_row, row_of
 from tests.backup.vault_kit import OfflineVault
+from tests.platforms import open_in
 
 
 @pytest.fixture

@@ -20,7 +20,8 @@ from rewinddb.backup.vaults.format.plan import IdleMark, LogGap, StopPoint
 from rewinddb.model.effect import Kind
 from tests.backup.history_requests import log_info
 from tests.backup.random_history import CLUSTER
-from tests.backup.scripted_history import ScriptedHistory, drop_table, make_table, open_in, put_row
+from tests.backup.scripted_history import ScriptedHistory, drop_table, make_table, put_row
+from tests.platforms import open_in
 
 
 @pytest.fixture

@@ -30,11 +30,11 @@ from tests.backup.scripted_history import (
     drop_table,
     ignore_progress,
     make_table,
-    open_in,
     put_row,
     rename_table,
 )
 from tests.backup.vault_kit import OfflineVault
+from tests.platforms import open_in
 
 LATEST = parse_recovery_target("latest", 0)
 

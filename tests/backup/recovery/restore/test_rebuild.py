@@ -30,9 +30,10 @@ from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.backup.plain_source import vault_source
 from tests.backup.random_history import FIELD_B, History, random_histories, random_history
-from tests.backup.scripted_history import ScriptedHistory, delete_row, ignore_progress, open_in, put_packed, put_row
+from tests.backup.scripted_history import ScriptedHistory, delete_row, ignore_progress, put_packed, put_row
 from tests.backup.vault_kit import OfflineVault
 from tests.memory_engine import MemoryEngine
+from tests.platforms import open_in
 
 
 def rows_of(folder: Path, table_id: int) -> dict[bytes, bytes]:

@@ -3,7 +3,6 @@
 import os
 import stat
 from contextlib import nullcontext
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -14,6 +13,7 @@ from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.policy import CheckpointUsage
 from rewinddb.wal.segment import segment_name
 from tests.backup.service.checkpoints.kit import CheckpointServer
+from tests.platforms import path_of
 
 
 @pytest.fixture
@@ -41,9 +41,7 @@ def test_retained_files_are_synced(server, monkeypatch):
     def watched(handle):
         sync(handle)
         is_folder = stat.S_ISDIR(os.fstat(handle).st_mode)
-        synced[os.fstat(handle).st_ino] = (
-            names_in(Path(f"/proc/self/fd/{handle}")) if is_folder else os.pread(handle, 1 << 20, 0)
-        )
+        synced[os.fstat(handle).st_ino] = names_in(path_of(handle)) if is_folder else os.pread(handle, 1 << 20, 0)
 
     monkeypatch.setattr(os_calls, "sync_file", watched)
     checkpoints, log = server.path / "checkpoints", server.path / "checkpoints" / "log"

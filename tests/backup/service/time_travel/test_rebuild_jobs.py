@@ -27,11 +27,11 @@ from tests.backup.scripted_history import (
     drop_table,
     ignore_progress,
     make_table,
-    open_in,
     put_packed,
     put_row,
 )
 from tests.backup.vault_kit import OfflineVault
+from tests.platforms import open_in
 from tests.storage.scans import index_entries
 
 FIELD_V = {"function": [69, [[2, [1]], [170, [[10, [1]], "v"]]]], "multi": False, "geo": False}
