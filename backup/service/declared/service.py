@@ -33,6 +33,7 @@ from rewinddb.backup.vaults.format.locations import absolute_url, directory_url
 from rewinddb.backup.vaults.planning.successors import base_url, cluster_location
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting, ReqlError, RewindError
 from rewinddb.model.issue import Issue
@@ -68,7 +69,9 @@ class DeclaredBackups:
         self._is_creating = False
         self._creation_backoff = Backoff(FIRST_RETRY_S, MAX_RETRY_S)
         self._backup_backoff = Backoff(MIN_DELAY_S, MAX_DELAY_S)
-        self._creation_due_s = self._backup_due_s = self._complete_s = self._seconds()
+        self._creation_due_s: float = self._seconds()
+        self._backup_due_s: float = self._seconds()
+        self._complete_s = self._seconds()  # the last time that no row was missing
 
     def tick(self) -> None:
         now_s, is_complete = self._seconds(), not self._missing_vaults() and not self._missing_schedules()
@@ -201,7 +204,8 @@ class DeclaredBackups:
     def _entry_issues(self, entry: Entry[DeclaredT], stored: DeclaredT | None) -> Iterator[Issue]:
         info = {"table": entry.table, "name": entry.name}
         if stored is not None:
-            if differences := entry.differences(stored):
+            differences: Row = entry.differences(stored)
+            if differences:
                 listed = "; ".join(
                     f"{name} is {json.dumps(getattr(stored, name))}, but {json.dumps(value)} in the file"
                     if name != "options"  # an earlier version may have stored a secret there
