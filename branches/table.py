@@ -39,12 +39,14 @@ class BranchRow(Struct, frozen=True, kw_only=True, rename={"source": "from"}):
 
     Attributes:
         server: the member that has the branch.
+        also_on: the other members that have a branch of this name, if any.
         own_password: whether the server's passwords were replaced.
         password, prepared, disabled_write_hooks: only in the response to the query that creates or resets the branch.
     """
 
     name: str
     server: str
+    also_on: list[str] | UnsetType = UNSET
     state: str
     at: str | None
     source: str | None
@@ -102,8 +104,12 @@ def branches_table(branches: BranchService, context: ServerContext) -> SystemTab
             raise
         return _creation_row(branch, server, parsed.password)
 
-    per_member = PerMember(names_server=True, parent_key=_source_name)
+    per_member = PerMember(merge=_note_namesake, names_server=True, parent_key=_source_name)
     return SystemTable(BRANCHES, rows, write=write, key="name", admin_only=True, is_audited=True, per_member=per_member)
+
+
+def _note_namesake(shown: Row, hidden: Row) -> Row:
+    return {**shown, "also_on": [*shown.get("also_on", ()), hidden["server"]]}
 
 
 def _source_name(row: Row) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
@@ -85,7 +86,7 @@ def create(name: str, expires: str | None, **flags: Any) -> None:
         if twins:
             output.warn(f"{twins[0]} also has a branch {name}. Connect to a member directly to choose between them.")
         warn_about_branch(row, output)
-        output.done(_format_ready(row, host), row)
+        output.done(_format_ready(row, host, server.tls_cert), row)
 
 
 @branch.command("run", context_settings={"allow_interspersed_args": False})
@@ -126,7 +127,7 @@ def list_branches(**flags: Any) -> None:
     """List the branches and their disk usage."""
     output = Output(flags)
     with output.errors():
-        rows = all_branches(pop_connection_params(flags))
+        rows = all_branches(pop_connection_params(flags), output.warn)
         columns: tuple[str, ...] = COLUMNS
         cells = list(map(_branch_cells, rows))
         if len({row.get("server") for row in rows}) > 1:
@@ -176,7 +177,7 @@ def reset(name: str, expires: str | None, **flags: Any) -> None:
             row = times_to_iso(client.write(f"reset the branch {name}", query)["changes"][0]["new_val"])
             host = branch_host(client, server, row)
         warn_about_branch(row, output)
-        output.done(_format_ready(row, host), row)
+        output.done(_format_ready(row, host, server.tls_cert), row)
 
 
 @branch.command("drop", epilog=EXIT_CODES)
@@ -201,12 +202,13 @@ def _expiry_time(text: str) -> Any:
     return r.now().add(lifetime_ms / 1000)
 
 
-def _format_ready(row: Row, host: str) -> list[str]:
-    host_argument = "" if host in ("localhost", "127.0.0.1") else f'host="{host}", '
+def _format_ready(row: Row, host: str, tls_cert: str | None) -> list[str]:
+    host_argument = "" if host in ("localhost", "127.0.0.1") and not tls_cert else f'host="{host}", '
     password = f', password="{row["password"]}"' if row.get("password") else ""
+    tls = f", ssl={json.dumps({'ca_certs': tls_cert})}" if tls_cert else ""
     lines = [
         f"{row['name']} is ready on port {row['port']}, with the data of {format_timestamp(row['moment'])}Z.",
-        f"    r.connect({host_argument}port={row['port']}{password})",
+        f"    r.connect({host_argument}port={row['port']}{password}{tls})",
     ]
     for step in row.get("prepared", ()):
         lines.append(f"    {step['statement']}: {_format_write_counts(step.get('totals', step['result']))}")

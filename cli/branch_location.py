@@ -6,12 +6,13 @@ A name means the connected member's own branch if it has one, which also works w
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
 from rewinddb.cli.admin_client import AdminClient, Row, system_table
 from rewinddb.dump.driver_client import ConnectionParams
+from rewinddb.model.errors import ToolFailed
 
 PROBE_TIMEOUT_S: Final = 2.0
 
@@ -29,14 +30,33 @@ def client_for_branch(server: ConnectionParams, name: str | None) -> Iterator[Ad
             yield client
             return
     with AdminClient(server) as client:
+        row = next((one for one in client.rows("branches") if one["name"] == name), None)
+        if row is None and (silent := _silent_members(client)):
+            raise ToolFailed(f"No member that responds has a branch `{name}`.", f"Try again when {silent} can answer.")
+        if row is not None and "also_on" in row:
+            raise ToolFailed(_describe_namesakes(row), "Connect to the member whose branch you mean.")
         yield client
 
 
-def all_branches(server: ConnectionParams) -> list[Row]:
-    """Returns the branches of all members that respond, by name."""
+def all_branches(server: ConnectionParams, warn: Callable[[str], None]) -> list[Row]:
+    """Returns the branches of all members by name, and warns of those that it cannot list."""
     with local_client(server) as own, AdminClient(server) as cluster:
-        rows = {(row["name"], row.get("server", "")): row for one in (cluster, own) for row in one.rows("branches")}
+        listed = cluster.rows("branches")
+        rows = {(row["name"], row.get("server", "")): row for row in (*listed, *own.rows("branches"))}
+        if silent := _silent_members(cluster):
+            warn(f"The list lacks the branches of {silent}, which did not respond.")
+    for row in listed:
+        if "also_on" in row:
+            warn(_describe_namesakes(row))
     return [rows[key] for key in sorted(rows)]
+
+
+def _describe_namesakes(row: Row) -> str:
+    return f"Several members have a branch `{row['name']}`: {', '.join([row['server'], *row['also_on']])}."
+
+
+def _silent_members(client: AdminClient) -> str:
+    return ", ".join(row["name"] for row in client.rows("members") if row["health"] in ("unreachable", "starting"))
 
 
 def branch_host(client: AdminClient, server: ConnectionParams, branch: Row) -> str:

@@ -13,12 +13,13 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime
+from pathlib import Path
 from typing import Final
 
 from rewinddb.cli.admin_client import AdminClient, Row, system_table, times_to_iso
 from rewinddb.cli.branch_diff import read_branch_diff
 from rewinddb.cli.branch_location import branch_host, client_for_branch
-from rewinddb.cli.options import same_server
+from rewinddb.cli.options import TLS_CERT_VARIABLE, same_server
 from rewinddb.cli.output import Output
 from rewinddb.dump.driver_client import ConnectionParams, r
 from rewinddb.model.errors import BadSetting, ToolFailed
@@ -71,6 +72,8 @@ def run_in_branch(
         }
         if branch.get("password"):
             variables["RETHINKDB_PASSWORD"] = branch["password"]
+        if server.tls_cert:
+            variables[TLS_CERT_VARIABLE] = str(Path(server.tls_cert).absolute())
         process = subprocess.Popen(command, env={**options.environment, **variables})
         code = _wait_for_exit(process, client, branch["name"], output)
         if options.keeps_failed and code:

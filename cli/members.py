@@ -19,6 +19,7 @@ from rewinddb.cli.admin_client import AdminClient, Row, system_table
 from rewinddb.cli.click_classes import SectionedCommand, SectionedGroup
 from rewinddb.cli.options import client_options, pop_connection_params
 from rewinddb.cli.output import EXIT_FAILED, EXIT_OK, Output, format_table, terminal_width
+from rewinddb.cli.suggested_commands import complete_commands
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import format_size, format_time
 from rewinddb.model.suggestions import did_you_mean
@@ -140,7 +141,7 @@ def format_issues(issues: Sequence[Row] | None) -> Iterator[str]:
     groups: dict[tuple[str, str], list[str]] = {}
     for issue in sorted(issues, key=lambda issue: (not issue["critical"], issue["type"])):
         group = "Critical" if issue["critical"] else "Warning", issue["type"]
-        groups.setdefault(group, []).append(" ".join(issue["description"].split()))
+        groups.setdefault(group, []).append(complete_commands(" ".join(issue["description"].split())))
     for (severity, issue_type), texts in groups.items():
         yield from (f"{severity}: {text}" for text in texts[:MAX_ISSUES_PER_TYPE])
         if len(texts) > MAX_ISSUES_PER_TYPE:

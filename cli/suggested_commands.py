@@ -25,9 +25,10 @@ def complete_commands(message: str) -> str:
     server, vault = list(_given_options(context, SERVER)), list(_given_options(context, VAULT))
 
     def complete(found: re.Match[str]) -> str:
-        if "--vault " in found[0]:
+        names_vault = "--vault " in found[0]
+        if names_vault and not found[0].startswith("`rewinddb hold --vault "):  # which has a vault's name, not its URL
             return found[0]
-        options = [*server, *vault] if found[1] in _ON_VAULT else server
+        options = [*server, *vault] if found[1] in _ON_VAULT and not names_vault else server
         return f"{found[0][:-1]} {shlex.join(options)}`" if options else found[0]
 
     return _SUGGESTED.sub(complete, message)

@@ -104,8 +104,11 @@ def _format_omissions(row: Row) -> Iterator[str]:
 def _format_written_values(row: Row) -> Iterator[str]:
     """Shows whether a field has one wrong value among correct ones."""
     cells, hints = [], []
-    for field in _by_rows(row["fields"]):
-        values, rows = [one for one in row.get("written_values", ()) if one["field"] == field], row["fields"][field]
+    totals = dict(row["fields"])
+    for name in row.get("only_fields") or ():  # a part of an array has the rows of that array
+        totals.setdefault(name, sum(rows for field, rows in row["fields"].items() if name.startswith(f"{field}.")))
+    for field in _by_rows(totals):
+        values, rows = [one for one in row.get("written_values", ()) if one["field"] == field], totals[field]
         if not values or rows == 1:
             continue
         top, texts = values[0], shorten_compared([one["value_json"] for one in values], MAX_VALUE_CHARACTERS)

@@ -13,6 +13,7 @@ from msgspec import Struct, structs
 
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, VaultDocument
 from rewinddb.backup.service.promises import Loss, find_losses
+from rewinddb.backup.vaults.format.vault_contents import limit_advice
 from rewinddb.backup.vaults.lifecycle.retention import parse_policy
 from rewinddb.backup.vaults.planning.inventory import VaultListing
 from rewinddb.model.documents import Row
@@ -138,7 +139,8 @@ class VaultInventory:
         if (listing := self.listing(vault)) is None:
             return []
         policy = parse_policy(vault.retention or {})
-        return list(find_losses(listing, self.lost(vault), policy, self._documents.now_ms()))
+        losses = find_losses(listing, self.lost(vault), policy, self._documents.now_ms())
+        return [Loss(one.image, limit_advice(one.description, vault.name)) for one in losses]
 
     def has_lost_all(self, vault: VaultDocument) -> bool:
         """Whether a vault had whole-server backups and has none now."""

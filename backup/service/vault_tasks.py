@@ -51,7 +51,7 @@ from rewinddb.backup.vault_requests import (
 from rewinddb.backup.vaults.archiving.writers import ServerJob
 from rewinddb.backup.vaults.format.access import VaultMissing, VaultRef
 from rewinddb.backup.vaults.format.manifest import ImageSummary
-from rewinddb.backup.vaults.format.vault_contents import manifest_name
+from rewinddb.backup.vaults.format.vault_contents import limit_advice, manifest_name
 from rewinddb.backup.vaults.lifecycle.retention import parse_policy
 from rewinddb.backup.vaults.planning.inventory import VaultListing
 from rewinddb.model.catalog import Catalog
@@ -118,9 +118,10 @@ class VaultTaskRunner:
                 job.check_cancelled()
                 failures.append(f"in vault {name}: {error}")
                 continue
-            results[name] = result
+            results[name], problems = result, _problems(result)
+            problems[:] = [limit_advice(problem, name) for problem in problems]
             job.row = replace(job.row, result=to_datum(results))
-            if problems := _problems(result):
+            if problems:
                 failures.append(f"in vault {name}: {len(problems)} problems, the first: {problems[0]}")
             elif problem := self._broken_promise(job.row, vault):
                 failures.append(f"in vault {name}: {problem}")

@@ -5,6 +5,8 @@ import json
 from rethinkdb import r
 
 from integration.kit.cli import run_cli
+from integration.kit.waiting import wait_until
+from rewinddb.app.server_process import COMMAND
 
 
 def test_commands_find_a_branch_on_any_member(deployment):
@@ -27,6 +29,14 @@ def test_commands_find_a_branch_on_any_member(deployment):
     assert command("query", "--branch", "trial", 'r.table("t").count()') == 0
     twin = run_cli("branch", "create", "trial", *deployment.client_flags, "-c", f"127.0.0.1:{other.driver_port}")
     assert f"{owner.name} also has" in twin.stderr
+    with eval(twin.stdout.splitlines()[1].strip()) as conn:  # the printed `r.connect`
+        assert r.table_list().run(conn) == ["t"]
+    third = *deployment.client_flags, "-c", f"127.0.0.1:{deployment.leader().driver_port}"
+    assert "Several members" in run_cli("branch", "drop", "trial", *third, expect=1).stderr
+    run_cli("branch", "run", *third, "--require-use", "--", *COMMAND, "query", "1")
     for remaining in ([owner.name], []):
         command("branch", "drop", "trial", member=other)
         assert [row["server"] for row in command("branch", "list")["branches"]] == remaining
+    owner.kill()
+    wait_until(lambda: owner.name in run_cli("branch", "list", *third).stderr, "a warning about the lost member")
+    assert owner.name in run_cli("branch", "drop", "trial", *third, expect=1).stderr

@@ -17,7 +17,7 @@ from rewinddb.backup.service.undo.written_values import Observation
 from rewinddb.model import datum as d
 from rewinddb.model.documents import replace
 from rewinddb.model.field_changes import MISSING, Path, is_plain_object, is_same
-from rewinddb.model.field_selection import value_text
+from rewinddb.model.field_selection import named_value, value_text
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.shortening import ELLIPSIS, MAX_SAMPLE_CHARACTERS, shorten_compared
 from rewinddb.model.undo_rules import FieldConflict, RowHistory
@@ -82,10 +82,19 @@ class UndoTotals:
             if path and field in self._fields:
                 may_be_merged = self._resolves_conflicts or values[0].__class__ in (list, dict)
                 written = history.written_value(path) if may_be_merged and len(history.runs) > 1 else values[0]
-                self.written.append((field, value_text(written), table, key))
+                if written.__class__ in (list, dict) and self._selection.divides(path):
+                    self._record_parts(field, written, table, key)
+                else:
+                    self.written.append((field, value_text(written), table, key))
             if has_room or is_new:
                 old, new = _abbreviate(*values)
                 self._add_returned(FieldSample(table=table, key=key_from_bytes(key), field=field, now=old, then=new))
+
+    def _record_parts(self, field: str, written: object, table: str, key: bytes) -> None:
+        """Counts only the selected parts of a value, since `--value` for the whole would widen the selection."""
+        for name in self._selection.only:
+            if name.startswith(f"{field}.") and not self._selection.divides((name,)):
+                self.written.append((name, value_text(named_value(written, name[len(field) + 1 :])), table, key))
 
     def _add_returned(self, sample: FieldSample) -> None:
         """Every counted field has a sample, if necessary in place of the last one of a field that has several."""

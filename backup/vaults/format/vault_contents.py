@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -262,6 +263,11 @@ def lost_holds(vault: Vault, contents: VaultContents) -> Iterator[tuple[str, str
 
 def describe_lost_hold(image: str) -> str:
     return f"the held base backup {image} is missing; put it back, or give it up with `rewinddb hold --release {image}`"
+
+
+def limit_advice(problem: str, vault_name: str) -> str:
+    """Makes the command of `describe_lost_hold` name its vault. Otherwise it would release the intact copies too."""
+    return problem.replace("`rewinddb hold --release ", f"`rewinddb hold --vault {shlex.quote(vault_name)} --release ")
 
 
 def unfinished_images(contents: VaultContents) -> list[str]:

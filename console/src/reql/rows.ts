@@ -75,6 +75,7 @@ export interface BranchDiff {
 export interface BranchRow {
   name: string;
   server: string;
+  also_on?: string[];
   state: string;
   at: string | null;
   from: string | null;

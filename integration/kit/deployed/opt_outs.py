@@ -74,6 +74,7 @@ OWN_VAULTS = (
     "test_hanging_vault.py*",
     "test_incremental_backups.py*",
     "test_interrupted_jobs.py*",
+    "test_narrow_advice.py*",
     "test_past_queries.py*",
     "test_time_travel.py*",
 )
