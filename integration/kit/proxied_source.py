@@ -114,6 +114,16 @@ class Proxy:
         )
         self.conn = self.server.connect()
 
+    @contextmanager
+    def under_a_new_leader(self):
+        """Adds a second member, and transfers leadership to it."""
+        token, members = self.cli("member", "invite", "-q").strip(), SYSTEM.table("members")
+        flags = "--config", str(self._folder / "proxy.yaml"), "--name", "second", "--join", token
+        with ServerProcess(self._folder / "second", *flags):
+            wait_until(lambda: members.filter({"role": "voter"}).count().run(self.conn) == 2, "a second voter")
+            self.cli("member", "transfer-leadership", "second")
+            yield
+
     def restart(self):
         self.conn.close(noreply_wait=False)
         self.server.kill()

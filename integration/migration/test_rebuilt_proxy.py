@@ -103,6 +103,20 @@ def test_proved_period_can_be_undone_after_a_restart_and_a_reconfiguration(shop)
     assert (undo["in_conflict"], undo["skipped"]) == ({"price": 1}, {"other_value": 1})
 
 
+@pytest.mark.extended
+@pytest.mark.no_recovery_check("the cluster has no quorum once its second member has stopped")
+def test_proved_period_can_be_undone_under_a_new_leader(shop):
+    proxy, there = shop
+    since = proxy.proved_time(NAME)
+    ORDERS.update({"price": 0}).run(there)
+    until = proxy.proved_time(NAME)
+    with proxy.under_a_new_leader():
+        ORDERS.get(0).update({"price": 35}).run(there)
+        proxy.proved_time(NAME)
+        undo = done(proxy.conn, "undos", table=NAME, since=since, until=until)
+    assert (ORDERS.order_by("id")["price"].run(there), undo["in_conflict"]) == ([35, 10, 10, 10, 10], {"price": 1})
+
+
 def test_only_database_is_undropped(shop):
     proxy, there = shop
     r.db_drop("shop").run(there)
