@@ -74,6 +74,22 @@ jobs:
           name: dist
           path: dist/
 
+  macos:
+    name: make demo test (macOS)
+    runs-on: macos-15 # google-re2 has no wheel for 14
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+          cache: pip
+          cache-dependency-path: deploy/constraints.txt
+      - run: make demo test
+
   conformance-upstream:
     runs-on: ubuntu-24.04
     timeout-minutes: 20

@@ -47,7 +47,7 @@ def test_unknown_job_fails():
 
 
 def test_unexpected_exception_is_blamed_on_the_source(monkeypatch, capsys):
-    monkeypatch.setattr(VaultRef, "open", lambda ref: [][7])
+    monkeypatch.setattr(VaultRef, "open", lambda ref, **options: [][7])
     code, failed = run_job(to_wire(ListVault(vault=VaultRef(access_for_url("memory://vault")))))
     assert code == 1 and "IndexError" in failed.message and failed.is_of_source
     assert "Traceback" in capsys.readouterr().err
