@@ -60,7 +60,7 @@ class StandbyJob:
         self._warnings: list[str] = []
         self._watch = VaultWatch(bootstrap_vault_access(settings), settings.cluster, seconds)
         self._rows = ReplayedRows(files, self._on_progress)
-        self._checks = RowChecks(files, self._rows, scrub_bytes_per_s, say)
+        self._checks = RowChecks(files, self._rows, scrub_bytes_per_s, say=say, seconds=seconds, sleep=sleep)
         self._follower = Follower(self._watch, self._rows, settings.delay_ms, say, seconds, now_s)
         self._promoter = Promoter(
             files=files,

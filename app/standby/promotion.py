@@ -37,7 +37,7 @@ from rewinddb.migration.replication.documents import current_source
 from rewinddb.migration.replication.ownership import is_held, replaced_source
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock, WallClock
-from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.errors import BadSetting, RewindError, StorageDamaged
 from rewinddb.model.formatting import format_time
 from rewinddb.model.succession import Succession, succession_of
 from rewinddb.model.table_definition import paused_notices
@@ -45,7 +45,9 @@ from rewinddb.os_calls import sync_path
 from rewinddb.server.cluster.new_log import create_log
 from rewinddb.server.host.data_directory import STAGING, DataDirectory
 from rewinddb.storage.checkpoint_reader import CheckpointReader
+from rewinddb.storage.damage import is_io_error
 
+READ_RETRIES: Final = 3  # of a replay whose I/O error has passed
 WITHOUT_VAULT_HINT: Final = "To serve the rows that the standby has, without a claim, add --without-vault."
 UNCLAIMED: Final = (
     "The promotion has written no claim, so nothing stops the old cluster or another standby. Once the vault is "
@@ -193,7 +195,8 @@ class Promoter:
 
     def _check_rows(self, promotion: Promotion) -> Promotion:
         """The replay then replaces damaged rows, unless the promotion does without the vault."""
-        self.checks.finish_for_promotion()
+        if self.checks.finish_for_promotion() and not promotion.without_vault:
+            self.rows.revert()  # to get a new engine; the replay repeats the entries since the checkpoint
         if (damage := self.rows.damage) is None:
             return replace(promotion, warnings=[])
         problem = f"The standby's storage is damaged ({damage})"
@@ -203,7 +206,7 @@ class Promoter:
         self.report(f"{problem}. Restoring the rows from the vault.")
         return replace(promotion, warnings=[f"{problem}, so the rows were restored from the vault."])
 
-    def _replay(self, promotion: Promotion) -> Promotion:
+    def _replay(self, promotion: Promotion, retries: int = READ_RETRIES) -> Promotion:
         """The last round replays nothing, so it applies the erasure list as it is after the replay."""
         try:
             while True:
@@ -211,8 +214,13 @@ class Promoter:
                 if not self.follower.advance(promotion.log_index) and self.rows.position == before:
                     return promotion
         except RewindError as error:
-            if not promotion.without_vault and self.checks.confirm(error):
-                return self._replay(self._check_rows(promotion))
+            may_pass = isinstance(error, StorageDamaged) and is_io_error(error.message)
+            if (may_pass or not promotion.without_vault) and self.checks.confirm(error):
+                promotion = self._check_rows(promotion)
+                if not promotion.without_vault:
+                    return self._replay(promotion, retries)
+            elif may_pass and retries:
+                return self._replay(promotion, retries - 1)
             if not promotion.without_vault or self.rows.position is None:
                 raise
             return replace(promotion, log_index=self._position.log_index, obstacle=error.message)

@@ -55,7 +55,7 @@ class ReplayedRows:
         self.catalog: Catalog | None = None  # once the rows have been restored or opened
         self.damage: Finding | None = None
         self.on_replaced: Callable[[], None] = lambda: None
-        self._revert()
+        self.revert()
 
     def restore(
         self, source: RestoreSource, erased_index: int, erased_by: str, say: Callable[[str], None], keeps_purge: bool
@@ -71,7 +71,7 @@ class ReplayedRows:
         except DiskFull:
             if self.damage is None:  # until the restore has succeeded, damaged files may be the last copy
                 self._files.checkpoint.write(None)
-                self._revert()
+                self.revert()
             check_space(directory, source.plan.stored_bytes)
         try:
             rebuilt, indexes = rebuild_with_indexes(source, directory, self._progress)
@@ -94,7 +94,7 @@ class ReplayedRows:
                 self.close()
                 set_rows_aside(self._files.data_dir, self._files.rows)
         finally:
-            self._revert()
+            self.revert()
 
     def replay(self, entries: Iterable[LogEntry], last_index: int, cluster_id: str) -> None:
         """Applies a cluster's entries and builds their indexes. Keeps those that precede an error in reading."""
@@ -184,10 +184,10 @@ class ReplayedRows:
         try:
             yield
         except Exception:
-            self._revert()
+            self.revert()
             raise
 
-    def _revert(self) -> None:
+    def revert(self) -> None:
         """Returns to the checkpoint."""
         self.on_replaced()
         self.close()

@@ -11,11 +11,12 @@ from typing import Final
 
 from rewinddb.app.standby.files import StandbyFiles
 from rewinddb.app.standby.replayed_rows import ReplayedRows
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import RewindError, StorageDamaged
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.server.integrity.check import REPORT_INTERVAL_S, Check, CheckResult, CheckStorage
-from rewinddb.server.integrity.read_errors import ReadErrors, Unconfirmed
+from rewinddb.server.integrity.read_errors import RETRY_S, ReadErrors, Unconfirmed
 from rewinddb.server.integrity.scrub import ScrubSchedule
 
 PROMOTION_CHECK_S: Final = 0.8  # so that a switchover takes less than a second longer; the server checks the rest
@@ -23,7 +24,19 @@ MAX_CREDIT_S: Final = 1.0  # of its rate that a scrub may use at once, after a l
 
 
 class RowChecks:
-    def __init__(self, files: StandbyFiles, rows: ReplayedRows, bytes_per_s: int, say: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        files: StandbyFiles,
+        rows: ReplayedRows,
+        bytes_per_s: int,
+        *,
+        say: Callable[[str], None],
+        seconds: MonotonicClock,
+        sleep: Callable[[float], object],
+    ) -> None:
+        self._seconds = seconds
+        self._sleep = sleep
+        self._has_waited = False  # for an I/O error, since the last `finish_for_promotion`
         self._files = files
         self._rows = rows
         self._say = say
@@ -64,9 +77,15 @@ class RowChecks:
             self._step(self._check)
         return self._check is not None
 
-    def finish_for_promotion(self) -> None:
+    def finish_for_promotion(self) -> bool:
+        """Ends the pass. Returns whether it has waited for an I/O error, which may have stopped the storage engine."""
         self.check_for_promotion(PROMOTION_CHECK_S - (self._promotion_s if self._is_for_promotion else 0))
         self.close()
+        if self._has_waited:  # the error ended the pass early
+            self.check_for_promotion(PROMOTION_CHECK_S)
+            self.close()
+        has_waited, self._has_waited = self._has_waited, False
+        return has_waited
 
     def confirm(self, error: Exception) -> bool:
         """Returns whether an error of the replay leads to a new finding."""
@@ -101,14 +120,15 @@ class RowChecks:
         self._check = None  # also after an error
         if (pause_s := check.step()) is not None:
             self._check = check
-        elif not self._report(check.result):
+        elif not self._report(check.result) and not (self._is_for_promotion and self._has_waited):
             self.schedule.ended(check.result)
         return pause_s or 0.0
 
     def _report(self, result: CheckResult) -> bool:
-        """Records a finding, and returns whether there is one. A promotion cannot wait for an I/O error to pass."""
-        is_promoting = self._is_for_promotion or self._files.promotion.read() is not None
-        if not is_promoting and (unconfirmed := self._read_errors.take_unconfirmed(result)):
+        """Records a finding, and returns whether there is one. After an I/O error, only a promotion waits to know."""
+        if self._is_for_promotion or self._files.promotion.read() is not None:
+            result = self._outlast_read_errors(result)
+        elif unconfirmed := self._read_errors.take_unconfirmed(result):
             raise Unconfirmed(unconfirmed[0])
         saved = self._files.checkpoint.read()  # an earlier one was deleted on purpose
         current = (one for one in result.history if saved and saved.directory in one.path.parts)
@@ -116,3 +136,14 @@ class RowChecks:
             self._rows.damage = damage.as_finding(self._files.data_dir)
             self._say(f"Warning: The standby's storage is damaged ({self._rows.damage})")
         return damage is not None
+
+    def _outlast_read_errors(self, result: CheckResult) -> CheckResult:
+        """Reads the files with I/O errors again, until they are readable or count as damaged. Blocks."""
+        errors = ReadErrors(self._seconds)
+        while (failed := errors.take_unconfirmed(result)) and (request := self._request()):
+            if not self._has_waited:
+                self._say(f"Warning: The promotion waits for the disk. {Unconfirmed(failed[0])}")
+            self._has_waited = True
+            self._sleep(RETRY_S)
+            result = Check(replace(request, only_files=tuple(one.path.name for one in failed))).finish()
+        return result

@@ -5,11 +5,12 @@ import os
 import secrets
 import shutil
 from contextlib import closing, contextmanager
+from functools import partial
 
 import msgspec
 import pytest
 
-from rewinddb.app.standby import control, follower
+from rewinddb.app.standby import control, follower, replayed_rows
 from rewinddb.app.standby.files import Request, StandbyFiles
 from rewinddb.app.standby.job import StandbyJob
 from rewinddb.backup.images import index_entries
@@ -40,8 +41,10 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.succession import KEY, SUCCESSION
 from rewinddb.os_calls import locked_directory
 from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.integrity import check
+from rewinddb.storage.checking import open_checked
 from rewinddb.storage.checkpoint_reader import CheckpointReader
-from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks import RocksEngine, convert_error
 from tests.backup.chain_history import BASE
 from tests.backup.indexed_history import IndexedHistory
 from tests.backup.random_history import CLUSTER
@@ -430,3 +433,33 @@ def test_promotion_is_completed_after_a_crash(site, monkeypatch, step):
     site.start()
     assert site.job.step() is None
     site.history.check_directory(site.folder / "data/staging/rows", target)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("first_reader", "failing_s", "without_vault"),
+    [(check, 20, False), (check, 20, True), (replayed_rows, 20, False), (replayed_rows, 20, True), (check, 999, False)],
+)
+def test_promotion_takes_only_a_lasting_read_error_for_damage(
+    site, monkeypatch, first_reader, failing_s, without_vault
+):
+    site.follow()
+    site.history.write(put_effect("notes", "last", {}))
+    site.history.ship(site.vault)
+    site.start()
+    failed_s = []
+
+    def open_failing(reader, directory, *arguments):
+        is_failing = site.seconds() < failed_s[0] + failing_s if failed_s else reader is first_reader
+        if is_failing and site.restores == 1:
+            failed_s.append(site.seconds())
+            raise convert_error(Exception(f"IO error: While pread: {min(directory.glob('*.sst'))}: Input/output error"))
+        return open_checked(directory, *arguments)
+
+    for reader in (check, replayed_rows):
+        monkeypatch.setattr(reader, "open_checked", partial(open_failing, reader))
+    site.promote(without_vault=without_vault)
+    is_lasting = failing_s > 60
+    assert failed_s[-1] - failed_s[0] == pytest.approx(min(failing_s, 60), abs=2)
+    assert site.restores == 1 + is_lasting
+    assert any("is damaged" in line for line in site.lines) == is_lasting
