@@ -105,7 +105,7 @@ from rewinddb.server.host.ports import reachable_addresses
 from rewinddb.server.host.tls import certificate_issues, load_certificate
 from rewinddb.server.host.work_threads import WorkThreads, in_daemon_thread
 from rewinddb.server.integrity.comparison import COMPARISONS
-from rewinddb.server.integrity.service import IntegrityPorts, IntegrityService
+from rewinddb.server.integrity.service import IntegrityPorts, IntegrityService, suspect_log
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerLauncher
 from rewinddb.server.monitoring.audit_log import AuditLog
@@ -190,7 +190,14 @@ class Assembly:
         self.audit = self._open_audit_log()
         self.rocks = rocks_settings(directory, memory.own_cache_bytes, settings.storage.compression)
         kept = CheckpointDirectory(directory)
-        opening = partial(open_log, directory, segment_bytes=settings.log.segment_bytes, loop=loop, older=kept)
+        opening = partial(
+            open_log,
+            directory,
+            segment_bytes=settings.log.segment_bytes,
+            loop=loop,
+            older=kept,
+            on_unreadable=suspect_log,
+        )
         self.files = files = check_files(directory, kept, opening)
         self.store = files.store
         # A compaction that meets damage stops all writes, and a single server needs one before it can serve reads.
@@ -256,6 +263,8 @@ class Assembly:
             reactor=self.reactor,
             timers=self.timers,
             snapshot_checks=lambda: self.integrity,
+            on_snapshot_rejected=lambda reason: self.integrity.snapshot_rejected(reason),
+            storage_status=lambda: None if self.inherited.is_branch else self.integrity.status(),
             on_switch=self._state_replaced,
             now_ms=self.log_time.now_ms,
             on_fatal=self._on_fatal,
@@ -322,7 +331,13 @@ class Assembly:
                 keep_from=self.log_retention.first_index,
             ),
             held=held,
-            listeners=NodeListeners(self._applied, self._leadership_changed, cluster.conf_changed, self._on_fatal),
+            listeners=NodeListeners(
+                self._applied,
+                self._leadership_changed,
+                cluster.conf_changed,
+                self._on_fatal,
+                on_damage=None if self.inherited.is_branch else lambda error: self.integrity.applying_failed(error),
+            ),
         )
         self._follower_feeds: FollowerFeeds = FollowerFeeds(
             node,

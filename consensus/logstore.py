@@ -66,6 +66,7 @@ class LogStore:
         installed: The last snapshot installed in the state machine. If the server stopped before the log was restarted
             after it, that is done now.
         check_replay: Receives a sole voter's payloads after `applied_index`, and may raise before the log changes.
+        on_unreadable: Called on any thread when a read fails.
 
     Raises:
         Corrupt: The log is damaged or does not cover `applied_index`.
@@ -83,6 +84,7 @@ class LogStore:
         syncs: AsyncSyncer | None = None,
         older: SegmentRetainer | None = None,
         check_replay: Callable[[Iterator[bytes]], object] = lambda payloads: None,
+        on_unreadable: Callable[[], object] = lambda: None,
     ) -> None:
         def needs_restart(state: LogState) -> bool:
             return installed is not None and installed.index == applied_index and _needs_restart(state, installed)
@@ -103,7 +105,7 @@ class LogStore:
         opened = open_log(directory, files, check)
         log_state = opened.log_state
         is_behind = needs_restart(log_state)
-        self.on_unreadable: Callable[[], object] = lambda: None  # called on any thread when a read fails
+        self._on_unreadable = on_unreadable
         self.directory = directory
         self._older = older
         self.on_failure: Callable[[RewindError], None] | None = None  # called on any thread
@@ -176,7 +178,7 @@ class LogStore:
         try:
             records = self._reader.read(low, high, max_bytes)
         except (Corrupt, FileNotFoundError):
-            self.on_unreadable()
+            self._on_unreadable()
             raise
         found = [Entry(index, raft_term, _KINDS[kind], data) for kind, raft_term, index, data in records]
         return limit_entries(found, max_bytes)

@@ -69,6 +69,7 @@ class NodeListeners(NamedTuple):
     on_leadership: Callable[[SoftState], None] | None = None  # the leader or this member's role changed
     on_conf_change: Callable[[ConfChange, ConfState], None] | None = None
     on_fatal: Callable[[RewindError], None] | None = None  # called once, when the node has failed
+    on_damage: Callable[[StorageDamaged], object] | None = None  # applying has paused; without it, the node fails
 
 
 class Node:
@@ -120,7 +121,9 @@ class Node:
         self.applied_index = machine.applied_index
         self.revealed_index = 0  # reads on followers may have seen this entry, so reads here must see it too
         self.failed: RewindError | None = None
-        self.on_applied, self.on_leadership, self.on_conf_change, self.on_fatal = listeners or NodeListeners()
+        self.on_applied, self.on_leadership, self.on_conf_change, self.on_fatal, on_damage = (
+            listeners or NodeListeners()
+        )
         self._waiters = EntryWaiters(held)
         self._reads = ReadWaiters(self.core.read_index, config.election_ticks)
         self.follower_reads = FollowerReads(self, self._transport.send, reactor, self._soon)
@@ -137,7 +140,7 @@ class Node:
         self.is_installing = False  # a snapshot is replacing the data
         self.is_paused: bool = False  # it votes and appends, but neither applies nor releases the log
         self.damage: StorageDamaged | None = None  # has ended all applying to the present rows
-        self.on_damage: Callable[[StorageDamaged], object] = self.fail
+        self._on_damage = on_damage or self.fail
         self._refill: Snapshot | None = None  # received, and waiting for the log to reach it
         self._last_leader_contact_s = reactor.seconds()  # when a leader was last heard from
         self._ticker: Any = None
@@ -584,7 +587,7 @@ class Node:
         elif self.damage is None:
             self.damage = error
             self.pause_applying()
-            self.on_damage(error)
+            self._on_damage(error)
 
     def pause_applying(self) -> None:
         self.is_paused, self._is_open = True, False

@@ -70,7 +70,7 @@ class PeerLink:
             wait_s=self._wait_s,
             sent=self._sent,
             later=links.reactor.callLater,
-            on_rejected=lambda reason: links.on_snapshot_rejected(reason),
+            on_rejected=links.on_snapshot_rejected,
         )
         self._limiter = CatchUpLimiter()
         self._held: deque[Message] = deque()
@@ -248,6 +248,7 @@ class PeerLinks:
         on_incoming_lost: Called when a member's connection to this server closes. Its last messages may be lost.
         on_other_cluster: Called with the `Hello` of a connecting member of another cluster.
         on_dismissed: Called with the reason when a member proves that this server was removed from the cluster.
+        on_snapshot_rejected: Called with the reason when a member rejects this server's snapshot.
         soon: Schedules a call in the next reactor iteration. `loop.call_soon` is the cheapest.
     """
 
@@ -264,6 +265,7 @@ class PeerLinks:
         on_incoming_lost: Callable[[int], None] | None = None,
         on_other_cluster: Callable[[Hello], None] | None = None,
         on_dismissed: Callable[[str], None] | None = None,
+        on_snapshot_rejected: Callable[[str], None] | None = None,
         soon: Callable[[Callable[[], None]], object] | None = None,
         limits: LinkLimits | None = None,
     ) -> None:
@@ -280,7 +282,7 @@ class PeerLinks:
         self.on_incoming_lost = on_incoming_lost or (lambda _member: None)
         self.on_other_cluster = on_other_cluster or (lambda _hello: None)
         self.on_dismissed = on_dismissed or (lambda _reason: None)
-        self.on_snapshot_rejected: Callable[[str], object] = lambda _reason: None
+        self.on_snapshot_rejected = on_snapshot_rejected or (lambda _reason: None)
         self.unauthenticated: set[IncomingConnection] = set()
         self.incoming: dict[int, IncomingConnection] = {}
         self._tls = tls

@@ -133,6 +133,7 @@ class Cluster:
         details: Returns what system tables show about this server.
         free_bytes: Returns the free space on the WAL's disk. Below `low_bytes`, a leader steps down.
         indexes_waiting: Returns the number of secondary indexes that are still being built.
+        storage_status: Returns the results of the storage checks, or None on a branch, which runs none.
         on_removed: Shuts the server down.
 
     Attributes:
@@ -155,6 +156,7 @@ class Cluster:
         free_bytes: Callable[[], int],
         low_bytes: int,
         indexes_waiting: Callable[[], int],
+        storage_status: Callable[[], StorageStatus | None],
         propose: Callable[[list[Effect]], Deferred[None]],
         on_removed: Callable[[RewindError], None],
         longest_sync_ms: Callable[[], float] = lambda: 0.0,
@@ -166,7 +168,7 @@ class Cluster:
         self.cluster_id = me.cluster_id
         self.member_id = me.member_id
         self.is_stopping = False
-        self.storage_status: Callable[[], StorageStatus | None] = lambda: None
+        self.storage_status = storage_status
         self.is_out_of_space: Callable[[], bool] = lambda: False
         self.stalls = LoopLag(timers)
         self._longest_sync_ms = longest_sync_ms

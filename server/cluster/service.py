@@ -26,6 +26,7 @@ from rewinddb.consensus.node import Node
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting, Corrupt, ReqlError, RewindError
 from rewinddb.model.issue import Issue
+from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.model.users import USERS
 from rewinddb.os_calls import boot_ns
@@ -105,6 +106,7 @@ def open_log(
     segment_bytes: int,
     loop: Loop,
     older: SegmentRetainer,
+    on_unreadable: Callable[[], object],
 ) -> LogStore:
     """Opens the WAL of a data directory. A new one is bootstrapped with the founding members. Raises Corrupt."""
     if not applied_index and not directory.identity.is_begun:
@@ -117,6 +119,7 @@ def open_log(
         syncs=open_aio_syncer(directory.log, loop),
         older=older,
         check_replay=check_replay,
+        on_unreadable=on_unreadable,
     )
     if not store.initial_state()[1].voters:
         if directory.identity.is_begun:
@@ -168,6 +171,8 @@ class ClusterService:
         reactor: Any,
         timers: LoopTimers,
         snapshot_checks: Callable[[], SnapshotChecks],
+        on_snapshot_rejected: Callable[[str], None],
+        storage_status: Callable[[], StorageStatus | None],
         on_switch: Callable[[], None],
         now_ms: Callable[[], int],
         on_fatal: Callable[[Exception], None],
@@ -179,6 +184,7 @@ class ClusterService:
         self._store = store
         self._reactor = reactor
         self._timers = timers
+        self._storage_status = storage_status
         self._on_switch = on_switch
         self._on_fatal = on_fatal
         self._node: Node
@@ -210,6 +216,7 @@ class ClusterService:
             on_incoming_lost=lambda member: self._forwarder.lost(member),
             on_other_cluster=self._data_loss_guard.on_foreign_member,
             on_dismissed=self._on_removed_by_peer,
+            on_snapshot_rejected=on_snapshot_rejected,
             soon=partial(timers.callLater, 0),
         )
         self.port = 0
@@ -287,6 +294,7 @@ class ClusterService:
             free_bytes=lambda: _free_bytes(self._directory.log),
             low_bytes=LOW_DISK_SEGMENTS * self._settings.log.segment_bytes,
             indexes_waiting=lambda: len(self._machine.indexes_waiting),
+            storage_status=self._storage_status,
             propose=propose,
             on_removed=self._on_fatal,
             election_timeout_s=self._settings.cluster.election_timeout_ms / 1000,

@@ -64,6 +64,11 @@ class IntegrityPorts:
     on_fatal: Callable[[Exception], None]
 
 
+def suspect_log() -> None:
+    """Reports a failed read of the log, from any thread. The log is opened before the service exists."""
+    SUSPICIONS.report(ANY_SEGMENT)
+
+
 class IntegrityService:
     """Does nothing until `start`. A branch never calls that, since it has no source for a repair."""
 
@@ -92,10 +97,6 @@ class IntegrityService:
         server, health = self._server, self._health
         self._is_running = True
         SUSPICIONS.listener = partial(server.reactor.callFromThread, health.suspect)
-        server.log_store.on_unreadable = partial(SUSPICIONS.report, ANY_SEGMENT)
-        server.node.on_damage = lambda error: health.suspect(error.file)
-        server.cluster.storage_status = self.status
-        self._cluster.links.on_snapshot_rejected = self._snapshot_rejected
         server.issues.add(self._comparisons.issues)
         server.system_tables.add(
             SystemTable(TABLE, lambda env, _: (), self._verify, refuse_writes(TABLE, "system table"), admin_only=True)
@@ -148,6 +149,14 @@ class IntegrityService:
             yield from self._cluster.snapshots.issues()
 
     # -- events
+
+    def applying_failed(self, error: StorageDamaged) -> None:
+        self._health.suspect(error.file)
+
+    def snapshot_rejected(self, reason: str) -> None:
+        if suggests_damage(reason):
+            self._cluster.snapshots.release()
+            self._health.suspect(named_file(reason) or ANY_FILE)
 
     def comparison_changed(self) -> None:
         self._checks.on_entry(self._comparisons.document.id)
@@ -263,11 +272,6 @@ class IntegrityService:
         result = await self._runner.run(CheckStorage(rows=rows, log_index=log_index, scratch=self._health.scratch))
         if result.rows is not None:
             raise Corrupt(f"{DAMAGED_SNAPSHOT}: {result.rows}")
-
-    def _snapshot_rejected(self, reason: str) -> None:
-        if suggests_damage(reason):
-            self._cluster.snapshots.release()
-            self._health.suspect(named_file(reason) or ANY_FILE)
 
     @property
     def _engine(self) -> RocksEngine:

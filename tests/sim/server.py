@@ -21,7 +21,7 @@ from rewinddb.consensus.core import RaftConfig
 from rewinddb.consensus.flush_policy import FlushPolicy
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Message, Snapshot
-from rewinddb.consensus.node import Node
+from rewinddb.consensus.node import Node, NodeListeners
 from rewinddb.model.effect import Effect, encode
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError, StorageDamaged, SyncFailed
 from rewinddb.model.log_clock import SECOND
@@ -226,11 +226,11 @@ class SimServer:
             in_thread=self._in_thread,
             tick_s=plan.tick_s,
             flush_policy=FlushPolicy(plan.flush_bytes, plan.flush_s, plan.keep_entries),
+            listeners=NodeListeners(on_damage=lambda _error: world.log(f"server {self.id} cannot apply its log")),
         )
         self.node.on_applied = self._applied
         self.node.on_leadership = self._leadership
         self.node.on_fatal = self._fatal
-        self.node.on_damage = lambda _error: world.log(f"server {self.id} cannot apply its log")
         self.node.on_conf_change = lambda _change, _state: self.on_membership(self)
         self._keep_time()
         self.membership = self.node.core.tracker.membership

@@ -113,6 +113,7 @@ class FakeMember(FakeServer):
             free_bytes=lambda: self.free_bytes,
             low_bytes=LOW_BYTES,
             indexes_waiting=lambda: self.indexes_waiting,
+            storage_status=lambda: None,
             propose=self.propose,
             on_removed=lambda error: None,
         )
