@@ -6,16 +6,17 @@ passed the full check at an entry from which the log continues. The next start a
 
 from __future__ import annotations
 
+import shlex
 import shutil
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Generator, Iterator
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
 
-from rewinddb.app.salvage import UnreadableTables, salvage
+from rewinddb.app.salvage import REPLACEMENT_DIR, UnreadableTables, can_start, create_replacement, salvage
 from rewinddb.app.storage_startup import restart_log, salvage_log
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.checkpoints import EMPTY_STATE, Checkpoint
@@ -48,6 +49,7 @@ from rewinddb.server.integrity.read_errors import RETRY_S, ReadErrors
 from rewinddb.server.integrity.records import DamageRecord
 from rewinddb.storage.checking import stored_index
 from rewinddb.storage.checkpoint_reader import CheckpointReader
+from rewinddb.storage.salvage import readable_state
 from rewinddb.wal.inspection import scan
 
 
@@ -131,6 +133,9 @@ class _Repair:
         )
         # Another leader may still replace the entries after this one.
         self._committed = max(state.first_index - 1, 0 if state.hard_state is None else state.hard_state.log_index)
+        conf = decode_conf_state(state.conf_states[-1].payload) if state.conf_states else None
+        self._is_alone = conf is not None and {*conf.voters, *conf.voters_outgoing} == {directory.identity.member_id}
+        self._replacement = directory.path / REPLACEMENT_DIR
 
     def run(self, vault: VaultAccess | None, is_log_changed: bool) -> Repaired | None:
         directory = self._directory
@@ -141,9 +146,8 @@ class _Repair:
             self._committed = max(self._committed, stored_index(directory.rows))
         if (finding := self._find_damage()) is None:
             return None
-        failures, hints = [], ["If another vault has them, name it with --vault URL."]
-        if finding.kind == MISCOUNTED:
-            hints.append("Dropping that table also ends the damage.")
+        failures = []
+        advice = "Dropping that table also ends the damage." if finding.kind == MISCOUNTED else ""
         for source, build in self._sources(finding, vault):
             with scratch_directory(directory.path / REPAIRING) as scratch:
                 try:
@@ -156,18 +160,24 @@ class _Repair:
                     ) from error
                 except RewindError as error:
                     failures.append(f"{source} cannot be used: {error.message}")
-                    hints += [error.hint] if isinstance(error, UnreadableTables) and error.hint else []
+                    if isinstance(error, UnreadableTables):
+                        advice = self._continue_without(error, rows)
                     continue
                 self._replace(finding, rows, rebuilt.log_index)
             for failure in failures:
                 self._warn(failure)
+            if self._replacement.exists():
+                self._warn(
+                    f"Delete or move {self._replacement}. This server does not use it, and a purge waits for it."
+                )
             kept = directory.path / DAMAGED_DIR
             return Repaired(finding, source, rebuilt.rows, rebuilt.log_index, self._state.last_index, kept)
         first = self._log.first_index
         missing = f"The log begins at entry {first}, and no source covers all of the entries 1 to {first - 1}."
         raise ToolFailed(
             "\n".join([f"The rows are damaged ({finding}).", *failures, *([missing] if first > 1 else [])]),
-            f"Nothing {'else ' * is_log_changed}was changed. {' '.join(hints)}",
+            f"The rows {'' if is_log_changed else 'and the log '}are unchanged. If another vault has the missing data, "
+            f"name it with --vault URL.\n{advice or self._advice_without_tables()}",
         )
 
     def _find_damage(self) -> Finding | None:
@@ -233,6 +243,54 @@ class _Repair:
         directory.use_rows(rows.name)
         record.finish_replacement()
 
+    # -- without a complete source
+
+    def _continue_without(self, lost: UnreadableTables, rows: Path) -> str:
+        """Returns the steps to a server with the other tables, and saves them if this one cannot start."""
+        if can_start(self._directory.rows, self._entries_after, self._state):
+            return (
+                f"Dropping {lost.names} permits the repair: start the server, save what is readable, drop, and repair "
+                "again."
+            )
+        if advice := self._advice_without_replacement():
+            return advice
+        for notice in create_replacement(
+            rows, lost.table_ids, self._entries_after, self._state, self._progress, self._replacement
+        ):
+            self._warn(notice)
+        return (
+            f"This server cannot start. Its users and all tables except {lost.names} were copied into a new data "
+            f"directory, complete up to entry {self._state.last_index}, the log's last. To continue without "
+            f"{lost.names}, {self._serve_step}. That is a new cluster: add its vaults, and enable its schedules and "
+            "alert targets."
+        )
+
+    def _advice_without_tables(self) -> str:
+        if advice := self._advice_without_replacement():
+            return advice
+        problem = "No table could be proved complete, so none was copied."
+        if can_start(self._directory.rows, self._entries_after, self._state):
+            problem += " This server still starts, so first save what is readable with `rewinddb dump`."
+        return (
+            f"{problem} To continue with an empty server, {self._serve_step}. Then set the password of admin, create "
+            "the users, and load any dump with `rewinddb restore FILE`."
+        )
+
+    def _advice_without_replacement(self) -> str:
+        """Returns the next step if a new data directory is not the right one."""
+        if not self._is_alone:
+            return "If the cluster has a sound member, start this one, and it takes that member's rows."
+        if (self._replacement / "identity.json").exists():  # a server may have written to it
+            return (
+                f"The data directory {self._replacement} already exists, and was left as it is. To use it, "
+                f"{self._serve_step}. To start over, move it elsewhere and repair again."
+            )
+        return ""
+
+    @property
+    def _serve_step(self) -> str:
+        return f"run `rewinddb serve --data-dir {shlex.quote(str(self._replacement))}` with the server's other settings"
+
     # -- sources
 
     def _sources(
@@ -240,9 +298,13 @@ class _Repair:
     ) -> Iterator[tuple[str, Callable[[Path], RebuildResult]]]:
         """Yields the name and the rebuild of each source, fastest first."""
         damaged, log = self._checkpoints.sharing(finding), self._log
-        for one in reversed(self._checkpoints.checkpoints()):
-            is_in_log = log.first_index - 1 <= one.log_index <= log.last_index
-            if one not in damaged and is_in_log and log.known.term(one.log_index) == one.raft_term:
+        usable = [
+            one
+            for one in reversed(self._checkpoints.checkpoints())
+            if log.first_index - 1 <= one.log_index <= log.last_index and log.known.term(one.log_index) == one.raft_term
+        ]
+        for one in usable:
+            if one not in damaged:
                 yield f"the checkpoint {one.name}", partial(self._from_checkpoint, one)
         if log.first_index == 1:
             yield "the server's log", partial(self._from_checkpoint, EMPTY_STATE)
@@ -251,24 +313,27 @@ class _Repair:
         for access in vaults:
             yield f"the vault {access.url}", partial(self._from_vault, access)
         if finding.kind == UNREADABLE:
-            rows = self._directory.rows
-            yield "the damaged storage", partial(salvage, rows, self._entries_after, log.last_index, self._progress)
+            yield "the damaged storage", partial(self._from_damaged, usable)
 
-    def _entries_after(self, log_index: int) -> Iterator[LogEntry]:
-        """Yields the committed entries. Nobody can replace a single server's later writes, so they count too."""
-        log, states = self._log, self._state.conf_states
-        if log_index < log.first_index - 1:
-            raise Corrupt(f"It holds the state at entry {log_index}, from which the log does not continue.")
-        conf = decode_conf_state(states[-1].payload) if states else None
-        is_alone = conf is not None and {*conf.voters, *conf.voters_outgoing} == {self._directory.identity.member_id}
+    def _from_damaged(self, checkpoints: list[Checkpoint], rows: Path) -> RebuildResult:
+        directory, log = self._directory, self._log
+        paths = [self._checkpoints.path / one.name for one in checkpoints]
+        with readable_state(directory.rows, paths, log.first_index, directory.scratch()) as damaged:
+            return salvage(damaged, self._committed_after, log.last_index, self._progress, rows)
+
+    def _entries_after(self, log_index: int) -> Generator[LogEntry, None, None]:
         for path in self._directory.log.glob("0*.wal"):  # the rows must not get ahead of the durable log
             sync_path(path)
-        if log_index < log.last_index:
-            with closing(LocalLog(log).read(log_index + 1, log.last_index)) as entries:
-                # An entry without a payload may change the membership, which only a server can apply.
-                yield from takewhile(
-                    lambda one: one.log_index <= self._committed or (is_alone and one.payload), entries
-                )
+        if log_index < self._log.last_index:
+            yield from LocalLog(self._log).read(log_index + 1, self._log.last_index)
+
+    def _committed_after(self, log_index: int) -> Iterator[LogEntry]:
+        """Yields the committed entries. Nobody can replace a single server's later writes, so they count too."""
+        with closing(self._entries_after(log_index)) as entries:
+            # An entry without a payload may change the membership, which only a server can apply.
+            yield from takewhile(
+                lambda one: one.log_index <= self._committed or (self._is_alone and one.payload), entries
+            )
 
     def _own_vaults(self) -> list[VaultAccess]:
         if self._record.vaults:

@@ -25,7 +25,7 @@ def repair(data_dir: Path, **flags: Any) -> None:
 
     The rows come from a sound checkpoint, one of the server's vaults, or the damaged storage if all its tables are
     readable, and from its own log. Give --vault URL only if the vault or its key has moved. If any row or log entry
-    is missing, nothing is changed.
+    is missing, it keeps the old rows and prints the next steps.
     """
     from rewinddb.app.repair import repair as run_repair
 

@@ -26,16 +26,31 @@ def _checksum(data: bytes) -> int:
 
 def is_complete(manifest: bytes) -> bool:
     """Whether all records are intact. RocksDB takes a damaged length for a torn end, and opens an earlier state."""
+    return intact_bytes(manifest) == len(manifest)
+
+
+def intact_bytes(manifest: bytes) -> int:
+    """Returns where the first damaged or incomplete record begins, or else the length."""
     at = 0
     while at + _HEADER.size <= len(manifest):
         if (room := _BLOCK_BYTES - at % _BLOCK_BYTES) < _HEADER.size:
             at += room
             continue
         checksum, length, _ = _HEADER.unpack_from(manifest, at)
-        at += _HEADER.size + length
-        if checksum != _checksum(manifest[at - length - 1 : at]):
-            return False
-    return at == len(manifest)
+        end = at + _HEADER.size + length
+        if end > len(manifest) or checksum != _checksum(manifest[end - length - 1 : end]):
+            break
+        at = end
+    return at
+
+
+def link_intact_state(manifest: Path, directory: Path) -> None:
+    """Turns an empty directory into the database that a crash before a MANIFEST's first damaged record would leave."""
+    records = manifest.read_bytes()
+    (directory / manifest.name).write_bytes(records[: intact_bytes(records)])
+    (directory / CURRENT).write_text(f"{manifest.name}\n", encoding="utf-8")
+    for file in manifest.parent.glob("*.sst"):
+        (directory / file.name).symlink_to(file.absolute())
 
 
 def wrap_file(file: Path, directory: Path) -> None:

@@ -2,12 +2,46 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import errno
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from rewinddb.model.errors import StorageDamaged
+from rewinddb.model.errors import Corrupt, StorageDamaged
 from rewinddb.storage.bulk_load import BulkLoad
+from rewinddb.storage.checking import stored_index
 from rewinddb.storage.checkpoint_reader import CheckpointReader
+from rewinddb.storage.frozen_copy import stand_in
+from rewinddb.storage.manifest import link_intact_state
+
+
+@contextmanager
+def readable_state(
+    rows: Path, checkpoints: Sequence[Path], first_index: int, scratch: Path
+) -> Iterator[CheckpointReader]:
+    """Opens the first state that has a readable catalog, and that a log from `first_index` on continues.
+
+    It tries the rows, what the intact start of their MANIFEST lists, and the checkpoints. Raises Corrupt without one.
+    """
+    manifests = sorted(rows.glob("MANIFEST-*"), reverse=True)
+    for path in (rows, *manifests, *checkpoints):
+        with ExitStack() as stack:
+            directory = stack.enter_context(stand_in(rows, scratch)) if path in manifests else path
+            try:
+                if path in manifests:
+                    link_intact_state(path, directory)
+                    stored_index(directory)  # fails if a later compaction has deleted one of its files
+                reader = stack.enter_context(CheckpointReader(directory))
+            except StorageDamaged:
+                continue
+            except OSError as error:
+                if error.errno != errno.EIO:
+                    raise
+                continue
+            if reader.applied_index >= first_index - 1:
+                yield reader
+                return
+    raise Corrupt("It has no readable list of files and tables from which the log continues.")
 
 
 def incomplete_tables(reader: CheckpointReader) -> set[int]:

@@ -1,8 +1,12 @@
 """The response to damage costs less than the damage, and leads out of it without a vault."""
 
 import os
+import re
+import shlex
 import shutil
+import subprocess
 import time
+from pathlib import Path
 
 import pytest
 from rethinkdb import r
@@ -12,8 +16,10 @@ from integration.kit.cli import run_cli
 from integration.kit.damage import TABLE, data_files, flip_bit, largest_file, make_rows, rows_directory
 from integration.kit.faults.patches import patched
 from integration.kit.faults.slow_disk import SlowDisk
+from integration.kit.standbys import Standby
+from integration.kit.vaults import SYSTEM, shipped, vault
 from integration.kit.waiting import wait_until
-from rewinddb.app.server_process import COMMAND
+from rewinddb.app.server_process import COMMAND, ServerProcess
 
 SERVICE = 65534
 needs_compiler = pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler, to fail a server's reads")
@@ -66,6 +72,63 @@ def test_dropping_the_damaged_table_permits_the_repair(tmp_path):
         run_cli("repair", "--data-dir", member.folder)
         member.start()
         servers.wait_until_sound()
+
+
+def advised_server(error):
+    [data_dir] = shlex.split(re.search("`rewinddb serve --data-dir (.*?)`", error)[1])
+    return ServerProcess(Path(data_dir), "--no-http", "--readers", "0")
+
+
+def test_server_that_cannot_replay_its_log_continues_with_the_complete_tables(tmp_path):
+    with running_servers(tmp_path, 1) as servers:
+        with servers.any().connect() as conn:
+            r.table_create("junk").run(conn)
+            r.table("junk").insert([{"pad": os.urandom(50_000)} for _ in range(80)]).run(conn)
+            SYSTEM.table("users").insert({"id": "app", "password": "secret"}).run(conn)
+            for table in (TABLE, r.table("junk")):
+                table.grant("app", {"read": True}).run(conn)
+        member = stop_without_checkpoints(servers)
+        servers.configure(
+            checkpoints={"disk_percent": 0}, storage=SETTINGS["storage"] | {"flush_interval_ms": 3_600_000}
+        )
+        with member.start().connect() as conn:
+            r.table("junk").update({"pad": None}).run(conn)
+            servers.write(conn)  # only the log has this row
+        member.kill()
+        for path in rows_directory(member.folder).glob("*.sst"):  # an interrupted compaction leaves two copies
+            if path.stat().st_size > 3 << 20:
+                flip_bit(path)
+        before = data_files(member.folder)
+        command = shlex.split(re.search("`rewinddb (repair .*?)`", member.start_refused())[1])
+        error = run_cli(*command, expect=1).stderr
+        assert "all tables except test.junk were copied" in error
+        with advised_server(error) as server, server.connect() as conn:
+            assert r.table_list().run(conn) == ["t"] and servers.check_rows(conn)
+            assert TABLE.get_all(1, index="n").count().run(conn) == ROWS // 3
+            assert list(SYSTEM.table("permissions").filter({"user": "app"})["table"].run(conn)) == ["t"]
+            assert SYSTEM.table("storage_checks").get("now")["members"][0]["problems"].run(conn) == []
+            servers.write(conn)
+        error = run_cli(*command, expect=1).stderr
+        assert "already exists" in error and data_files(member.folder) == before
+        with advised_server(error) as server, server.connect() as conn:
+            assert servers.check_rows(conn)
+
+
+def test_lost_list_of_files_is_found_again_or_leads_to_an_empty_server(tmp_path):
+    with running_servers(tmp_path, 1) as servers:
+        member = stop_without_checkpoints(servers)
+        (rows_directory(member.folder) / "CURRENT").unlink()
+        assert "from the damaged storage" in run_cli("repair", "--data-dir", member.folder).stdout
+        with member.start().connect() as conn:
+            assert servers.check_rows(conn)
+        member.process.stop()
+        [manifest] = rows_directory(member.folder).glob("MANIFEST-*")
+        flip_bit(manifest, 10)
+        before, error = data_files(member.folder), run_cli("repair", "--data-dir", member.folder, expect=1).stderr
+        assert "No table could be proved complete" in error and "rewinddb repair" not in error
+        with advised_server(error) as server, server.connect() as conn:
+            assert r.table_create("t").run(conn)["tables_created"] == 1
+        assert data_files(member.folder) == before
 
 
 @pytest.mark.extended
@@ -145,3 +208,26 @@ def test_lasting_read_error_is_a_finding_until_it_ends(tmp_path):
         with member.connect() as conn:
             wait_until(lambda: servers.write(conn) is None)
         servers.wait_until_sound()
+
+
+@needs_compiler
+@pytest.mark.extended
+def test_promotion_waits_for_the_disk(tmp_path):
+    with running_servers(tmp_path, 1, has_vault=True) as servers:
+        with servers.any().connect() as conn:
+            servers.write(conn)
+            shipped(conn)
+            log_index = vault(conn)["shipped_index"]
+        servers.any().process.stop()
+        disk = SlowDisk(tmp_path)
+        command = ["env", *(f"{name}={value}" for name, value in disk.environment.items()), *COMMAND]
+        with Standby(tmp_path / "standby", (tmp_path / "vault").as_uri(), command=command) as standby:
+            standby.wait_for(log_index)
+            disk.fail()
+            promotion = subprocess.Popen([*COMMAND, "standby", "promote", "--data-dir", str(standby.directory)])
+            wait_until(lambda: "waits for the disk" in standby.process.output, lambda: standby.process.output)
+            disk.set_latency(0)
+            assert promotion.wait(60) == 0 and "is damaged" not in standby.process.output
+            with standby.connect() as conn:
+                assert servers.check_rows(conn)
+            assert not (standby.directory / "damaged").exists()
