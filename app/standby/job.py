@@ -55,7 +55,7 @@ class StandbyJob:
         self._seconds = seconds
         self._sleep = sleep
         self._check_ready = check_ready
-        self._readiness_due_s = seconds()
+        self._readiness_due_s: float = seconds()
         self._obstacle = ""  # why the server would not start
         self._warnings: list[str] = []
         self._watch = VaultWatch(bootstrap_vault_access(settings), settings.cluster, seconds)
