@@ -20,10 +20,10 @@ from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.layout import count_key, table_prefix
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
+from tests.platforms import open_in
 from tests.state_hash import state_hash
 from tests.storage.scans import all_blocks, index_entries, stored_rows
 from tests.storage.storage_log import NEW_DATABASE, SMALL, AppliedLog, index_function, new_index, new_table, put
-from tests.wal.conftest import open_files
 
 
 @pytest.fixture
@@ -336,9 +336,9 @@ def test_a_load_that_has_ended_keeps_no_file_open(tmp_path: Path, is_finished: b
     """Otherwise a load cancelled for lack of space would not free it."""
     loading = BulkLoad(tmp_path / "new", SMALL)
     loading.add(1, [b"a"], [b"1"])
-    assert open_files(tmp_path)
+    assert open_in(tmp_path)
     if is_finished:
         loading.finish(Catalog(), 1)
     else:
         loading.cancel()
-    assert open_files(tmp_path) == []
+    assert open_in(tmp_path) == []
