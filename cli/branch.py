@@ -17,7 +17,7 @@ from rewinddb.cli.branch_run import RunOptions, create_branch, run_in_branch, wa
 from rewinddb.cli.click_classes import PathArgument, SectionedGroup
 from rewinddb.cli.options import RECOVERY_TARGETS, client_options, combine, pop_connection_params, same_server
 from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, EXIT_USAGE, Output, format_table, format_timestamp
-from rewinddb.dump.driver_client import r
+from rewinddb.dump.driver_client import ConnectionParams, r
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_duration, format_size, parse_duration_ms
 
@@ -86,7 +86,7 @@ def create(name: str, expires: str | None, **flags: Any) -> None:
         if twins:
             output.warn(f"{twins[0]} also has a branch {name}. Connect to a member directly to choose between them.")
         warn_about_branch(row, output)
-        output.done(_format_ready(row, host, server.tls_cert), row)
+        output.done(_format_ready(row, host, server), row)
 
 
 @branch.command("run", context_settings={"allow_interspersed_args": False})
@@ -177,7 +177,7 @@ def reset(name: str, expires: str | None, **flags: Any) -> None:
             row = times_to_iso(client.write(f"reset the branch {name}", query)["changes"][0]["new_val"])
             host = branch_host(client, server, row)
         warn_about_branch(row, output)
-        output.done(_format_ready(row, host, server.tls_cert), row)
+        output.done(_format_ready(row, host, server), row)
 
 
 @branch.command("drop", epilog=EXIT_CODES)
@@ -202,7 +202,8 @@ def _expiry_time(text: str) -> Any:
     return r.now().add(lifetime_ms / 1000)
 
 
-def _format_ready(row: Row, host: str, tls_cert: str | None) -> list[str]:
+def _format_ready(row: Row, host: str, server: ConnectionParams) -> list[str]:
+    tls_cert = server.tls_cert
     host_argument = "" if host in ("localhost", "127.0.0.1") and not tls_cert else f'host="{host}", '
     password = f', password="{row["password"]}"' if row.get("password") else ""
     tls = f", ssl={json.dumps({'ca_certs': tls_cert})}" if tls_cert else ""
@@ -210,6 +211,9 @@ def _format_ready(row: Row, host: str, tls_cert: str | None) -> list[str]:
         f"{row['name']} is ready on port {row['port']}, with the data of {format_timestamp(row['moment'])}Z.",
         f"    r.connect({host_argument}port={row['port']}{password}{tls})",
     ]
+    if server.password and not password:
+        known = "that was printed when it was created" if row.get("own_password") else "that you use on the server"
+        lines.append(f"Add the password {known}.")
     for step in row.get("prepared", ()):
         lines.append(f"    {step['statement']}: {_format_write_counts(step.get('totals', step['result']))}")
     if row["expires"] is not None:

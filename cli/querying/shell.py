@@ -122,7 +122,7 @@ class Shell:
         self._form = form
 
     def _parse_command(self, line: str) -> Callable[[], None]:
-        match line.split():
+        match line.strip().removesuffix(";").split():
             case ["\\?"]:
                 return partial(click.echo, HELP)
             case ["\\q"]:

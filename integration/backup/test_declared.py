@@ -99,6 +99,12 @@ def test_copy_takes_nothing_over_and_printed_steps_protect_it(serve, main, tmp_p
     assert (vault(conn)["retention"], issues(conn, "bootstrap_vault_unused")) == (main["retention"], [])
     assert list(SYSTEM.table("backup_schedules")["enabled"].run(conn)) == [True]
     assert restored_rows(vault(conn)["url"].removeprefix("file://"), tmp_path / "third") == [{"id": 1}]
+    server.stop()
+
+    server, conn = serve("copy", main)
+    SYSTEM.table("vaults").delete().run(conn)
+    wait_until(lambda: any("belongs to" in one["description"] for one in issues(conn, "backup_not_set_up")))
+    assert SYSTEM.table("vaults").is_empty().run(conn)
 
 
 def test_standby_claims_nothing_until_it_could_serve(serve, main, tmp_path):

@@ -216,6 +216,8 @@ class DeclaredBackups:
                     f"The {entry.title} differs from the settings file, which never changes a row: {listed}. Correct "
                     f"the file and restart, or apply it with `{entry.update_command(stored)}`."
                 )
+                if "url" in differences:
+                    text += " The new location must be empty or this cluster's own, and then needs `rewinddb backup`."
                 yield Issue("backup_settings_differ", entry.title, False, text, {**info, "fields": [*differences]})
         elif error := self._errors.get(entry.title):
             text = f"The {entry.title} of the settings file could not be added, and is tried again. {error}"

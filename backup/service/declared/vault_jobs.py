@@ -5,8 +5,9 @@ from __future__ import annotations
 from rewinddb.backup.vault_requests import VaultRequest
 from rewinddb.backup.vaults.format.access import open_vault
 from rewinddb.backup.vaults.format.claims import NewestClaim
+from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import check_keys
-from rewinddb.backup.vaults.planning.successors import base_url, find_own_location, nested_locations
+from rewinddb.backup.vaults.planning.successors import base_url, find_own_location, nested_locations, read_lineage
 from rewinddb.server.jobs.pipe import SimplePipe
 
 
@@ -19,7 +20,7 @@ class FindOtherOwner(VaultRequest[str], tag="find_other_owner", frozen=True, kw_
 
 def find_other_owner(request: FindOtherOwner, pipe: SimplePipe) -> str:
     vault = open_vault(request.vault.access, is_patient=False)
-    if find_own_location(vault, request.cluster_id, request.claim):
+    if find_own_location(vault, request.cluster_id, request.claim) and not _is_copy(vault, request.cluster_id):
         return ""
     label = vault.label()
     if label is None and vault.url.rstrip("/") == base_url(vault.url):  # the first cluster's files may have expired
@@ -28,3 +29,10 @@ def find_other_owner(request: FindOtherOwner, pipe: SimplePipe) -> str:
         return str(label["cluster_id"])
     check_keys(vault)
     return ""
+
+
+def _is_copy(vault: Vault, cluster_id: str) -> bool:
+    """Whether a cluster has a location in the vault, but is not the one to which the vault's URL leads."""
+    lineage = read_lineage(vault.url, vault.at)
+    own = lineage.named(cluster_id)
+    return own is not None and lineage.recovery_url(own) != lineage.url
