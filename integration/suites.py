@@ -16,7 +16,7 @@ from integration.kit.releases import RELEASES
 from integration.kit.rethinkdb_process import BINARY
 
 EXTENDED = (
-    "test_any_member.py::*readers*",
+    "test_any_member.py::*readers*]",
     "test_beside_rethinkdb.py*",
     "test_branches.py::test_hundred_branches*",
     "test_buckets.py*azure]",

@@ -271,17 +271,8 @@ class ClusterService:
         self._linked_node = LinkedNode(
             node, self._machine, self.links, forwarder, lambda: query_count() + self._received_count, probe.totals
         )
-        me = LocalMember(
-            identity.cluster_id,
-            identity.member_id,
-            identity.server_id,
-            server_info().name,
-            "",
-            VERSION,
-            {int(member): address for member, address in identity.peers.items()},
-        )
         self.cluster = Cluster(
-            me,
+            self._local_member(server_info().name),
             node=node,
             replica=replica,
             catalog=self._machine.catalog,
@@ -310,6 +301,11 @@ class ClusterService:
         )
         self._slow_leader = SlowLeaderDetector(self.cluster, self._store.sync_times.longest_s)
         return forwarder
+
+    def _local_member(self, name: str) -> LocalMember:
+        identity = self._directory.identity
+        peers = {int(member): address for member, address in identity.peers.items()}
+        return LocalMember(identity.cluster_id, identity.member_id, identity.server_id, name, "", VERSION, peers)
 
     def tables(self) -> Iterator[SystemTable]:
         """Yields the cluster's system tables."""
