@@ -326,9 +326,9 @@ class _HiddenRows(dict[Any, Any]):
         return False
 
 
-@mutation("a write does not see earlier writes of its batch", (PendingWrites, "__init__"))
-def hides_gathered_rows(pending: PendingWrites, store: Any) -> None:
-    _begin_pending(pending, store)
+@mutation("a write does not see earlier writes of its batch", (PendingWrites, "drop"))
+def hides_gathered_rows(pending: PendingWrites) -> None:
+    _drop_pending(pending)
     pending.batched = _HiddenRows()
 
 
@@ -341,5 +341,5 @@ def confirms_refused_writes(replica: Replica, batch: WriteBatch, _error: Excepti
 def proposes_gathered_writes_late(_replica: Replica) -> None: ...
 
 
-_begin_pending = PendingWrites.__init__
+_drop_pending = PendingWrites.drop
 _refuse: Any = Replica._refuse
