@@ -22,7 +22,7 @@ class Leadership:
 
     Attributes:
         newest: The (log index, Raft term) of the last proposal.
-        newest_soft: That of the last soft write which its query did not wait for. Later reads must see it.
+        newest_soft: That of the last soft write, which later reads must see.
         unapplied: The (log index, payload) of the proposals that are not applied yet.
         unapplied_bytes: The size of these payloads.
         shared: The log indexes of those that hold writes of several queries.

@@ -306,14 +306,10 @@ class Replica:
         A hard write is awaited until it is on disk and applied, and shares an entry with others of the same reactor
         iteration if it has a single row. A query's last soft write is awaited if changefeeds must get it first.
 
-        With several voters, an election can lose an uncommitted entry. A soft write then differs from a hard one only
-        in that its query continues at once: the response waits for `query.uncommitted`.
+        With several voters, an election can lose an uncommitted entry, so the response waits for every soft write: for
+        those that the query does not await, through `query.uncommitted`. Later reads wait for it as on a sole voter,
+        because a `noreply` write has no response.
         """
-        if durability == "soft" and not self._log.commits_alone and query.uncommitted is None:
-            if is_last:
-                durability = "hard"
-            else:
-                query.uncommitted = UncommittedEntries()
         may_batch = len(effects) == 1 and durability == "hard" and effects[0][0] in SingleRowEffect.kinds
         if self.read_only.reasons:
             self.read_only.check(effects, self._fibers.current)
@@ -325,10 +321,12 @@ class Replica:
             self._leadership.newest_soft = position
             if self.on_soft_write is not None:
                 self.on_soft_write(position[0])
-            if query.uncommitted is not None:
+            if self._log.commits_alone:
+                if not (is_last and self.followed and any(effect[1] in self.followed for effect in effects)):
+                    return None
+            elif not is_last or query.uncommitted is not None:
+                query.uncommitted = query.uncommitted or UncommittedEntries()
                 self._log.when_applied(*position, query.uncommitted.add())
-                return None
-            if not (is_last and self.followed and any(effect[1] in self.followed for effect in effects)):
                 return None
         return partial(self._log.when_applied, *position)
 
