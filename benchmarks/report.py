@@ -68,7 +68,7 @@ PARTS: Final = {
     "chat": Part(QUERIES, "scale chat", "--users 100 --seconds 3"),
     "live_queries": Part(QUERIES, "live_queries", "--rows 2000 --queries 200 --rounds 1 --seconds 1"),
     "followers": Part(QUERIES, "scale cluster --seconds 1 --clients 64", f"--rows 1000 {BRIEFLY}"),
-    "soft_writes": Part(QUERIES, "soft_writes --rows 2000 --rows 8000 --rounds 1", ""),
+    "soft_writes": Part(QUERIES, "soft_writes --rows 1000 --rows 4000", "--rounds 1"),
     "readers": Part(QUERIES, "readers --seconds 1 --rounds 3", "--rows 2000 --seconds 0.5 --rounds 1"),
     "mixed_load": Part(QUERIES, "mixed_load --rows 50000 --seconds 3", "--rows 2000 --seconds 0.5"),
     "memory": Part(QUERIES, "start_and_memory --rows 300000 --cache-mb 256", "--rows 10000"),

@@ -26,7 +26,7 @@ from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
 CACHE_MB: Final = 512
-SINGLE_INSERTS: Final = 1000
+SINGLE_INSERTS: Final = 300
 Load = Callable[[Endpoint], Result]
 
 
