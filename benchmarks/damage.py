@@ -115,8 +115,8 @@ def _time_refill(loaded: LoadedServer, servers: list[ServerProcess]) -> Times:
         found_s = row["storage"]["finding"]["time"].to_epoch_time().run(conn)
         yielded_s = time.time()
         _wait_for(lambda: row["health"].run(conn) == "ok")
-        yield "from a leader's finding to the end of its refill", time.time() - found_s
-        yield "of that, until it has yielded", yielded_s - found_s
+        yield "refill of a damaged leader", time.time() - found_s
+        yield "of that, until it has stepped down", yielded_s - found_s
 
 
 def _cpu_seconds(servers: Sequence[ServerProcess]) -> float:

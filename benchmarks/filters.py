@@ -310,19 +310,25 @@ def measure(case: Case, servers: list[Endpoint], seconds: float, rounds: int) ->
 @click.option("--only", "patterns", multiple=True, help="Measure only the cases whose names contain this text.")
 def main(sizes: tuple[int, ...], seconds: float, rounds: int, patterns: tuple[str, ...]) -> None:
     cases = [case for case in CASES if not patterns or any(pattern in case.name for pattern in patterns)]
-    names, columns = products(), ["query", "compared with"]
-    lines: list[list[str | float]] = [[case.name, case.reference_name] for case in cases]
+    names = products()
+    lines: list[list[str | float]] = [[case.name] for case in cases]
     for rows in sizes:
-        columns += [f"{rows:,} rows: ms", "ratio", "rows read", *(f"{name}, ms" for name in names[1:])]
+        is_last = rows == sizes[-1]  # the other sizes only show how the time grows
         with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
-            servers = [stack.enter_context(running(name, Path(directory, name), CACHE_MB)) for name in names]
+            measured = names if is_last else names[:1]
+            servers = [stack.enter_context(running(name, Path(directory, name), CACHE_MB)) for name in measured]
             for server in servers:
                 fill(server, rows)
             for case, line in zip(cases, lines, strict=True):
-                line.extend(measure(case, servers, seconds, rounds))
-    print_columns(*columns)
-    for line in lines:
-        print_row(*line)
+                cells = measure(case, servers, seconds, rounds)
+                line.extend(cells if is_last else cells[:1])
+    times, others = [f"{rows:,} rows: ms" for rows in sizes], [f"{name}, ms" for name in names[1:]]
+    for reference in dict.fromkeys(case.reference_name for case in cases):
+        print_columns("query", *times, f"ratio to {reference}", "rows read", *others)
+        for case, line in zip(cases, lines, strict=True):
+            if case.reference_name == reference:
+                print_row(*line)
+        click.echo()
 
 
 if __name__ == "__main__":

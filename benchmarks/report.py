@@ -114,7 +114,8 @@ def _measure(command: str, commit: str) -> str:
     """Returns a benchmark's output, followed by how it was measured."""
     method = f"Measured at commit {commit} on {_machine()} with Python {platform.python_version()}"
     output, arguments = "", [sys.executable, "-m", *shlex.split(f"benchmarks.{command}")]
-    with subprocess.Popen(arguments, stdout=subprocess.PIPE, encoding="utf-8", cwd=ROOT) as process:
+    environment = os.environ | {"REWINDDB_PREVIOUS": ""}  # the manual has no comparisons with earlier releases
+    with subprocess.Popen(arguments, stdout=subprocess.PIPE, encoding="utf-8", cwd=ROOT, env=environment) as process:
         assert process.stdout is not None
         for line in process.stdout:
             click.echo(line, nl=False)

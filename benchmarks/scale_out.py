@@ -2,8 +2,7 @@
 
     RETHINKDB=BINARY python -m benchmarks.scale_out [--only proofs,rate,undrop,move] [--sizes MB,MB]
 
-The cluster has two servers, and each table two shards. "Without proofs" is the same server, in turns, with barriers
-that pass at once.
+The cluster has two servers, and each table two shards.
 """
 
 from __future__ import annotations
@@ -25,7 +24,6 @@ from rethinkdb import r
 from benchmarks.closed_loop import cpu_seconds
 from benchmarks.tables import print_columns, print_row
 from benchmarks.timing import MB, Timing, rewinddb, run_timed
-from integration.kit.faults.proving_server import TOGGLE_SIGNAL
 from integration.kit.proxied_source import Proxy, now, rethinkdb_cluster
 from integration.kit.replication import SHOP, status, tables
 from integration.kit.rethinkdb_process import BINARY
@@ -57,14 +55,13 @@ class Bench:
                 time.sleep(seconds)
                 return 100 * (self._source_cpu_s() - before) / seconds
 
-            proved, plain = self._in_turns(proxy, percent)
-            print_row(f"source's CPU with {count} tables, % of a core", proved, plain, "without proofs")
+            self._print_median(f"source's CPU with {count} tables, % of a core", percent)
 
             def backup_s() -> float:
                 return float(done(proxy.conn)["seconds"])
 
             backup_s()
-            print_row(f"backup of {count} small tables, s", *self._in_turns(proxy, backup_s), "without proofs")
+            self._print_median(f"backup of {count} small tables, s", backup_s)
 
     def rate(self, rows: int) -> None:
         self._create("orders", rows)
@@ -80,8 +77,8 @@ class Bench:
                 cpu_us.append(1e6 * (cpu_seconds(proxy.server.pid) + self._source_cpu_s() - cpu_s) / rows)
                 return rows / (time.monotonic() - began_s)
 
-            print_row("updated and replicated rows per s", *self._in_turns(proxy, rows_per_s), "without proofs")
-            print_row("CPU of both sides per row, µs", median(cpu_us[::2]), median(cpu_us[1::2]), "without proofs")
+            self._print_median("updated and replicated rows per s", rows_per_s)
+            print_row("CPU of both sides per row, µs", median(cpu_us), "", "")
         SHOP.table_drop("orders").run(self.there)
 
     def undrop(self, rows: int) -> None:
@@ -156,13 +153,8 @@ class Bench:
         timing, output = run(*arguments)
         return Timing(timing.wall_s, timing.cpu_s + self._source_cpu_s() - before_s), output
 
-    def _in_turns(self, proxy: Any, measure: Callable[[], float]) -> tuple[float, float]:
-        """Returns the medians with and without proofs."""
-        results = []
-        for _ in range(2 * self.rounds):
-            results.append(measure())
-            os.kill(proxy.server.pid, TOGGLE_SIGNAL)
-        return median(results[::2]), median(results[1::2])
+    def _print_median(self, name: str, measure: Callable[[], float]) -> None:
+        print_row(name, median(measure() for _ in range(self.rounds)), "", "")
 
 
 def _print_timings(name: str, results: Sequence[Timing], baselines: Sequence[Timing], baseline: str) -> None:

@@ -1,19 +1,16 @@
 """`python -m integration.kit.faults.proving_server HOW serve ...`: a server whose jobs wait only briefly for a proof.
 
 With HOW `credulous`, every barrier passes at once, which shows that a test depends on the proofs.
-TOGGLE_SIGNAL switches that on and off.
 """
 
 import runpy
-import signal
 import sys
 
 SOUND, CREDULOUS = "sound", "credulous"
 PROOF_S = 8.0
-TOGGLE_SIGNAL = signal.SIGUSR2
 
 
-def alter(how, loop):
+def alter(how):
     from rewinddb.migration.replication.replicator import Replicator
     from rewinddb.migration.replication.service import ReplicationService
     from rewinddb.migration.replication.worker.messages import BarrierPassed, Delays, RequestBarrier
@@ -27,12 +24,8 @@ def alter(how, loop):
         for key in command.tables:
             self.on_event(BarrierPassed(key, self.tables[key].feed, command.number))
 
-    def toggle():
-        Replicator._send = pass_at_once if Replicator._send is send else send
-
-    loop.add_signal_handler(TOGGLE_SIGNAL, toggle)
     if how == CREDULOUS:
-        toggle()
+        Replicator._send = pass_at_once
 
 
 if __name__ == "__main__":
@@ -42,7 +35,7 @@ if __name__ == "__main__":
 
     def install_reactor():
         loop = install()
-        alter(how, loop)
+        alter(how)
         return loop
 
     daemon.install_reactor = install_reactor
