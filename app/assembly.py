@@ -166,6 +166,7 @@ class Assembly:
         self._create_query_engine()
         self.context = self._create_context()
         self._create_features(self.context)
+        self._collection_listeners = self._create_collection_listeners()
         self.periodic_tasks = self._create_periodic_tasks()
         self.listener = self._create_driver_listener()
         self.web = self._create_http_listener(settings.http) if settings.http.enabled else None
@@ -762,14 +763,12 @@ class Assembly:
         if not self.cluster_service.snapshots.is_refilling:
             self.checkpoints.replaced()
         self.integrity.files_replaced()
-        self.erasures.member.list_changed()
-        self.succession.on_document()
+        for collection in self._collection_listeners:
+            self._collection_changed(collection)
         self.views.close_all()
         self.feeds.fail_all()
         self.index_builds.wake()
         self.drivers.state_replaced()
-        self.replication.protect()
-        self.cutover.client_hold.sync()
 
     def _catalog_changed(self, effect: Effect) -> None:
         self.drivers.catalog_changed(effect)
@@ -779,29 +778,36 @@ class Assembly:
             self.backups.restored_indexes.on_index_created(self.index_builds.wake)
             self.index_builds.wake()
         elif document := SystemEffect.of(effect):
-            self._document_changed(document.collection)
+            self._collection_changed(document.collection)
             self.context.cluster.catalog_changed(effect)
         self.feeds.poll()
 
-    def _document_changed(self, collection: str) -> None:
-        """Called after a system document in `collection` was written or deleted."""
-        if (queue := self.context.documents.queues.get(collection)) is not None:
-            self.timers.callLater(0, queue.on_applied)
-        if collection == REPLICATED_TABLES.name:
-            self.replication.protect()
-        elif collection == ERASURE_LIST.name:
-            self.erasures.member.list_changed()
-        elif collection == COMPARISONS.name:
-            self.integrity.comparison_changed()
-        elif collection == VAULTS.name:
-            self.integrity.vaults_changed()
-        elif collection == SUCCESSION.name:
-            self.succession.on_document()
-        elif collection == SOURCES.name:
-            self.reactor.callLater(0, self.replication.sources_changed)
-        elif collection == OWNERSHIP.name:
-            self.replication.protect()
-            self.timers.callLater(0, self.cutover.client_hold.sync)
+    def _collection_changed(self, collection: str) -> None:
+        for listener in self._collection_listeners.get(collection, ()):
+            listener()
+
+    def _create_collection_listeners(self) -> dict[str, list[Callable[[], object]]]:
+        """Returns what to call, by collection, when one of its system documents is written or deleted.
+
+        A snapshot may change any document, so it calls all listeners, in this order. A listener runs while the entry
+        is being applied, before any query can see it. One that may write or wake queries is deferred.
+        """
+
+        def deferred(listener: Callable[[], None]) -> Callable[[], object]:
+            return partial(self.timers.callLater, 0, listener)
+
+        listeners: dict[str, list[Callable[[], object]]] = {
+            VAULTS.name: [self.integrity.vaults_changed],
+            COMPARISONS.name: [self.integrity.comparison_changed],
+            ERASURE_LIST.name: [self.erasures.member.list_changed],
+            SUCCESSION.name: [self.succession.on_document],
+            REPLICATED_TABLES.name: [self.replication.protect],
+            SOURCES.name: [deferred(self.replication.sources_changed)],
+            OWNERSHIP.name: [self.replication.protect, deferred(self.cutover.client_hold.sync)],
+        }
+        for collection, queue in self.context.documents.queues.items():
+            listeners.setdefault(collection, []).append(deferred(queue.on_applied))
+        return listeners
 
 
 if TYPE_CHECKING:

@@ -56,6 +56,7 @@ from rewinddb.os_calls import monotonic_seconds, sync_path
 from rewinddb.proxy.sockets import open_sockets
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.disk_space import reserved_bytes
+from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.ports import cannot_listen
 from rewinddb.server.jobs.launcher import WorkerLauncher
 
@@ -109,7 +110,8 @@ class BranchService:
         self.max_bytes = disk_limit(data_dir, settings.branches.max_bytes)
         self.used_bytes = 0
         self._measured_s = float("-inf")
-        self._is_busy = self._is_stopped = False
+        self._maintenance = BackgroundTask("branch maintenance", log, level=logging.ERROR)
+        self._is_stopped = False
         self._lock = DeferredLock()  # held while the directory, record or port of an existing branch changes
 
     def __iter__(self) -> Iterator[Branch]:
@@ -147,16 +149,8 @@ class BranchService:
 
     def tick(self) -> None:
         """Drops expired branches, retries ports that were taken, and measures disk usage."""
-        if self._is_busy or self._is_stopped or not self._all:
-            return
-        self._is_busy = True
-
-        def over(outcome: Any) -> None:
-            self._is_busy = False
-            if outcome is not None:
-                log.error("branch maintenance failed: %s", outcome.value)
-
-        ensureDeferred(self._maintain()).addBoth(over)
+        if self._all and not self._is_stopped:
+            self._maintenance.start(self._maintain)
 
     async def _maintain(self) -> None:
         for branch in self:

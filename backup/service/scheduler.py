@@ -29,6 +29,7 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
 from rewinddb.model.issue import Issue
+from rewinddb.server.host.background_task import document_update_task
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp, time_at
 from rewinddb.server.jobs.queue import ACTIVE, JobDocument
 
@@ -47,15 +48,11 @@ class BackupScheduler:
 
     def __init__(self, documents: SystemDocuments) -> None:
         self._documents = documents
-        self._is_writing = False
+        self._writing = document_update_task("running a schedule")
 
     def tick(self) -> None:
-        def on_done(outcome: object) -> None:
-            self._is_writing = False  # a failure was logged, and the next tick tries again
-
-        if not self._is_writing and self._first_due(self._documents.catalog()) is not None:
-            self._is_writing = True
-            self._documents.change(self._run_first_due).addBoth(on_done)
+        if self._first_due(self._documents.catalog()) is not None:
+            self._writing.start(self._documents.change, self._run_first_due)
 
     def clock_step_effects(self, by_ms: int) -> list[Effect]:
         """Returns the effects that accompany a step of the log's clock. The caller must hold the catalog lock.

@@ -5,16 +5,16 @@ A follower passes if it can write to the location and finds the same `vault.json
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, Never
-
-from twisted.python.failure import Failure
 
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.service.summary import VaultSummary
 from rewinddb.backup.vault_requests import CheckAccess
 from rewinddb.backup.vaults.format.access import VaultRef
+from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import Worker, WorkerLauncher
 
@@ -29,6 +29,7 @@ class _VaultCheck:
     """The check of one vault. `error` is None until there is a result."""
 
     request: CheckAccess
+    task: BackgroundTask
     worker: Worker[None, Never] | None = None
     began_s: float = float("-inf")
     error: str | None = None
@@ -60,16 +61,25 @@ class VaultChecks:
                 if check.worker is not None:
                     check.worker.kill("The vault was changed.")
         for vault_id, request in requests.items():
-            check = self._checks.setdefault(vault_id, _VaultCheck(request))
+            if vault_id not in self._checks:
+                task = BackgroundTask("the check of a vault", level=logging.DEBUG, seconds=self._launcher.seconds)
+                self._checks[vault_id] = _VaultCheck(request, task)
+            check = self._checks[vault_id]
             if check.worker is not None:
                 if now_s - check.began_s > CHECK_TIMEOUT_S:
                     check.worker.kill(f"It did not answer for {CHECK_TIMEOUT_S:.0f} seconds.")
-            elif now_s - check.began_s >= (RETRY_INTERVAL_S if check.error else CHECK_INTERVAL_S):
-                self._start(check, now_s)
+            elif check.task.is_due:
+                check.task.start(self._check, check)
 
-    def _start(self, check: _VaultCheck, now_s: float) -> None:
-        def on_done(failure: Failure | None) -> None:
-            check.worker, check.error = None, NO_ERROR if failure is None else str(failure.value)
-
-        check.worker, check.began_s = self._launcher.start(check.request), now_s
-        check.worker.done.addBoth(on_done)
+    async def _check(self, check: _VaultCheck) -> None:
+        check.task.postpone(RETRY_INTERVAL_S)
+        check.worker, check.began_s = self._launcher.start(check.request), self._launcher.seconds()
+        try:
+            await check.worker.done
+        except Exception as error:
+            check.error = str(error)
+            raise
+        finally:
+            check.worker = None
+        check.error = NO_ERROR
+        check.task.postpone(CHECK_INTERVAL_S)

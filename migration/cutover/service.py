@@ -10,8 +10,6 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from twisted.python.failure import Failure
-
 from rewinddb.backup.service.service import BackupService
 from rewinddb.migration.cutover import checks
 from rewinddb.migration.cutover.checks import Problem
@@ -51,6 +49,7 @@ from rewinddb.proxy.connection import Connection
 from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.cluster.members import Member
 from rewinddb.server.context import ServerContext
+from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.jobs.documents import LogEvent, Timestamp
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job, JobQueue
 from rewinddb.server.jobs.table import job_table
@@ -76,7 +75,7 @@ class CutoverService:
         self._backups = backups
         self._documents = server.documents
         self._replication = replication
-        self._is_recovering = False
+        self._recovery = BackgroundTask("the recovery of an interrupted cutover or rollback", log)
         self._switch = _create_switch(server)
         self.client_hold = ClientHold(
             lambda: server.replica.catalog, self._switch, server.cluster, server.timers.callLater, monotonic_seconds
@@ -102,7 +101,7 @@ class CutoverService:
 
     def tick(self) -> None:
         self.reverse_replication.tick()
-        if self._documents.is_leader() and self._queue.running is None and not self._is_recovering:
+        if self._documents.is_leader() and self._queue.running is None and not self._recovery.is_running:
             self._recover()
 
     def stop(self) -> None:
@@ -215,13 +214,7 @@ class CutoverService:
             recover = partial(release_to_source, self._context, document.attempt, replicator.requests.run)
         else:
             return
-        self._is_recovering = True
-        self._context.fibers.run_task(recover).addBoth(self._on_recovered)
-
-    def _on_recovered(self, failure: Failure | None) -> None:
-        self._is_recovering = False
-        if failure is not None:
-            log.warning("an interrupted cutover or rollback cannot be completed yet: %s", failure.value)
+        self._recovery.start(self._context.fibers.run_task, recover)
 
 
 def _create_switch(server: ServerContext) -> UpstreamSwitch | None:

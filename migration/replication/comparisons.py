@@ -26,6 +26,7 @@ from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.selection import Selection
+from rewinddb.server.host.background_task import document_update_task
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
 
 ALL: Final = "*"
@@ -45,11 +46,11 @@ def _selection(names: Collection[str]) -> Selection:
 class ComparisonScheduler:
     def __init__(self, documents: SystemDocuments) -> None:
         self._documents = documents
-        self._is_writing = False
+        self._writing = document_update_task("recording a comparison")
 
     def tick(self, source: SourceDocument, replicator: Replicator) -> None:
         """Call once per second while the source is replicated."""
-        if self._is_writing:
+        if self._writing.is_running:
             return
         results: dict[int | None, ComparisonResult] = {}
         for table in replicator.tables.values():
@@ -57,24 +58,19 @@ class ComparisonScheduler:
                 results[table.table_id], table.compared = table.compared, None
         request = source.compare
         if results:
-            self._is_writing = True
-            self._documents.change(partial(_store_results, results)).addBoth(self._on_written)
+            self._writing.start(self._documents.change, partial(_store_results, results))
         elif request is None or not replicator.is_connected:
             if any(table.comparison is not None for table in replicator.tables.values()):
                 replicator.compare([])
         elif pending := [key for key, table in replicator.tables.items() if self._is_pending(request, table)]:
             replicator.compare(pending)
         else:
-            self._is_writing = True
-            self._documents.update(
+            self._writing.start(
+                self._documents.update,
                 SOURCES,
                 source.id,
                 lambda stored: replace(stored, compare=None) if stored.compare == request else stored,
-            ).addBoth(self._on_written)
-
-    def _on_written(self, outcome: object) -> None:
-        """A failure has been logged, and a later tick repeats the work."""
-        self._is_writing = False
+            )
 
     def _is_pending(self, request: ComparisonRequest, table: ReplicatedTable) -> bool:
         database, _, name = table.name.partition(".")

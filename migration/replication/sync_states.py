@@ -28,6 +28,7 @@ from rewinddb.migration.replication.replicated_table import ReplicatedTable
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Number, replace
 from rewinddb.model.effect import Effect
+from rewinddb.server.host.background_task import document_update_task
 from rewinddb.server.jobs.documents import SystemDocuments
 
 HEARTBEAT_INTERVAL_MS: Final = 60_000
@@ -45,22 +46,17 @@ class SyncStateRecorder:
         self.in_backup: Collection[int] = ()
         self._documents = documents
         self._tables = tables
-        self._is_writing = False
+        self._writing = document_update_task("recording the states of replicas")
 
     def tick(self) -> None:
         """Call once per second, and when a change should not wait for that."""
         changes = partial(self._changes, self._tables(), ())
-        if not self._is_writing and any(changes(self._documents.catalog())):
-            self._is_writing = True
-            self._documents.change(changes).addBoth(self._on_written)
+        if not self._writing.is_running and any(changes(self._documents.catalog())):
+            self._writing.start(self._documents.change, changes)
 
     def flush(self, table_ids: Collection[int] = ()) -> Deferred[None]:
         """Logs what is due, and the newest proofs of these tables."""
         return self._documents.change(partial(self._changes, self._tables(), table_ids))
-
-    def _on_written(self, outcome: object) -> None:
-        """A failure has been logged, and the next tick retries."""
-        self._is_writing = False
 
     def _changes(
         self, tables: Collection[ReplicatedTable], forced: Collection[int], catalog: Catalog

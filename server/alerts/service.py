@@ -7,14 +7,13 @@ unreachable target gets everything later, and a duplicate is sent only if the se
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 from uuid import uuid4
 
 import msgspec
 from twisted.internet.defer import Deferred, succeed
-from twisted.python.failure import Failure
 
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.clocks import MonotonicClock
@@ -34,6 +33,7 @@ from rewinddb.server.alerts.state import (
     undelivered,
     with_delivery,
 )
+from rewinddb.server.host.background_task import BackgroundTask, document_update_task
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
 from rewinddb.server.system_tables import Row
 
@@ -130,8 +130,7 @@ class _Delivery:
     """The delivery state of one target since this server became responsible for it."""
 
     target: AlertTarget
-    is_in_flight: bool = False
-    retry_s: float = 0.0
+    task: BackgroundTask
     backoff: Backoff = field(default_factory=lambda: Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S))
     error: str = ""
     failing_since_s: float = 0.0
@@ -171,7 +170,7 @@ class AlertService:
         self._debouncer = AlertDebouncer(delays)
         self._deliveries: dict[str, _Delivery] = {}
         self._ticks = 0
-        self._is_writing = False
+        self._writing = document_update_task("recording alerts")
 
     def tick(self) -> None:
         if not self._store.is_active:
@@ -180,7 +179,11 @@ class AlertService:
             return
         targets = self._enabled()
         self._deliveries = {name: delivery for name, delivery in self._deliveries.items() if name in targets}
-        if self._ticks % self._check_every_ticks == 0 and not self._is_writing and (targets or self._store.alerts()):
+        if (
+            self._ticks % self._check_every_ticks == 0
+            and not self._writing.is_running
+            and (targets or self._store.alerts())
+        ):
             self._evaluate()
         self._ticks += 1
         for name, target in targets.items():
@@ -238,22 +241,20 @@ class AlertService:
             return self._debouncer.changes(issues, alerts, targets, now_s, now_ms)
 
         if changes(self._store.alerts()):  # usually there are none, and the catalog lock is not needed
-            self._is_writing = True
-            self._store.update(changes).addBoth(self._written)
-
-    def _written(self, outcome: Any) -> None:
-        self._is_writing = False  # a failure was already logged; the next check retries
+            self._writing.start(self._store.update, changes)
 
     def _notify(self, name: str, target: AlertTarget) -> None:
         now_s = self._seconds()
         delivery = self._deliveries.get(name)
         if delivery is None:
-            self._deliveries[name] = delivery = _Delivery(target)
+            task = BackgroundTask(f"the notification of {name}", log, level=logging.DEBUG, seconds=self._seconds)
+            self._deliveries[name] = delivery = _Delivery(target, task)
         elif delivery.target != target:
-            delivery.target, delivery.retry_s = target, 0.0
+            delivery.target = target
+            delivery.task.make_due()
             delivery.backoff.reset()
             delivery.error, delivery.retry = "", None
-        if delivery.is_in_flight or now_s < delivery.retry_s:
+        if not delivery.task.is_due:
             return
         alerts, critical_only = self._store.alerts(), target.critical_only
         pending = undelivered(alerts, name, critical_only)
@@ -268,37 +269,40 @@ class AlertService:
                 if key not in unsent and state_for(alert, critical_only) != RESOLVED
             ]
         if unsent or repeated:
-            delivery.is_in_flight = True
             sent = [notification(alerts[key], name, critical_only, self._now_ms()) for key in (*unsent, *repeated)]
             if delivery.retry is not None and delivery.retry[0] == unsent:
                 target = replace(target, mail_to=list(delivery.retry[1]))
-            self._send(target, self._source(), sent).addCallbacks(
-                lambda _: self._on_delivered(name, delivery, unsent),
-                lambda failure: self._on_failure(name, delivery, unsent, failure.value),
-            )
+            delivery.task.start(self._deliver, name, delivery, unsent, self._send(target, self._source(), sent))
         elif pending:
-            self._persist_deliveries(name, delivery)
+            delivery.task.start(self._persist_deliveries, name, delivery)
+
+    async def _deliver(
+        self, name: str, delivery: _Delivery, states: dict[str, str], sending: Awaitable[object]
+    ) -> None:
+        try:
+            await sending
+        except Exception as error:
+            self._on_failure(name, delivery, states, error)
+        else:
+            self._clear_error(name)
+            self._mark_delivered(delivery, states)
+        await self._persist_deliveries(name, delivery)
 
     def _clear_error(self, name: str) -> None:
         delivery = self._deliveries.get(name)
         if delivery is not None and delivery.error:
             log.info("alerts reach %s again", name)
-            delivery.error, delivery.retry_s = "", 0.0
+            delivery.error = ""
+            delivery.task.make_due()
 
-    def _on_delivered(self, name: str, delivery: _Delivery, states: Mapping[str, str]) -> None:
-        self._clear_error(name)
+    def _mark_delivered(self, delivery: _Delivery, states: Mapping[str, str]) -> None:
         delivery.retry = None
-        self._mark_delivered(name, delivery, states)
-
-    def _mark_delivered(self, name: str, delivery: _Delivery, states: Mapping[str, str]) -> None:
         delivery.backoff.reset()
         delivery.delivered_ms = self._now_ms()
         delivery.unwritten |= states
-        self._persist_deliveries(name, delivery)
 
-    def _persist_deliveries(self, name: str, delivery: _Delivery) -> None:
+    async def _persist_deliveries(self, name: str, delivery: _Delivery) -> None:
         """Records completed deliveries. If the write fails, the next tick retries."""
-        delivery.is_in_flight = True
 
         def changes(alerts: Mapping[str, Alert]) -> dict[str, Alert]:
             if name not in self._targets():
@@ -306,25 +310,20 @@ class AlertService:
             states = delivery.unwritten.items()
             return {key: with_delivery(alerts[key], name, state) for key, state in states if key in alerts}
 
-        def written(outcome: Any) -> None:
-            delivery.is_in_flight = False
-            if not isinstance(outcome, Failure):
-                delivery.unwritten.clear()
-
-        (self._store.update(changes) if delivery.unwritten else succeed(None)).addBoth(written)
+        if delivery.unwritten:
+            await self._store.update(changes)
+            delivery.unwritten.clear()
 
     def _on_failure(self, name: str, delivery: _Delivery, states: dict[str, str], error: Exception) -> None:
         if not isinstance(error, RewindError):
             log.error("unexpected error while delivering alerts to %s", name, exc_info=error)
-        delivery.is_in_flight = False
         if isinstance(error, DeliveryFailed) and error.retry_to:
             delivery.retry = (states, error.retry_to)
         elif isinstance(error, DeliveryFailed) and error.delivered:
-            delivery.retry = None
-            self._mark_delivered(name, delivery, dict(list(states.items())[: error.delivered]))
+            self._mark_delivered(delivery, dict(list(states.items())[: error.delivered]))
         now_s, text = self._seconds(), str(error) or type(error).__name__
         if not delivery.error:
             delivery.failing_since_s = now_s
             log.warning("alerts do not reach %s: %s", name, text)
         delivery.error = text
-        delivery.retry_s = now_s + delivery.backoff.next_delay_s()
+        delivery.task.postpone(delivery.backoff.next_delay_s())

@@ -21,7 +21,7 @@ from rewinddb.consensus.node import Node
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import SystemEffect
-from rewinddb.model.errors import NotLeader, RewindError
+from rewinddb.model.errors import RewindError
 from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, Forwarder
@@ -54,6 +54,7 @@ from rewinddb.server.cluster.members import (
 )
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.data.write_holds import WriteHold, draining_writers
+from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.loop_lag import LoopLag
 from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.periodic_tasks import PeriodicTasks
@@ -205,7 +206,8 @@ class Cluster:
         self._previous_leader: int | None = None
         self._pending_change = 0  # the log index of the last change proposed here
         self._stepped_down_s = self._found_no_successor_s = float("-inf")
-        self._is_updating_document = self._reported_disk = self._reported_leaderless = False
+        self._document_update = BackgroundTask("the update of this member's document", log, level=logging.INFO)
+        self._reported_disk = self._reported_leaderless = False
 
     # -- state
 
@@ -597,7 +599,7 @@ class Cluster:
 
     def _update_own_document(self) -> None:
         """Keeps this member's document up to date, and creates it on the founding server."""
-        if self._is_updating_document or self._node.leader_id is None:
+        if self._document_update.is_running or self._node.leader_id is None:
             return
         own = self._documents.get(self.member_id)
         about = self._details()
@@ -621,7 +623,8 @@ class Cluster:
                 joined_ms=int(about.get("started", 0) * 1000),
                 about=about,
             )
-            self._run(lambda: self._propose([*delete_foreign_members(self._catalog, self.cluster_id), first.effect()]))
+            effects = [*delete_foreign_members(self._catalog, self.cluster_id), first.effect()]
+            self._document_update.start(self._propose, effects)
         elif own.is_removed or reported == {
             "address": own.address,
             "version": own.version,
@@ -630,20 +633,8 @@ class Cluster:
         }:
             return
         else:
-            self._run(lambda: self.fibers.run_task(lambda: self.run_query(update_member(self.member_id, reported))))
-
-    def _run(self, start: Callable[[], Deferred[Any]]) -> None:
-        self._is_updating_document = True
-
-        def finished(result: Any) -> None:
-            self._is_updating_document = False
-            if isinstance(getattr(result, "value", None), Exception):
-                log.info("could not update this member's document yet: %s", result.value)
-
-        try:
-            start().addBoth(finished)
-        except NotLeader:
-            self._is_updating_document = False
+            query = update_member(self.member_id, reported)
+            self._document_update.start(self.fibers.run_task, lambda: self.run_query(query))
 
     def run_query(self, body: bytes) -> Any:
         """Runs an internal query on the leader. Must be called in a fiber. Raises ReqlError."""

@@ -7,6 +7,8 @@ import logging
 from collections.abc import Iterator
 from typing import Final
 
+from twisted.internet.defer import Deferred
+
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.server.cluster.cluster import Cluster
@@ -15,6 +17,7 @@ from rewinddb.server.cluster.discovery_protocol import PeerState, StateRequest
 from rewinddb.server.cluster.discovery_state import read_discovery_state, update_discovery_state
 from rewinddb.server.cluster.member_queries import delete_member
 from rewinddb.server.cluster.members import Member
+from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.data_directory import DataDirectory
 
 log = logging.getLogger("rewinddb.server")
@@ -40,7 +43,7 @@ class ScaleDownMonitor:
         self._client = client
         self._dropped = set(read_discovery_state(directory).listed) - set(names) if names else set()
         self._unreachable_ticks: dict[int, int] = {}
-        self._removing: asyncio.Task[None] | None = None
+        self._removing = BackgroundTask("the removal of a member", log)
 
     def tick(self) -> None:
         """Called once per second."""
@@ -57,13 +60,12 @@ class ScaleDownMonitor:
             if cluster.status_of(member.member_id) is None
         }
         stopped = [member for member in members if ticks.get(member.member_id, 0) >= UNREACHABLE_TICKS]
-        if stopped and cluster.leader_id == cluster.member_id and (self._removing is None or self._removing.done()):
-            self._removing = asyncio.get_running_loop().create_task(self._remove(stopped[0]))
+        if stopped and cluster.leader_id == cluster.member_id:
+            self._removing.start(lambda: Deferred.fromFuture(asyncio.create_task(self._remove(stopped[0]))))
 
     def stop(self) -> None:
         """Cancels a removal in progress."""
-        if self._removing is not None:
-            self._removing.cancel()
+        self._removing.cancel()
 
     def issues(self) -> Iterator[Issue]:
         """Yields an issue for each member that this server no longer lists."""
@@ -116,21 +118,20 @@ class ForeignPeerMonitor:
         self._cluster_id = cluster_id
         self._found: dict[str, str] = {}
         self._wait_s = FIRST_POLL_S
-        self._polling: asyncio.Task[None] | None = None
+        self._polling = BackgroundTask("the poll of the peers", log)
 
     def tick(self) -> None:
         """Called once per second."""
         self._wait_s -= 1
         if any(self.issues()):
             self._wait_s = min(self._wait_s, FIRST_POLL_S)  # during a recovery the mismatch is brief
-        if self._wait_s <= 0 and (self._polling is None or self._polling.done()):
+        if self._wait_s <= 0 and not self._polling.is_running:
             self._wait_s = POLL_INTERVAL_S
-            self._polling = asyncio.get_running_loop().create_task(self.poll())
+            self._polling.start(lambda: Deferred.fromFuture(asyncio.create_task(self.poll())))
 
     def stop(self) -> None:
         """Cancels a poll in progress."""
-        if self._polling is not None:
-            self._polling.cancel()
+        self._polling.cancel()
 
     async def poll(self) -> None:
         """Polls all peers once."""

@@ -61,6 +61,7 @@ from rewinddb.server.cluster.snapshot_files import FORMAT
 from rewinddb.server.cluster.snapshots import SnapshotChecks, SnapshotManager
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.data.views import Views
+from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.data_directory import FIRST_MEMBER, DataDirectory
 from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.ports import cannot_listen
@@ -489,14 +490,14 @@ class MemberRenamer:
         self._directory = directory
         self._requested_name = requested if requested != directory.requested_name else ""
         self._attempts = 0
-        self._is_request_pending = False
+        self._renaming = BackgroundTask("renaming this server", log)
 
     def tick(self) -> None:
         """Called once per second."""
         cluster = self._cluster
         if (
             not self._requested_name
-            or self._is_request_pending
+            or self._renaming.is_running
             or cluster.leader_id is None
             or cluster.member_id not in cluster.members
         ):
@@ -504,8 +505,7 @@ class MemberRenamer:
         if cluster.members[cluster.member_id].first_name == self._requested_name:
             self._done()  # it joined under this name
             return
-        self._is_request_pending = True
-        cluster.fibers.run_task(self._rename).addErrback(self._failed)
+        self._renaming.start(lambda: cluster.fibers.run_task(self._rename).addErrback(self._failed))
 
     def _rename(self) -> None:
         self._cluster.run_query(update_member(self._cluster.member_id, {STARTED_AS: self._requested_name}))
@@ -514,7 +514,6 @@ class MemberRenamer:
 
     def _failed(self, failure: object) -> None:
         error = getattr(failure, "value", None)
-        self._is_request_pending = False
         self._attempts += 1
         is_refusal = isinstance(error, RewindError) and not isinstance(error, ReqlError)
         if is_refusal or self._attempts >= MAX_RENAME_ATTEMPTS:

@@ -25,6 +25,7 @@ from rewinddb.proxy.fibers import FiberPool
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.data.schemas import find_mismatches
 from rewinddb.server.data.unique_builds import find_duplicates
+from rewinddb.server.host.background_task import BackgroundTask
 
 log = logging.getLogger("rewinddb.server")
 
@@ -52,11 +53,11 @@ class ConstraintAudit:
         self._revision = -1
         self._clean: set[int] = set()  # IDs of unique indexes, and of tables with a schema
         self._violated: dict[int, int] = {}  # such an ID -> ticks until its next scan
-        self._is_running = False
+        self._task = BackgroundTask("the audit of constraints", log)
 
     def tick(self) -> None:
         """Call every second."""
-        if self._is_running or not self._data.can_write():
+        if self._task.is_running or not self._data.can_write():
             return
         catalog = self._data.catalog
         if self._raft_term != (raft_term := self._current_term()):
@@ -65,10 +66,7 @@ class ConstraintAudit:
             self._clean = {one for kind in kinds for one in _KINDS[kind](catalog)}
         self._violated = {one: ticks - 1 for one, ticks in self._violated.items()}
         if self._revision != catalog.revision or any(ticks <= 0 for ticks in self._violated.values()):
-            self._is_running = True
-            self._fibers.run_task(self._run).addErrback(
-                lambda failure: log.error("the audit of constraints failed", exc_info=failure.value)
-            )
+            self._task.start(self._fibers.run_task, self._run)
 
     def _run(self) -> None:
         data = self._data
@@ -82,8 +80,6 @@ class ConstraintAudit:
         except (ReqlError, RewindError) as error:
             log.debug("the audit of constraints will be repeated: %s", error.message)
             self._revision = -1
-        finally:
-            self._is_running = False
 
     def _scan(self) -> bool:
         """Scans the indexes and tables that are due. Returns False if an index is still being built."""

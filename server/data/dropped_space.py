@@ -11,9 +11,9 @@ from functools import partial
 from typing import Any, Final, cast
 
 from twisted.internet.defer import Deferred
-from twisted.python.failure import Failure
 
 from rewinddb.model.clocks import MonotonicClock
+from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
@@ -36,13 +36,15 @@ class DroppedSpaceCollector:
         self._in_thread = in_thread
         self._engine: RocksEngine | None = None  # the engine whose files were last examined
         self._due_s: float | None = None
-        self._idle_from_s: float = seconds()  # infinite during a compaction
+        self._compaction = BackgroundTask(
+            "freeing the space of dropped tables", log, retry_s=INTERVAL_S, seconds=seconds
+        )
 
     def tick(self) -> None:
         machine, now_s = self._machine, self._seconds()
         if self._due_s is None and (machine.dropped or machine.engine is not self._engine):
             self._due_s = now_s + DELAY_S
-        if self._due_s is None or now_s < max(self._due_s, self._idle_from_s) or machine.has_partial_entry:
+        if self._due_s is None or now_s < self._due_s or not self._compaction.is_due or machine.has_partial_entry:
             return
         engine = cast(RocksEngine, machine.engine)
         if not engine.allows_compactions:  # one that met damage would stop all writes
@@ -55,18 +57,16 @@ class DroppedSpaceCollector:
         edges = {key[:PREFIX_BYTES] for file in engine.files() for key in (file.first_key, file.last_key)}
         dead |= {prefix for prefix in edges if prefix[:1] in b"ri" and prefix not in live}
         if dead:
-            self._idle_from_s = float("inf")
-            self._in_thread(partial(engine.compact, _ranges(dead, live))).addBoth(self._compacted)
+            self._compaction.start(self._compact, engine, _ranges(dead, live))
 
     def _live_prefixes(self) -> set[bytes]:
         tables = self._machine.catalog.tables.values()
         indexes = (index for table in tables for index in table.indexes.values())
         return {table_prefix(one.table_id) for one in tables} | {sindex_prefix(one.index_id) for one in indexes}
 
-    def _compacted(self, failure: Failure | None) -> None:
-        self._idle_from_s = self._seconds() + INTERVAL_S
-        if failure is not None:
-            log.warning("the space of dropped tables could not be freed: %s", failure.value)
+    async def _compact(self, engine: RocksEngine, ranges: list[tuple[bytes, bytes]]) -> None:
+        await self._in_thread(partial(engine.compact, ranges))
+        self._compaction.postpone(INTERVAL_S)
 
 
 def _ranges(dead: set[bytes], live: Iterable[bytes]) -> list[tuple[bytes, bytes]]:

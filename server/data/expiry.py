@@ -22,6 +22,7 @@ from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.reql.context.commit import RowBatch, TableDropped
 from rewinddb.reql.context.disk import Disk
 from rewinddb.server.data.replica import Replica
+from rewinddb.server.host.background_task import BackgroundTask
 
 log = logging.getLogger("rewinddb.server")
 
@@ -51,7 +52,7 @@ class RowExpiry:
         self._revision = -1
         self._tables: deque[int] = deque()  # those that expire rows as of `_revision`, the next to visit first
         self._queue: dict[int, WritingQuery | None] = {}  # by table ID, with the query that has not caught up yet
-        self._is_running = False
+        self._task = BackgroundTask("row expiry", log)
         self._last_error = ""
 
     def tick(self) -> None:
@@ -62,11 +63,8 @@ class RowExpiry:
         for _ in range(min(TABLES_PER_TICK, len(self._tables))):
             self._queue.setdefault(self._tables[0])
             self._tables.rotate(-1)
-        if self._queue and not self._is_running:
-            self._is_running = True
-            self._fibers.run_task(self._run).addErrback(
-                lambda failure: log.error("row expiry failed", exc_info=failure.value)
-            )
+        if self._queue:
+            self._task.start(self._fibers.run_task, self._run)
 
     def _update_tables(self, catalog: Catalog) -> None:
         if self._revision != catalog.revision:
@@ -89,7 +87,6 @@ class RowExpiry:
                     self._last_error = error.message
                 self._fibers.maybe_yield()
         finally:
-            self._is_running = False
             self._queue.clear()
 
     def _visit(self, table_id: int, query: WritingQuery | None) -> None:

@@ -21,11 +21,12 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, parse_steps, step_effects
 from rewinddb.model.clocks import WallSeconds
 from rewinddb.model.effect import Effect, time_of
-from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
 from rewinddb.model.issue import Issue
 from rewinddb.model.log_clock import MS, SECOND, TOLERANCE, LogClock, UnconfirmedJump
 from rewinddb.os_calls import boot_id, boot_ns, write_atomically
+from rewinddb.server.host.background_task import BackgroundTask
 
 log = logging.getLogger("rewinddb.server")
 
@@ -111,7 +112,8 @@ class LogTime:
         self._doubted_index = next_index  # `ClockStep.doubted_index`
         self._unrecorded_steps: list[ClockStep] = []  # steps not yet recorded in the log
         self._late_report_ms: int | None = None  # the leader's time in a report that is behind this clock
-        self._is_proposing = self._is_reported = False
+        self._recording = BackgroundTask("recording a clock step", log)
+        self._is_reported = False
 
     def connect(
         self,
@@ -227,25 +229,18 @@ class LogTime:
 
     def _record_next_step(self) -> None:
         """Proposes the oldest unrecorded step to the log."""
-        if not self._unrecorded_steps or self._is_proposing or not self._node.can_serve:
+        if not self._unrecorded_steps or not self._node.can_serve:
             return
         step = self._unrecorded_steps[0]
 
         def effects(catalog: Catalog) -> list[Effect]:
             return [*step_effects(catalog.documents(CLOCK_STEPS), step), *self._on_step(step.by_ms)]
 
-        def on_result(result: object) -> None:
-            self._is_proposing = False
-            if result is None:
-                del self._unrecorded_steps[0]
-            else:
-                log.warning("cannot record the clock step in the log yet: %s", getattr(result, "value", result))
+        async def record() -> None:
+            await self._change(effects)
+            del self._unrecorded_steps[0]
 
-        self._is_proposing = True
-        try:
-            self._change(effects).addBoth(on_result)
-        except RewindError as error:
-            on_result(error)
+        self._recording.start(record)
 
     def _report(self) -> None:
         apart_s = self.clock.local_skew / 1e9

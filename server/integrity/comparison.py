@@ -20,9 +20,9 @@ from rewinddb.model.documents import Document, replace
 from rewinddb.model.errors import NotLeader, RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.server.context import ServerContext
+from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.integrity.health import ISSUE
 from rewinddb.server.integrity.member_checks import MemberChecks, Outcome, Request
-from rewinddb.server.integrity.tasks import Task
 from rewinddb.storage.checking import table_name
 from rewinddb.storage.machine import BARRIER_COLLECTION
 
@@ -89,7 +89,7 @@ class Comparisons:
     def __init__(self, server: ServerContext, checks: MemberChecks) -> None:
         self._server = server
         self._checks = checks
-        self._weekly = Task("the comparison of the members")
+        self._weekly = BackgroundTask("the comparison of the members", log)
         self._lock = DeferredLock()
         self._attempted_ms = 0
         self.stop = self._weekly.cancel
@@ -122,7 +122,7 @@ class Comparisons:
                 reports = self._reports()
                 if sum(not one.problems for one in reports.values()) > 1:
                     self._attempted_ms = now_ms
-                    self._weekly.start(self._compare(reports, is_paced=True))
+                    self._weekly.start(self._compare, reports, is_paced=True)
 
     async def verify(self) -> StorageReport:
         """Has each member check all its files at full speed, and then compares the sound ones."""

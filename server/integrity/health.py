@@ -21,12 +21,12 @@ from rewinddb.model.errors import RewindError, StorageDamaged
 from rewinddb.model.issue import Issue
 from rewinddb.model.storage_findings import DIVERGENT, LOG, Finding
 from rewinddb.server.context import ServerContext
+from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.integrity.check import CheckResult, CheckStorage, Damage, Position
 from rewinddb.server.integrity.history import LocalHistory
 from rewinddb.server.integrity.read_errors import ReadErrors, Unconfirmed
 from rewinddb.server.integrity.records import PLACEHOLDER_DIR, DamageRecord, set_rows_aside
 from rewinddb.server.integrity.runner import CheckRunner
-from rewinddb.server.integrity.tasks import Task
 from rewinddb.storage.damage import is_io_error
 from rewinddb.storage.engine import Engine
 
@@ -63,8 +63,8 @@ class StorageHealth:
         self._history = history
         self._on_change = on_change
         self._suspects: set[str] = set()
-        self._confirming = Task("a check of suspected damage")
-        self._retiring = Task("setting damaged history aside")
+        self._confirming = BackgroundTask("a check of suspected damage", log)
+        self._retiring = BackgroundTask("setting damaged history aside", log)
         self._read_errors = ReadErrors(server.launcher.seconds)
         self._is_stopped = False
         self.passed_failure: StorageDamaged | None = None
@@ -95,8 +95,7 @@ class StorageHealth:
         """Checks the storage files of that name, ANY_FILE or ANY_SEGMENT."""
         if self.damage is None and not self._is_stopped:
             self._suspects.add(file)
-            if not self._confirming.is_running:
-                self._confirming.start(self._confirm())
+            self._confirming.start(self._confirm)
 
     async def _confirm(self) -> None:
         node, seconds = self._server.node, self._server.launcher.seconds
@@ -155,7 +154,7 @@ class StorageHealth:
         if result.history and self.damage is None and not self._retiring.is_running:
             for damage in result.history:
                 self._store(self._record.note, damage)
-            self._retiring.start(self._history.set_aside(result.history))
+            self._retiring.start(self._history.set_aside, result.history)
         if unconfirmed:
             raise Unconfirmed(unconfirmed[0])
         return result
@@ -233,6 +232,6 @@ class StorageHealth:
             self._record.close(finding)
             self.save()
 
-        Task("setting the damaged rows aside").start(finish(deferToThread(move)))
+        BackgroundTask("setting the damaged rows aside", log).start(finish, deferToThread(move))
         self._on_change()
         return True

@@ -19,11 +19,11 @@ from rewinddb.model.storage_findings import DIVERGENT
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.member_status import CONTROL_PREFIX
 from rewinddb.server.context import ServerContext
+from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.integrity.check import CheckResult, CheckStorage, Damage
 from rewinddb.server.integrity.health import ANY_FILE, StorageHealth
 from rewinddb.server.integrity.history import Checkpoints
 from rewinddb.server.integrity.runner import CheckRunner
-from rewinddb.server.integrity.tasks import Task
 from rewinddb.storage.rocks import RocksEngine
 
 MESSAGE: Final = CONTROL_PREFIX + b"c"
@@ -85,7 +85,7 @@ class MemberChecks:
         self._scrub = scrub
         self._seconds = server.launcher.seconds
         self._replies: dict[int, tuple[float, Outcome]] = {}
-        self._task = Task("a check for the leader")
+        self._task = BackgroundTask("a check for the leader")
         self._request, self._outcome, self._requested_s = Request(id="", task=""), Outcome(id=""), 0.0
         server.cluster.add_handler(MESSAGE, self._on_message)
 
@@ -141,7 +141,7 @@ class MemberChecks:
         if is_new:
             self.cancel()
             self._outcome = Outcome(id=request.id)
-            self._task.start(self._work(request, self._outcome))
+            self._task.start(self._work, request, self._outcome)
         return self._outcome
 
     async def _work(self, request: Request, outcome: Outcome) -> None:
@@ -193,7 +193,7 @@ class MemberChecks:
         """Must be called while the applied state is exactly that after the entry which names a request."""
         outcome, engine = self._outcome, self._server.machine.engine
         if outcome.id != request_id or not outcome.is_ready or outcome.is_done or outcome.log_index:
-            return
+            return  # also after a snapshot, which has cancelled the check
         assert isinstance(engine, RocksEngine)
         try:
             engine.check_ingest_room()  # or the flush might wait for compactions

@@ -22,9 +22,9 @@ from rewinddb.model.storage_findings import DIVERGENT, UNREADABLE, Finding
 from rewinddb.server.cluster.member_status import CONTROL_PREFIX
 from rewinddb.server.cluster.service import CHECKS_STORAGE, ClusterService
 from rewinddb.server.context import ServerContext
+from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.integrity.history import LocalHistory
 from rewinddb.server.integrity.records import repair_command
-from rewinddb.server.integrity.tasks import Task
 from rewinddb.server.jobs.sleeper import Sleeper
 
 log = logging.getLogger("rewinddb.storage")
@@ -94,7 +94,7 @@ class Refills:
     async def run(self, finding: Finding) -> None:
         """Requests rows in place of the damaged ones. It is cancelled when the rows are sound again."""
         server, node, sleep = self._server, self._server.node, Sleeper(self._server.timers).sleep
-        retiring: Task | None = None
+        retiring: BackgroundTask | None = None
         advice_s = server.launcher.seconds() + (0 if server.cluster.is_sole_voter else ADVICE_AFTER_S)
         while True:
             self._source = source = self.source() or 0
@@ -106,8 +106,8 @@ class Refills:
             if is_possible and node.is_paused and not node.is_leader:
                 if retiring is None:
                     log.warning("requesting the rows from member %d", source)
-                    retiring = Task("setting damaged checkpoints aside")
-                    retiring.start(self._history.retire_sharing(finding))
+                    retiring = BackgroundTask("setting damaged checkpoints aside", log)
+                    retiring.start(self._history.retire_sharing, finding)
                 if not retiring.is_running:
                     self._request(source)
             elif not is_possible:

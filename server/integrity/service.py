@@ -19,6 +19,7 @@ from rewinddb.reql.context.env import Env
 from rewinddb.server.cluster.service import ClusterService
 from rewinddb.server.cluster.snapshot_files import DAMAGED_SNAPSHOT, suggests_damage
 from rewinddb.server.context import ServerContext
+from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.integrity.check import CheckResult, CheckStorage
 from rewinddb.server.integrity.comparison import Comparisons
 from rewinddb.server.integrity.health import ANY_FILE, ANY_SEGMENT, StorageHealth
@@ -29,7 +30,6 @@ from rewinddb.server.integrity.refill import Refills
 from rewinddb.server.integrity.reopening import reopen_rows
 from rewinddb.server.integrity.runner import CheckRunner
 from rewinddb.server.integrity.scrub import ScrubSchedule
-from rewinddb.server.integrity.tasks import Task
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.server.system_tables import SystemTable
 from rewinddb.server.system_tables.table import refuse_writes
@@ -86,8 +86,10 @@ class IntegrityService:
         self._comparisons = Comparisons(server, self._checks)
         rate = server.settings.storage.scrub_bytes_per_second
         self._schedule = ScrubSchedule(server.directory.path, rate, server.launcher.seconds)
-        self._scrubbing, self._refilling = Task("the scrub"), Task("the refill")
-        self._recovering, self._reopening = Task("the wait for the disk"), Task("reopening the rows")
+        self._scrubbing = BackgroundTask("the scrub", log)
+        self._refilling = BackgroundTask("the refill", log)
+        self._recovering = BackgroundTask("the wait for the disk", log)
+        self._reopening = BackgroundTask("reopening the rows", log)
         self._reopened_index = -1
         self._background_errors = 0
         self._is_running = False
@@ -124,13 +126,13 @@ class IntegrityService:
         self._health.save()
         self._ports.checkpoints.is_expendable = self._health.damage is not None and self._refills.source() is not None
         if self._schedule.is_due and not self._scrubbing.is_running and not self._server.node.is_paused:
-            self._scrubbing.start(self._scrub())
+            self._scrubbing.start(self._scrub)
         errors, known = self._engine.sizes()["background_errors"], self._background_errors
         self._background_errors = errors
         if errors > known:
             self._engine.report_background_error()
         if not self._reopening.is_running and self._should_reopen():
-            self._reopening.start(self._reopen())
+            self._reopening.start(self._reopen)
         self._checks.tick()
         self._comparisons.tick()
 
@@ -173,7 +175,6 @@ class IntegrityService:
         self._checks.cancel()
         self._scrubbing.cancel()
         self._schedule.restart()
-        self.vaults_changed()
 
     def update_compactions(self) -> None:
         """Allows them unless the rows are damaged: one that met the damage would stop all writes."""
@@ -184,12 +185,13 @@ class IntegrityService:
         self._ports.checkpoints.is_frozen = finding is not None
         self._cluster.snapshots.withhold(finding is not None)
         self.update_compactions()
+        self._refilling.cancel()
         if finding is None:
-            self._refilling.cancel()
             server.machine.checkpoint_refusal = server.replica.damage = ""
         else:
-            self._refilling.start(self._refills.run(finding))
-            self._recovering.start(self._health.await_recovery(finding))
+            self._refilling.start(self._refills.run, finding)
+            self._recovering.cancel()
+            self._recovering.start(self._health.await_recovery, finding)
         server.timers.callLater(0, server.cluster.fitness_changed)
 
     # -- a stopped storage engine

@@ -6,11 +6,10 @@ import logging
 from contextlib import closing
 from typing import Final, NamedTuple
 
-from twisted.python.failure import Failure
-
 from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR
 from rewinddb.backup.recovery.reading.local_filters import ENTRY_COST_BYTES, READ_BYTES, RUN_BYTES, LocalFilters
 from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
+from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.jobs.launcher import WorkerLauncher
 from rewinddb.server.jobs.messages import SimpleRequest
 from rewinddb.server.jobs.pipe import SimplePipe
@@ -50,7 +49,9 @@ class KeyFilterUpdater:
         self._launcher = launcher
         self._seen = LogExtent(0, 0, 1, 0)  # when the last worker started
         self._checked_index = 0
-        self._next_s = float("-inf")
+        self._task = BackgroundTask(
+            "the update of the log's key filters", log, level=logging.INFO, retry_s=RETRY_S, seconds=launcher.seconds
+        )
 
     def is_due(self, extent: LogExtent) -> bool:
         """Whether enough was written for a filter, or the filters of released entries can be deleted."""
@@ -59,20 +60,17 @@ class KeyFilterUpdater:
         has_moved = extent.segment != seen.segment or (
             self._checked_index > 0 and extent.first_index != seen.first_index
         )
-        return (has_moved or written >= RUN_BYTES) and self._launcher.seconds() >= self._next_s
+        return (has_moved or written >= RUN_BYTES) and self._task.is_due
 
     @property
     def is_running(self) -> bool:
-        return self._next_s == float("inf")
+        return self._task.is_running
 
     def start(self, extent: LogExtent, info: LocalLogInfo) -> None:
-        def on_done(checked_index: int) -> None:
-            self._seen, self._checked_index, self._next_s = extent, checked_index, float("-inf")
+        self._task.start(self._update, extent, info)
 
-        def on_failure(failure: Failure) -> None:
-            self._checked_index, self._next_s = 0, self._launcher.seconds() + RETRY_S
-            log.info("the key filters of the log were not updated, so history reads more of it: %s", failure.value)
-
-        self._next_s = float("inf")
+    async def _update(self, extent: LogExtent, info: LocalLogInfo) -> None:
         request = UpdateFilters(log=info, checked_index=self._checked_index)
-        self._launcher.start(request).done.addCallbacks(on_done, on_failure)
+        self._checked_index = 0  # after a failure, all filters are checked again
+        self._checked_index = await self._launcher.start(request).done
+        self._seen = extent

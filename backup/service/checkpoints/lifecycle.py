@@ -16,7 +16,6 @@ from typing import Any, Final, NamedTuple
 
 from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.internet.threads import deferToThread
-from twisted.python.failure import Failure
 
 from rewinddb.backup.recovery.reading.checkpoints import EMPTY_STATE, Checkpoint
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
@@ -36,6 +35,7 @@ from rewinddb.model.errors import Overloaded
 from rewinddb.model.storage_findings import Finding
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.server.data.disk_space import disk_usage, reserved_bytes
+from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.log_time import LogTime, newest_timestamp_ms
 from rewinddb.server.integrity.records import new_generation
@@ -124,7 +124,9 @@ class CheckpointManager:
         self._limits = limits
         self._disk = disk
         self._in_thread = in_thread
-        self._is_taking = self._is_deleting = self._is_stopped = self._has_delete_failed = False
+        self._taking = BackgroundTask("a checkpoint", log, seconds=clocks.seconds)
+        self._deleting = BackgroundTask("the deletion of checkpoints", log)
+        self._is_stopped = self._has_delete_failed = False
         self.generation = 0
         self.is_frozen = self.is_expendable = False
         self.check_links = directory.check_links
@@ -138,7 +140,6 @@ class CheckpointManager:
         self._refresh()
         self._measured_s: float = clocks.seconds()
         self._taken_s = self._measured_s if self.available else self._measured_s - MAX_INTERVAL_S
-        self._failed_s = self._measured_s - RETRY_S
 
     # -- public interface
 
@@ -167,7 +168,7 @@ class CheckpointManager:
         Call before `tick`, and before serving: a write that precedes the first checkpoint cannot be undone.
         """
         if not self.available and self._is_due(self._clocks.seconds()):
-            await ensureDeferred(self._take()).addErrback(self._log_failure)
+            await self._attempt(self._take)
             if self.available:
                 self._taken_s = self._clocks.seconds()
 
@@ -192,7 +193,7 @@ class CheckpointManager:
     @property
     def is_deleting(self) -> bool:
         """Whether `retained` may name files that are gone, or lack the checkpoint that is about to replace them."""
-        return self._is_deleting
+        return self._deleting.is_running
 
     def retained(self) -> RetainedHistory:
         self._record_terms()
@@ -215,14 +216,14 @@ class CheckpointManager:
         if self.is_frozen and not self.is_expendable:
             return False
         self._directory.retains_log = False
-        if not self._is_deleting and not self._has_delete_failed and self._has_files():
+        if not self._deleting.is_running and not self._has_delete_failed and self._has_files():
             log.warning("deleting all checkpoints, because the disk is full")
             self._start_pruning(everything=True)
             return True
-        return self._is_deleting
+        return self._deleting.is_running
 
     def _is_freeing_leftovers(self) -> bool:
-        if is_freeing := not self._is_deleting and self._free_leftovers():
+        if is_freeing := not self._deleting.is_running and self._free_leftovers():
             self._freed_s = self._clocks.seconds()
         return is_freeing
 
@@ -233,16 +234,13 @@ class CheckpointManager:
 
     async def restart_history(self, sleep: Callable[[float], Awaitable[None]], takes_checkpoint: bool = True) -> None:
         """Deletes all history, even if it is being read, and takes a new checkpoint. Raises OSError or RewindError."""
-        while self._is_taking or self._is_deleting:
+        while self._taking.is_running or self._deleting.is_running:
             await sleep(BUSY_POLL_S)
-        self._is_deleting = True
-        try:
+        with self._deleting.running_here():
             await self._prune(everything=True)
             self._taken_s = self._clocks.seconds()
             if takes_checkpoint and self._limits.disk_percent and self._spare_bytes() >= 0:
                 await self._take()
-        finally:
-            self._is_deleting = False
 
     @property
     def has_just_freed_space(self) -> bool:
@@ -287,14 +285,13 @@ class CheckpointManager:
         return first_index
 
     async def _retire(self, move: Callable[[], None], sleep: Callable[[float], Awaitable[None]]) -> None:
-        while self._is_taking or self._is_deleting:
+        while self._taking.is_running or self._deleting.is_running:
             await sleep(BUSY_POLL_S)
-        self._is_deleting = True
         self.generation += 1
         try:
-            await self._in_thread(move)
+            with self._deleting.running_here():
+                await self._in_thread(move)
         finally:
-            self._is_deleting = False
             self._taken_s -= MAX_INTERVAL_S
             self._refresh()
 
@@ -302,15 +299,15 @@ class CheckpointManager:
 
     def tick(self) -> None:
         now_s = self._clocks.seconds()
-        if (self._spare_bytes() < 0 and self._is_freeing_leftovers()) or self._is_deleting or self.is_frozen:
+        if (self._spare_bytes() < 0 and self._is_freeing_leftovers()) or self._deleting.is_running or self.is_frozen:
             return
         if self._is_over_limit():  # does not wait for a new checkpoint, whose flush may itself be waiting for space
             self._start_pruning()
-        elif self._is_taking:
+        elif self._taking.is_running:
             return
         elif self._is_due(now_s):
-            self._taken_s, self._is_taking = now_s, True
-            ensureDeferred(self._take()).addBoth(self._on_taken)
+            self._taken_s = now_s
+            self._taking.start(self._attempt, self._take)
         elif now_s - self._measured_s >= MEASURE_INTERVAL_S:
             self._start_pruning()
 
@@ -327,24 +324,25 @@ class CheckpointManager:
         return self._disk()[1] * self._limits.disk_percent // 100
 
     def _start_pruning(self, everything: bool = False) -> None:
-        self._measured_s, self._is_deleting = self._clocks.seconds(), True
-        ensureDeferred(self._prune(everything)).addBoth(self._on_pruned)
+        async def prune() -> None:
+            self._has_delete_failed = not await self._attempt(lambda: self._prune(everything))
 
-    def _on_taken(self, failure: Failure | None) -> None:
-        self._is_taking = False
-        self._log_failure(failure)
+        self._measured_s = self._clocks.seconds()
+        self._deleting.start(prune)
 
-    def _on_pruned(self, failure: Failure | None) -> None:
-        self._is_deleting, self._has_delete_failed = False, failure is not None
-        self._log_failure(failure)
-
-    def _log_failure(self, failure: Failure | None) -> None:
-        if failure is not None and not self._is_stopped:
-            self._failed_s = self._clocks.seconds()
-            log.error("checkpoint maintenance failed: %s", failure.value)
+    async def _attempt(self, work: Callable[[], Awaitable[None]]) -> bool:
+        """Returns whether `work` succeeded. A failure postpones the next checkpoint."""
+        try:
+            await work()
+        except Exception as error:
+            if not self._is_stopped:
+                self._taking.postpone(RETRY_S)
+                log.error("checkpoint maintenance failed: %s", error)
+            return False
+        return True
 
     def _is_due(self, now_s: float) -> bool:
-        if not self._limits.disk_percent or self._spare_bytes() < 0 or now_s - self._failed_s < RETRY_S:
+        if not self._limits.disk_percent or self._spare_bytes() < 0 or not self._taking.is_due:
             return False
         if self.is_frozen or (self.is_branch and self.available):
             return False

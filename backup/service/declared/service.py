@@ -11,8 +11,6 @@ import shlex
 from collections.abc import Iterator
 from typing import Final
 
-from twisted.internet.defer import ensureDeferred
-
 from rewinddb.backup.service.archiver import OK
 from rewinddb.backup.service.declared.entries import (
     DeclaredT,
@@ -40,7 +38,7 @@ from rewinddb.model.issue import Issue
 from rewinddb.model.succession import handover_of
 from rewinddb.server.cluster.member_queries import insert_row
 from rewinddb.server.context import ServerContext
-from rewinddb.server.jobs.documents import ignore_logged_failure
+from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.jobs.launcher import wait_unless_stalled
 from rewinddb.server.jobs.queue import ACTIVE
 
@@ -66,11 +64,10 @@ class DeclaredBackups:
         self._bootstrap_url = _as_base_url(server.settings.bootstrap.vault)
         self._errors: dict[str, str] = {}  # why a row could not be created, by the entry's title
         self._logged: set[str] = set()
-        self._is_creating = False
+        self._creation = BackgroundTask("adding the declared vaults and schedules", log, seconds=self._seconds)
+        self._backup = BackgroundTask("requesting a first backup", log, level=logging.DEBUG, seconds=self._seconds)
         self._creation_backoff = Backoff(FIRST_RETRY_S, MAX_RETRY_S)
         self._backup_backoff = Backoff(MIN_DELAY_S, MAX_DELAY_S)
-        self._creation_due_s: float = self._seconds()
-        self._backup_due_s: float = self._seconds()
         self._complete_s = self._seconds()  # the last time that no row was missing
 
     def tick(self) -> None:
@@ -80,12 +77,11 @@ class DeclaredBackups:
         if is_complete or not self._may_write:
             self._errors.clear()
             self._creation_backoff.reset()
-        elif not self._is_creating and now_s >= self._creation_due_s:
-            self._is_creating = True
-            ensureDeferred(self._create_rows()).addErrback(lambda failure: log.error("%s", failure.getTraceback()))
-        if self._may_write and now_s >= self._backup_due_s and self._without_backup(self._documents.catalog()):
-            self._backup_due_s = now_s + self._backup_backoff.next_delay_s()
-            self._documents.change(self._first_backup).addErrback(ignore_logged_failure)
+        elif self._creation.is_due:
+            self._creation.start(self._create_rows)
+        if self._may_write and self._backup.is_due and self._without_backup(self._documents.catalog()):
+            self._backup.postpone(self._backup_backoff.next_delay_s())
+            self._backup.start(self._documents.change, self._first_backup)
         self.log_new_issues()
 
     def issues(self) -> Iterator[Issue]:
@@ -123,8 +119,7 @@ class DeclaredBackups:
                 for schedule in self._missing_schedules():
                     await self._insert(schedule)
         finally:
-            self._is_creating = False
-            self._creation_due_s = self._seconds() + self._creation_backoff.next_delay_s()
+            self._creation.postpone(self._creation_backoff.next_delay_s())
 
     async def _vaults_to_add(self) -> list[Entry[VaultDocument]]:
         """Checks the missing vaults. With another cluster's file, even an empty vault is left to that cluster."""

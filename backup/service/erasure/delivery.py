@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from twisted.internet.defer import DeferredLock, ensureDeferred
+from twisted.internet.defer import DeferredLock
 
 from rewinddb.backup.service.documents import VAULTS, VaultDocument
 from rewinddb.backup.service.erasure.vault_jobs import StoreErasures
@@ -17,6 +17,7 @@ from rewinddb.backup.vaults.format.access import VaultRef
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
+from rewinddb.server.host.background_task import BackgroundTask
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -28,9 +29,9 @@ RETRY_S: Final = 10.0
 class _Delivery:
     """The last attempt for one vault. It is repeated when it is due, or when `inputs` are outdated."""
 
-    lock: DeferredLock
+    task: BackgroundTask
+    lock: DeferredLock  # an erasure job also delivers, and waits for its turn
     inputs: object = None
-    due_s: float = 0.0
     error: str = ""
 
 
@@ -48,15 +49,16 @@ class ListDelivery:
         self._deliveries = {key: delivery for key, delivery in self._deliveries.items() if key in vaults}
         for vault in vaults.values():
             delivery = self._delivery(vault)
-            is_due = delivery.inputs != self._inputs(vault) or self._backups.launcher.seconds() >= delivery.due_s
+            is_due = delivery.inputs != self._inputs(vault) or delivery.task.is_due
             if is_due and vault.claimed and not delivery.lock.locked:
-                ensureDeferred(self.deliver(vault)).addErrback(lambda failure: log.error("%s", failure.getTraceback()))
+                delivery.task.start(self.deliver, vault)
 
     async def deliver(self, vault: VaultDocument) -> str:
         """Writes the list to a vault and reads it back. Returns the reason if that fails, or else ""."""
         backups, delivery = self._backups, self._delivery(vault)
         async with delivery.lock:
-            delivery.inputs, delivery.due_s = self._inputs(vault), backups.launcher.seconds() + RETRY_S
+            delivery.inputs = self._inputs(vault)
+            delivery.task.postpone(RETRY_S)
             request = StoreErasures(
                 vault=VaultRef(vault.access, vault.claimed, backups.context.cluster_id),
                 writer=ServerJob(backups.context.data_dir),
@@ -70,7 +72,8 @@ class ListDelivery:
                     log.warning("the erasure list could not be written to vault %s: %s", vault.name, error)
                 delivery.error = error.message
             else:
-                delivery.error, delivery.due_s = "", backups.launcher.seconds() + CHECK_INTERVAL_S
+                delivery.error = ""
+                delivery.task.postpone(CHECK_INTERVAL_S)
             return delivery.error
 
     def issues(self) -> Iterator[Issue]:
@@ -82,7 +85,10 @@ class ListDelivery:
                 yield Issue("erasure_not_in_vault", vault.name, False, text, {"vault": vault.name})
 
     def _delivery(self, vault: VaultDocument) -> _Delivery:
-        return self._deliveries.setdefault(vault.id, _Delivery(DeferredLock()))
+        if vault.id not in self._deliveries:
+            task = BackgroundTask("the delivery of the erasure list", log, seconds=self._backups.launcher.seconds)
+            self._deliveries[vault.id] = _Delivery(task, DeferredLock())
+        return self._deliveries[vault.id]
 
     def _inputs(self, vault: VaultDocument) -> object:
         """Changes whenever the vault may need the list again."""

@@ -26,9 +26,9 @@ from rewinddb.model.errors import DiskFull, RewindError
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.disk_space import disk_usage, margin_bytes, spare_bytes
 from rewinddb.server.data.log_retention import LogRetention
+from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.leftovers import DAMAGED_DIR, SNAPSHOTS_DIR, exclusive_bytes
 from rewinddb.server.integrity.records import delete_damaged_files
-from rewinddb.server.integrity.tasks import Task
 from rewinddb.storage.layout import UNUSED_PREFIX, prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.replaced_rows import REPLACED_NAME
@@ -68,14 +68,14 @@ class LocalPurge:
         self.phase = ""
         self.log_start = 0
         self._room_bytes = 0
-        self._measuring = Task("measuring the room for a purge")
+        self._measuring = BackgroundTask("measuring the room for a purge")
 
     def tick(self) -> None:
         """Keeps `spare_bytes` up to date while a purge is requested."""
         if not any(job.purge and not job.finished for job in self._server.documents.all(ERASURES).values()):
             self._room_bytes = 0
-        elif not self._measuring.is_running:
-            self._measuring.start(self._measure_and_pause())
+        else:
+            self._measuring.start(self._measure_and_pause)
 
     async def _measure_and_pause(self) -> None:
         await self._measure_room()

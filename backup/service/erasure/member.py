@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Final, Protocol
 
 import msgspec
-from twisted.internet.defer import DeferredLock, ensureDeferred
+from twisted.internet.defer import DeferredLock
 
 from rewinddb.backup.service.erasure.local_purge import LocalPurge
 from rewinddb.model.documents import Collection, Document
 from rewinddb.model.erasure import ERASURE_LIST, Erasure
-from rewinddb.model.errors import RewindError
 from rewinddb.server.context import ServerContext
+from rewinddb.server.host.background_task import BackgroundTask
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -88,7 +89,8 @@ class MemberErasures:
         self._last_index = self._read_last_index()
         self._lock = DeferredLock()
         self._purge_lock = DeferredLock()
-        self._retry_s = 0.0
+        self._erasing = BackgroundTask("an erasure", log, level=logging.ERROR, seconds=server.launcher.seconds)
+        self._purging = BackgroundTask("a purge", log, level=logging.ERROR, seconds=server.launcher.seconds)
         server.shared_status.publish(SUBJECT, self.state)
 
     def state(self) -> MemberState:
@@ -118,18 +120,19 @@ class MemberErasures:
         """Must be called as soon as the catalog may have a new erasure, before the next query runs."""
         last_index = self._read_last_index()
         if last_index > self._last_index:
-            self._last_index, self._retry_s = last_index, 0.0
+            self._last_index = last_index
+            self._erasing.make_due()
+            self._purging.make_due()
             self._close_snapshots()
 
     def tick(self) -> None:
         self._purge.tick()
-        if self._server.launcher.seconds() < self._retry_s:
-            return
         request = self._server.documents.get(PURGES, PURGE_KEY)
         if self._state.erased_index < self._last_index and not self._lock.locked:
-            self._attempt(self.erase_in_branches(), self._last_index)
-        elif request is not None and self._is_requested(request) and not self._purge_lock.locked:
-            self._attempt(self.purge(request.log_index), request.log_index)
+            if self._erasing.is_due:
+                self._erasing.start(self._attempt, self.erase_in_branches, self._last_index)
+        elif request is not None and self._is_requested(request) and self._purging.is_due:
+            self._purging.start(self._attempt, partial(self.purge, request.log_index), request.log_index)
 
     async def erase_in_branches(self) -> None:
         async with self._lock:
@@ -149,17 +152,16 @@ class MemberErasures:
     def _is_requested(self, request: PurgeRequest) -> bool:
         return self._server.cluster.member_id in request.members and self._state.purged_index < request.log_index
 
-    def _attempt(self, work: Awaitable[None], log_index: int) -> None:
-        async def attempt() -> None:
-            self._state = msgspec.structs.replace(self._state, failed_index=0, error="")
-            try:
-                await work
-            except Exception as error:
-                log.error("an erasure is incomplete: %s", error, exc_info=not isinstance(error, RewindError | OSError))
-                self._state = msgspec.structs.replace(self._state, failed_index=log_index, error=str(error))
-                self._retry_s = self._server.launcher.seconds() + RETRY_S
-
-        ensureDeferred(attempt())
+    async def _attempt(self, work: Callable[[], Awaitable[None]], log_index: int) -> None:
+        """Runs `work`. A failure stays in the state for RETRY_S, so that the leader sees it."""
+        self._state = msgspec.structs.replace(self._state, failed_index=0, error="")
+        try:
+            await work()
+        except Exception as error:
+            self._state = msgspec.structs.replace(self._state, failed_index=log_index, error=str(error))
+            self._erasing.postpone(RETRY_S)
+            self._purging.postpone(RETRY_S)
+            raise
 
     def _read_last_index(self) -> int:
         return max((one.log_index for one in self._server.documents.all(ERASURE_LIST).values()), default=0)

@@ -8,10 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterator
 from dataclasses import dataclass
-from math import inf
 from typing import Final
-
-from twisted.internet.defer import ensureDeferred
 
 from rewinddb.backup.service.archiver import OK
 from rewinddb.backup.service.documents import VaultDocument
@@ -25,6 +22,7 @@ from rewinddb.backup.vaults.inheritance.spreading import Obstacle
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.model.succession import handover_of
+from rewinddb.server.host.background_task import BackgroundTask
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -34,7 +32,7 @@ RETRY_S: Final = 30.0
 @dataclass(slots=True)
 class _Attempt:
     vault: VaultDocument
-    due_s: float = -inf
+    task: BackgroundTask
     obstacle: Obstacle | None = None
     error: str = ""
 
@@ -58,11 +56,12 @@ class ClaimDelivery:
             newest, vault = self._fence.claims.get(key, claim), status.document  # an unread vault may have it
             if vault.pause or (newest and newest.cluster_id == claim.cluster_id and newest.number >= claim.number):
                 continue
-            self._attempts[key] = attempt = before.get(key) or _Attempt(vault)
-            if vault.claimed and status.state == OK and self._backups.launcher.seconds() >= attempt.due_s:
-                attempt.vault, attempt.due_s = vault, inf
-                done = ensureDeferred(self._deliver(attempt, claim))
-                done.addErrback(lambda failure: log.error("%s", failure.getTraceback()))
+            self._attempts[key] = attempt = before.get(key) or _Attempt(
+                vault, BackgroundTask("the delivery of the claim", log, seconds=self._backups.launcher.seconds)
+            )
+            if vault.claimed and status.state == OK and attempt.task.is_due:
+                attempt.vault = vault
+                attempt.task.start(self._deliver, attempt, claim)
 
     def issues(self) -> Iterator[Issue]:
         for key, attempt in self._attempts.items():
@@ -88,4 +87,4 @@ class ClaimDelivery:
         except RewindError as error:
             attempt.error = error.message
         finally:
-            attempt.due_s = backups.launcher.seconds() + RETRY_S
+            attempt.task.postpone(RETRY_S)

@@ -26,6 +26,7 @@ from rewinddb.model.origin import ORIGINS
 from rewinddb.model.succession import Replacement, Succession, succession_of
 from rewinddb.server.cluster.members import INVITATIONS, MEMBERS
 from rewinddb.server.context import ServerContext
+from rewinddb.server.host.background_task import document_update_task
 from rewinddb.server.host.work_threads import in_daemon_thread
 from rewinddb.server.jobs.documents import EVENT_LOG
 from rewinddb.server.system_tables.server_info import SERVERS
@@ -53,7 +54,8 @@ class Fence:
         self._server = server
         self._on_change = on_change
         self._seen: Replacement | None = None  # the newest claim of another cluster that this server has read
-        self._is_demoting = self.is_recording = False
+        self._is_demoting = False
+        self.recording = document_update_task("recording the cluster's role")
         self._refusal = ""
         self.claims: dict[str, NewestClaim | None] = {}
 
@@ -87,13 +89,8 @@ class Fence:
 
     def tick(self) -> None:
         """Commits a claim that this server has read, if it leads. A failure is logged, and the next tick repeats it."""
-
-        def on_done(outcome: object) -> None:
-            self.is_recording = False
-
-        if not self.is_recording and self._server.documents.is_leader() and self.state != self.stored:
-            self.is_recording = True
-            self._server.documents.change(self._record).addBoth(on_done)
+        if self._server.documents.is_leader() and self.state != self.stored:
+            self.recording.start(self._server.documents.change, self._record)
 
     # -- claims
 

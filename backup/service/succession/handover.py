@@ -12,6 +12,7 @@ from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.formatting import format_duration
 from rewinddb.model.issue import Issue
 from rewinddb.model.succession import SETTLED_AFTER_S, Handover, handover_of
+from rewinddb.server.host.background_task import document_update_task
 
 if TYPE_CHECKING:  # a standby imports this module too
     from rewinddb.backup.service.service import BackupService
@@ -47,14 +48,11 @@ class HandoverRecorder:
         self._rivals = rivals
         self._ticked_s = self._seconds()
         self._unrecorded_s = 0.0
-        self._is_writing = False
+        self._writing = document_update_task("recording the handover")
 
     def tick(self) -> None:
-        def on_done(outcome: object) -> None:
-            self._is_writing = False  # a failure was logged
-
         before_s, self._ticked_s = self._ticked_s, self._seconds()
-        if self._is_writing or not self._documents.is_leader() or not self._fence.state.is_current:
+        if self._writing.is_running or not self._documents.is_leader() or not self._fence.state.is_current:
             return
         stored = handover_of(catalog := self._documents.catalog(), self._cluster_id)
         has_inherited = any(standing.inherited for _, standing in self._rivals.standings())
@@ -63,8 +61,7 @@ class HandoverRecorder:
         steps, self._unrecorded_s = divmod(self._unrecorded_s, UPTIME_STEP_S)
         updated = replace(self._updated(stored, catalog), uptime_s=stored.uptime_s + int(steps) * UPTIME_STEP_S)
         if updated != stored:
-            self._is_writing = True
-            self._documents.change(lambda catalog: [updated.put(catalog)]).addBoth(on_done)
+            self._writing.start(self._documents.change, lambda catalog: [updated.put(catalog)])
 
     def _updated(self, handover: Handover, catalog: Catalog) -> Handover:
         number = self._fence.stored.number

@@ -17,8 +17,6 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import Final
 
-from twisted.internet.defer import ensureDeferred
-
 from rewinddb.backup.service.archiver import OK
 from rewinddb.backup.service.documents import TASKS, VAULTS, VaultDocument
 from rewinddb.backup.service.service import BackupService
@@ -26,9 +24,9 @@ from rewinddb.backup.service.succession.fence import Fence
 from rewinddb.backup.service.succession.vault_jobs import FindRelatives, Standing
 from rewinddb.backup.vaults.archiving.archive_job import MARK_INTERVAL_S
 from rewinddb.backup.vaults.planning.lineage import ID_DIGITS, Relative
-from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.model.succession import handover_of
+from rewinddb.server.host.background_task import BackgroundTask
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -52,10 +50,9 @@ def promote_command(discarded: Iterable[str]) -> str:
 class _VaultCheck:
     """The last check of one vault. `changes` counts, by cluster, the checks in a row that found its log changed."""
 
+    task: BackgroundTask
     inputs: object = None
-    due_s: float = -inf
     counted_s: float = -inf
-    is_running: bool = False
     standing: Standing = field(default_factory=Standing)
     ends: dict[str, tuple[int, int]] = field(default_factory=dict)
     changes: dict[str, int] = field(default_factory=dict)
@@ -78,15 +75,17 @@ class Rivals:
         tasks = self._backups.documents.all(TASKS).values() if statuses else ()
         finished = {task.id for task in tasks if task.finished}  # a check or an expiry may have news
         for key, status in statuses.items():
-            vault, check = status.document, self._checks.setdefault(key, _VaultCheck())
+            vault, check = status.document, self._checks.get(key) or self._add_check(status.document)
             inputs = (vault.url, vault.claimed, status.display_state, self._fence.stored, finished, self._interval_s)
-            is_due = inputs != check.inputs or self._backups.launcher.seconds() >= check.due_s
-            if is_due and not check.is_running:
+            if check.task.is_due or (inputs != check.inputs and not check.task.is_running):
                 check.inputs = inputs
                 if vault.claimed and not vault.pause and (status.state == OK or status.is_stopped):
-                    check.is_running = True
-                    done = ensureDeferred(self._check(vault, check))
-                    done.addErrback(lambda failure: log.error("%s", failure.getTraceback()))
+                    check.task.start(self._check, vault, check)
+
+    def _add_check(self, vault: VaultDocument) -> _VaultCheck:
+        what, seconds = f"the check of vault {vault.name} for rivals", self._backups.launcher.seconds
+        task = BackgroundTask(what, log, level=logging.INFO, retry_s=RETRY_S, seconds=seconds)
+        return self._checks.setdefault(vault.id, _VaultCheck(task))
 
     def invalidate(self) -> None:
         """Forgets what a promotion has settled."""
@@ -160,16 +159,9 @@ class Rivals:
                 yield from ((vaults[key], check, one) for one in check.standing.relatives)
 
     async def _check(self, vault: VaultDocument, check: _VaultCheck) -> None:
-        try:
-            check.standing = await self._backups.tasks.run(
-                FindRelatives(vault=vault.ref, succession=self._fence.stored, known=check.standing.archives)
-            )
-        except RewindError as error:
-            log.info("could not check vault %s for rivals: %s", vault.name, error)
-            check.due_s = self._backups.launcher.seconds() + RETRY_S
-            return
-        finally:
-            check.is_running = False
+        check.standing = await self._backups.tasks.run(
+            FindRelatives(vault=vault.ref, succession=self._fence.stored, known=check.standing.archives)
+        )
         now_s = self._backups.launcher.seconds()
         if now_s >= check.counted_s + ACTIVE_CHECK_INTERVAL_S:  # a running cluster need not have written sooner
             before, check.ends = check.ends, {one.cluster_id: one.end for one in check.standing.relatives}
@@ -179,7 +171,7 @@ class Rivals:
                 now_s,
             )
         is_active = check.changes or check.ends != {one.cluster_id: one.end for one in check.standing.relatives}
-        check.due_s = now_s + (ACTIVE_CHECK_INTERVAL_S if is_active else self._interval_s)
+        check.task.postpone(ACTIVE_CHECK_INTERVAL_S if is_active else self._interval_s)
 
 
 def _advice(command: str) -> str:

@@ -51,7 +51,7 @@ class StartupCheck:
             read = ensureDeferred(self._read(vault))
             read.addErrback(lambda failure: log.error("could not read the claims: %s", failure.getTraceback()))
         until_s = seconds() + LISTING_TIMEOUT_S
-        while (self._hold is not None or self._fence.is_recording) and seconds() < until_s:
+        while (self._hold is not None or self._fence.recording.is_running) and seconds() < until_s:
             await Sleeper(server.timers).sleep(POLL_S)
         for vault in self._unread():
             log.warning("writes wait until vault %s shows whether this cluster was replaced", vault.name)
