@@ -89,8 +89,11 @@ timed-%: $(VENV)/.tools $(VENV)/.compiled  ## any target, followed by its durati
 # A server reads the console's files when it starts, so it must not start while they are being built.
 timed-conformance timed-conformance-upstream: | $(filter timed-console-check,$(MAKECMDGOALS))
 
-test-newest:  ## tests with the newest versions of all libraries, in an environment of their own
+CAPPED := greenlet rethinkdb rocksdict twisted uvloop
+test-newest:  ## tests with the newest versions of all libraries, even beyond their upper bounds, in an environment of their own
 	rm -rf build/newest
+	$(MAKE) VENV=build/newest CONSTRAINTS= build/newest/.tools
+	build/newest/bin/python -m pip install --disable-pip-version-check --no-warn-conflicts --upgrade $(CAPPED)
 	$(MAKE) VENV=build/newest CONSTRAINTS= test conformance integration-core
 
 constraints: $(VENV)/.tools  ## pins new dependencies; ARGS=--upgrade moves all pins to the newest versions

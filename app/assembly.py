@@ -278,7 +278,7 @@ class Assembly:
             on_fatal=self._on_fatal,
             disk=self.inherited.disk,
             disk_name=self.inherited.disk_name,
-            wanted_bytes=self.cluster_service.snapshots.wanted_bytes,
+            required_bytes=self.cluster_service.snapshots.required_bytes,
         )
         self.log_retention = LogRetention(
             self.store, settings.log.retain_bytes, self.space.log_limit, lambda: self.integrity.required_from()

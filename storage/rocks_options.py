@@ -1,6 +1,6 @@
 """RocksDB tuning: memory budgets and the options for files and memtables.
 
-These settings affect performance only, never the engine's contents.
+Except for FORMAT_VERSION, these settings affect performance only, never the engine's contents.
 """
 
 from __future__ import annotations
@@ -13,6 +13,9 @@ from rocksdict import BlockBasedOptions, Cache, DBCompressionType, Options, Writ
 
 from rewinddb.open_files import RESERVED_SHARE, limit, max_engine_files
 
+# A snapshot consists of RocksDB's files, so all members must write a format that the others can read, whatever the
+# default of their library is.
+FORMAT_VERSION: Final = 6
 ZSTD_LEVEL: Final = 1
 BLOCK_BYTES: Final = 16 << 10  # as fast as 4 KB for cached gets, and 60 % of the size with zstd
 SLOWDOWN_FILES: Final = 30  # level 0 file count at which writes slow down and flushes wait
@@ -86,6 +89,7 @@ def database_options(settings: RocksSettings, cache: Cache | None = None) -> Opt
     files at once, a hash index in blocks, the hyper-clock cache.
     """
     blocks = BlockBasedOptions()
+    blocks.set_format_version(FORMAT_VERSION)
     cache = cache or Cache(settings.block_cache_bytes)
     blocks.set_block_cache(cache)
     blocks.set_block_size(BLOCK_BYTES)

@@ -18,12 +18,14 @@ concurrency:
 
 env:
   PYTHON: python
+  # The weekly run also restores the vault of each integration test, and compares the result with the server.
+  RECOVERY: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '--check-recovery' || '' }}
 
 jobs:
   make:
     name: make ${{ matrix.target }} (${{ matrix.python }})
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 120
     strategy:
       fail-fast: false
       matrix:
@@ -115,10 +117,14 @@ jobs:
   test-newest:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
       - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
+      - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: make test-newest

@@ -21,7 +21,7 @@ def lowest_versions():
     """The lowest version of each library that pyproject.toml allows, as pip's constraints."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     lines = project["dependencies"] + [line for extra in EXTRAS for line in project["optional-dependencies"][extra]]
-    return "\n".join(re.sub(r"\[.*?\]", "", line).replace(">=", "==") for line in lines)
+    return "\n".join(re.sub(r"\[.*?\]|,<[\d.]+", "", line).replace(">=", "==") for line in lines)
 
 
 @pytest.mark.parametrize("python", ["3.11", "3.12", "3.13"])

@@ -159,12 +159,12 @@ def _index_function(definition: dict[str, Any]) -> IndexFunction:
                     out.append([])  # a value that cannot be a key: the row is not in the index
         return out
 
-    def keys_or_none(rows: list[Any]) -> list[list[bytes]]:
+    def keys_or_empty(rows: list[Any]) -> list[list[bytes]]:
         """Runs while the log is applied, where an exception would stop every member, also after a restart."""
         try:
             return keys_of(rows)
         except RecursionError:  # the function built a value that is nested too deeply
-            return [keys_or_none([row])[0] for row in rows] if len(rows) > 1 else [[]]
+            return [keys_or_empty([row])[0] for row in rows] if len(rows) > 1 else [[]]
 
     def keys_or_omitted(rows: list[Any]) -> list[list[bytes]]:
         try:
@@ -176,7 +176,7 @@ def _index_function(definition: dict[str, Any]) -> IndexFunction:
     if terms := component_terms(definition):
         term, (variables, _) = definition["function"][:2]
         stored = _compound_keys_of(function, [compile_function([term, [variables, one]]) for one in terms])
-    return IndexFunction(keys_or_none, fields_read(function), row_decoder, stored)
+    return IndexFunction(keys_or_empty, fields_read(function), row_decoder, stored)
 
 
 def _compound_keys_of(function: Func, components: list[Func]) -> KeysOf:

@@ -149,7 +149,7 @@ class SnapshotManager:
         self._verifying: set[bytes] = set()
         self._verified: dict[bytes, tuple[int, Path]] = {}  # (log index, directory) by transfer ID
         self._checks = checks
-        self._wanted_bytes, self.refused_s = 0, 0.0
+        self._required_bytes, self.refused_s = 0, 0.0
         self._deleting: set[Path] = set()
         self.is_refilling = self._is_withheld = False
         self._remove_leftovers()
@@ -159,7 +159,7 @@ class SnapshotManager:
     def withhold(self, is_withheld: bool) -> None:
         """Stops or resumes offering snapshots, because the rows are damaged or sound again."""
         if is_withheld != self._is_withheld:
-            self._is_withheld, self._wanted_bytes = is_withheld, 0
+            self._is_withheld, self._required_bytes = is_withheld, 0
         self.release()
 
     def newest(self, least_index: int = 0) -> Snapshot:
@@ -248,19 +248,19 @@ class SnapshotManager:
 
     # -- disk space
 
-    def wanted_bytes(self) -> int:
+    def required_bytes(self) -> int:
         """Returns the free space that a refused snapshot needs, or 0 if none is waiting."""
-        return self._wanted_bytes if self._reactor.seconds() - self.refused_s < REFUSAL_TTL_S else 0
+        return self._required_bytes if self._reactor.seconds() - self.refused_s < REFUSAL_TTL_S else 0
 
     def missing_bytes(self) -> int:
-        """Returns how much of `wanted_bytes` is not free."""
-        return max(0, wanted - disk_usage(self._directory)[0]) if (wanted := self.wanted_bytes()) else 0
+        """Returns how much of `required_bytes` is not free."""
+        return max(0, required - disk_usage(self._directory)[0]) if (required := self.required_bytes()) else 0
 
     def issues(self) -> Iterator[Issue]:
         if missing := self.missing_bytes():
             path = str(self._data_directory.path)
             text = f"It needs {format_size(missing)} more disk space in {path} to catch up from a snapshot."
-            info = {"free_bytes": self._wanted_bytes - missing, "folder": path}
+            info = {"free_bytes": self._required_bytes - missing, "folder": path}
             yield Issue("disk_full", str(self._directory), True, text, info)
 
     def free_leftovers(self) -> bool:
@@ -288,10 +288,10 @@ class SnapshotManager:
         self.stop_receiving(incoming)
         if not incoming.offset:
             incoming.discard()
-        self._wanted_bytes = size + self._margin_bytes(disk_usage(self._directory)[1])
+        self._required_bytes = size + self._margin_bytes(disk_usage(self._directory)[1])
         self.refused_s = self._reactor.seconds()
         self.free_leftovers()
-        return DiskFull(f"It needs {format_size(self._wanted_bytes)} of free disk space for the snapshot.")
+        return DiskFull(f"It needs {format_size(self._required_bytes)} of free disk space for the snapshot.")
 
     def _margin_bytes(self, disk_bytes: int) -> int:
         return margin_bytes(disk_bytes) if self._is_withheld else 0
@@ -327,7 +327,7 @@ class SnapshotManager:
         incoming = IncomingSnapshot(self._directory / f"in-{ship.hex()}", snapshot, size)
         if not self.has_room(size - incoming.offset):
             raise self.refuse(incoming, size)
-        self._receiving[incoming], self._wanted_bytes = ship, 0
+        self._receiving[incoming], self._required_bytes = ship, 0
         return SnapshotSink(self, ship, incoming, size)
 
     def _running_transfers(self, *resumed: bytes) -> set[str]:

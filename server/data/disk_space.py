@@ -117,7 +117,7 @@ class RetryOnFullDisk:
 class DiskSpaceMonitor:
     """The disk space monitor. After `begin`, `tick` must be called every second.
 
-    `wanted_bytes` returns the free space for which a snapshot is waiting, or 0.
+    `required_bytes` returns the free space for which a snapshot is waiting, or 0.
     """
 
     def __init__(
@@ -129,7 +129,7 @@ class DiskSpaceMonitor:
         on_fatal: Callable[[Exception], None],
         disk: Callable[[Path], tuple[int, int]] = disk_usage,
         disk_name: str = DISK_NAME,
-        wanted_bytes: Callable[[], int] = lambda: 0,
+        required_bytes: Callable[[], int] = lambda: 0,
     ) -> None:
         self._data_directory = directory
         self._path = directory.path
@@ -139,7 +139,7 @@ class DiskSpaceMonitor:
         self.machine = RetryOnFullDisk(machine)
         self._disk = disk
         self._disk_name = disk_name
-        self._wanted_bytes = wanted_bytes
+        self._required_bytes = required_bytes
         self._is_making_room = False
         self._node: Node
         self._replica: Replica
@@ -197,7 +197,7 @@ class DiskSpaceMonitor:
 
     def _make_room(self) -> None:
         """Gives up history and log for a snapshot that does not fit, but only if it fits without them."""
-        missing, was_making_room = self._wanted_bytes() - self.free_bytes, self._is_making_room
+        missing, was_making_room = self._required_bytes() - self.free_bytes, self._is_making_room
         self._is_making_room = missing > 0 and not self._node.is_leader and missing <= self._expendable_bytes()
         if self._is_making_room:
             self._history.reclaim()

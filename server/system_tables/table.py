@@ -49,7 +49,7 @@ class RowChange:
         is_key_generated: The insert generated the primary key.
         identifier_format: "name" or "uuid".
         catalog: The latest catalog, which cannot change during the write.
-        unused: Allocates a table or index ID.
+        allocate_id: Allocates a table or index ID.
         effects: The table's `write` appends its catalog effects here.
         after: Optionally set by `write`. Called once the effects are applied, and may wait. Returns the row to show; an
             exception becomes the write's error.
@@ -63,7 +63,7 @@ class RowChange:
     is_key_generated: bool
     identifier_format: str
     catalog: Catalog
-    unused: Callable[[], int]
+    allocate_id: Callable[[], int]
     effects: list[Effect] = field(default_factory=list)
     after: Callable[[], Row | None] | None = None
     prepared: Mapping[Hashable, Any] = field(default_factory=dict)

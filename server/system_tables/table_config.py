@@ -169,7 +169,7 @@ class TableConfigTable:
         if config.name in database.tables:
             raise ReqlOpFailedError(f"Table `{database.name}.{config.name}` already exists.")
         options = {**config.settings, "shards": config.shards}
-        table = Table(change.unused(), change.key, database.uuid, config.name, config.primary_key, options)
+        table = Table(change.allocate_id(), change.key, database.uuid, config.name, config.primary_key, options)
         change.effects.append(
             CreateTable(table.table_id, table.uuid, database.uuid, table.name, table.primary_key, options)
         )

@@ -128,7 +128,7 @@ class _RowWrite:
         self.change: RowChange | None = None
         self.prepared: dict[Hashable, object] = {}
 
-    def make(self, catalog: Catalog, unused: Any) -> tuple[list[Effect], list[str]]:
+    def make(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], list[str]]:
         """Returns the effects, and warnings about them."""
         writer = self._writer
         env, source = writer._env, writer._source
@@ -144,7 +144,7 @@ class _RowWrite:
             self._key_is_made,
             writer._identifier_format,
             catalog,
-            unused,
+            allocate_id,
             prepared=self.prepared,
         )
         self.result = source.write(change)

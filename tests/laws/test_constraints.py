@@ -22,3 +22,9 @@ def test_every_dependency_is_pinned_to_a_version_that_it_allows():
         needed = Requirement(line)
         versions = [one.version for pin in pins if pin.name == canonicalize_name(needed.name) for one in pin.specifier]
         assert versions and all(version in needed.specifier for version in versions), line
+
+
+def test_weekly_run_goes_beyond_every_upper_bound():
+    lines = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]["dependencies"]
+    capped = sorted(one.name for one in map(Requirement, lines) if "<" in str(one.specifier))
+    assert f"CAPPED := {' '.join(capped)}\n" in (ROOT / "Makefile").read_text(encoding="utf-8")

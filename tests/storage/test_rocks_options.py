@@ -54,6 +54,8 @@ def test_tuned_options_take_effect(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     RocksEngine(tmp_path / "db", settings).close()
     found = options_of(tmp_path / "db")
     expected = {
+        # readable by all members
+        "format_version": "6",
         # always bounded
         "max_open_files": "700",
         "keep_log_file_num": "4",

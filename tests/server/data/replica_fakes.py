@@ -155,9 +155,9 @@ def make_fake_replica():
 
 
 def create(name):
-    def change(catalog, unused):
+    def change(catalog, allocate_id):
         if name in catalog.databases:
             raise KeyError(name)
-        return [(Kind.CREATE_DATABASE, f"uuid-{name}", name)], unused()
+        return [(Kind.CREATE_DATABASE, f"uuid-{name}", name)], allocate_id()
 
     return change

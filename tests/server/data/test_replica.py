@@ -216,14 +216,17 @@ def test_catalog_changes_are_serialized(world):
 
 def test_change_without_effects_writes_nothing(world):
     log, _, replica = world
-    assert Run(replica.change_catalog, lambda catalog, unused: ([], "same")).result == "same"
+    assert Run(replica.change_catalog, lambda catalog, allocate_id: ([], "same")).result == "same"
     assert log.entries == []
 
 
 def test_allocated_ids_are_unique(world):
     _, _, replica = world
     replica.catalog.next_id = 7
-    assert Run(replica.change_catalog, lambda catalog, unused: ([], [unused(), unused()])).result == [7, 8]
+    assert Run(replica.change_catalog, lambda catalog, allocate_id: ([], [allocate_id(), allocate_id()])).result == [
+        7,
+        8,
+    ]
 
 
 @given(st.lists(st.booleans(), max_size=8))
