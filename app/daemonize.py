@@ -29,7 +29,7 @@ def switch_user(user: str, group: str, directory: Path | None) -> None:
         raise BadSetting(f"--runuser, --rungroup: {error.args[0]}") from error
     try:
         if directory is not None:
-            _hand_over(directory, account.pw_uid if account else -1, group_id)
+            _change_owner(directory, account.pw_uid if account else -1, group_id)
         if group_id >= 0:
             os.setgid(group_id)
         if account is not None:
@@ -43,7 +43,7 @@ def switch_user(user: str, group: str, directory: Path | None) -> None:
         ) from error
 
 
-def _hand_over(directory: Path, user_id: int, group_id: int) -> None:
+def _change_owner(directory: Path, user_id: int, group_id: int) -> None:
     if not directory.exists():
         directory.mkdir(parents=True, mode=0o700)
         os.chown(directory, user_id, group_id)

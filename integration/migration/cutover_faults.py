@@ -216,7 +216,7 @@ class World:
         with self._fault(THERE):  # it interrupts cursors that are still open there
             reconfigure = clients.FIXED.reconfigure(shards=rng.choice((1, 2)), replicas=len(self.sources))
             self.on_source(self.sources[0], reconfigure.run)
-            self.wait(lambda: self.on_source(self.sources[0], clients.FIXED.get_write_hook().run), "the fence")
+            self.wait(lambda: self.on_source(self.sources[0], clients.FIXED.get_write_hook().run), "the write block")
 
     def _outage(self, rng):
         with self._changes(rng, may_drop_tables=self.owner == HERE):

@@ -113,7 +113,7 @@ def permission_problems(source: Inventory, url: str) -> Iterator[Problem]:
         yield Problem(
             True,
             f"The replication user {user} lacks permissions at the source: {format_names(lacking)}.",
-            "Replicate as `admin`, or `grant` them: the fence and reverse replication need them.",
+            "Replicate as `admin`, or `grant` them: the write block and reverse replication need them.",
         )
     unwritable = [name for name in WRITTEN_SYSTEM_TABLES if not is_granted(grants, "write", f"{SYSTEM_DB}.{name}")]
     if unwritable:
@@ -127,7 +127,7 @@ def permission_problems(source: Inventory, url: str) -> Iterator[Problem]:
 
 
 def source_problems(survey: SurveyResult) -> Iterator[Problem]:
-    if not survey.can_fence:
+    if not survey.can_block_writes:
         yield Problem(
             False,
             f"The source ({survey.version}) has no write hooks, so it cannot be made to refuse writes.",

@@ -1,6 +1,6 @@
 """The cutover: this cluster replaces the source. `steps` describes the sequence.
 
-While clients are held, the source is fenced, and a barrier on every feed proves that its last change has arrived.
+While clients are held, writes to the source are blocked, and a barrier on every feed proves that the last has arrived.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from rewinddb.migration.cutover.steps import (
     CutoverContext,
     CutoverJob,
     Deadline,
-    Handover,
+    OwnerChange,
     release_to_source,
 )
 from rewinddb.migration.cutover.worker.messages import (
+    BlockWrites,
     Connect,
-    Fence,
     Flush,
     Hooks,
     ReadAdmin,
@@ -43,11 +43,11 @@ from rewinddb.server.jobs.queue import Job
 CATCH_UP_TIMEOUT_S: Final = 10.0  # a table whose changes take longer is not in sync
 
 
-class Cutover(Handover):
+class Cutover(OwnerChange):
     """One attempt.
 
     Args:
-        can_fence: Whether the source has write hooks.
+        can_block_writes: Whether the source has write hooks.
         replication_problems: Returns why the replicas are not known to equal the source.
     """
 
@@ -59,19 +59,23 @@ class Cutover(Handover):
         job: Job[CutoverJob],
         replicator: Replicator,
         *,
-        can_fence: bool,
+        can_block_writes: bool,
         replication_problems: Callable[[], list[Problem]],
     ) -> None:
         super().__init__(context, job)
         self._replicator = replicator
         self._run = replicator.requests.run
-        self._can_fence = can_fence
+        self._can_block_writes = can_block_writes
         self._replication_problems = replication_problems
         self._admin: SourceAdmin
-        self._may_be_fenced = False
+        self._may_be_blocked = False
 
     def check(self) -> list[Problem]:
-        """Rows are counted unless replication has a problem, which is then fatal even if it passes meanwhile."""
+        """Returns what stands in the way of a cutover: problems of replication, and differences between both sides.
+
+        Rows are not counted while replication has a problem. That problem is therefore returned even if it has
+        passed by the end of the check.
+        """
         deadline = self._deadline()
         deadline.result(self._run(Connect()))
         self._admin = deadline.result(self._run(ReadAdmin()))
@@ -121,26 +125,27 @@ class Cutover(Handover):
         self._source = pause.result(self._run(ReadInventory(counts_rows=False)))
         self._require_accepted(self._differences(self._accounts()))  # a renamed table could not pass the barrier
         self.set_phase("the source refuses writes")
-        if self._can_fence:
-            context.data.prepare_read("single")  # a deposed leader must not fence after its successor has aborted
+        if self._can_block_writes:
+            # A deposed leader must not block writes after the next one has aborted the cutover.
+            context.data.prepare_read("single")
             if ownership(context.data.catalog) != holding:
                 raise RewindError("Another server has aborted the cutover.")
-            self._may_be_fenced = True
-            pause.result(self._run(Fence(hooks, context.address())))
+            self._may_be_blocked = True
+            pause.result(self._run(BlockWrites(hooks, context.address())))
         self.set_phase("the last changes arrive")
         pause.wait(self._replicator.request_barrier(), "The source's last changes did not arrive")
         self.set_phase("comparing both sides")
         pause.result(self._run(Flush(list(hooks))))
         self._source = pause.result(self._run(self._recount))
-        if self._can_fence:
+        if self._can_block_writes:
             self._unmask_hooks(hooks)
         self._commit(pause, holding, partial(self._decide, hooks))
 
     def _unmask_hooks(self, hooks: Hooks) -> None:
-        """Replaces the fences in the inventory with the tables' own hooks. Raises RewindError if a fence is missing."""
+        """Puts the tables' own hooks into the inventory. Raises RewindError if a table has lost its write block."""
         for name, table in self._source.tables.items():
             if table.id in hooks and not table.error:
-                if not table.is_fenced:
+                if not table.is_blocked:
                     raise RewindError(f"The write hook of {name} was changed during the cutover.")
                 table.write_hook = hooks[table.id]
 
@@ -165,4 +170,4 @@ class Cutover(Handover):
         return owned, [*accounts.effects(catalog), *stop_replication_effects(catalog), reverse]
 
     def _abort(self) -> None:
-        release_to_source(self._context, self._job.id, self._run if self._may_be_fenced else None)
+        release_to_source(self._context, self._job.id, self._run if self._may_be_blocked else None)

@@ -57,7 +57,7 @@ class ReverseReplicationService:
     """Call `tick` once per second.
 
     Args:
-        address: Returns the HOST:PORT that the error of a fence names.
+        address: Returns the HOST:PORT that the error of a write block names.
 
     Attributes:
         state: The worker's latest state, which the log has or will have shortly.
@@ -91,14 +91,14 @@ class ReverseReplicationService:
             self.stop("Reverse replication has ended on this server.")
             self._passwords.clear()
         elif replaced_source(catalog) is None:
-            pass  # the worker only removes the fence; later entries are the source's own changes
+            pass  # the worker only removes the write block; later entries are the source's own changes
         elif self._supervisor.is_due:
             self._start()
         elif self._supervisor.is_running:
             self._announce()
             if self._seconds() - self._saved_s >= (SAVE_INTERVAL_S if self._unsaved_rows else IDLE_SAVE_INTERVAL_S):
                 self._save()
-            # Only the server starts an audit, so that the worker of a stuck server cannot fence after a rollback.
+            # Only the server starts an audit, so that a stuck server's worker cannot block writes after a rollback.
             is_audit_due = not self._is_auditing and self._seconds() - self._audited_s >= AUDIT_INTERVAL_S
             if is_audit_due and is_in_state(catalog, OWNED):
                 self._is_auditing, self._audited_s = True, self._seconds()
@@ -188,7 +188,7 @@ class ReverseReplicationService:
         if event.state is not None:
             for key in event.state.unfenced.keys() - before.unfenced.keys():
                 log.warning(
-                    "the fence of %s at the source was missing and has been restored", event.state.unfenced[key]
+                    "the write block of %s at the source was missing and has been restored", event.state.unfenced[key]
                 )
             self._save(is_awaited=True)
 
@@ -231,7 +231,7 @@ class ReverseReplicationService:
 
     @property
     def unfenced(self) -> list[str]:
-        """The tables that were found without their fence since the cutover."""
+        """The tables that were found without their write block since the cutover."""
         return sorted(self._stored.unfenced.values())
 
     @property

@@ -1,7 +1,7 @@
 """The rollback, which makes the source the owner again, and `finish`, which gives up that possibility.
 
 `steps` describes the sequence. While clients are held, reverse replication writes the last changes to the source's
-disks. The fence is removed only after the log entry that changes the owner; every later leader retries that.
+disks. The write block is removed only after the log entry that changes the owner; every later leader retries that.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from rewinddb.migration.cutover.steps import (
     CutoverContext,
     CutoverJob,
     Deadline,
-    Handover,
+    OwnerChange,
     release_to_source,
 )
 from rewinddb.migration.cutover.worker.messages import Connect, Flush, ReadInventory, ResultT, SourceRequest
@@ -41,7 +41,7 @@ from rewinddb.migration.replication.ownership import (
     REVERSE_STATE_KEY,
     REVERSE_STATES,
     ROLLING_BACK,
-    UNFENCING,
+    UNBLOCKING,
     Ownership,
     change_ownership,
     ownership,
@@ -61,13 +61,13 @@ MAX_LAG_ENTRIES: Final = 20_000  # a few seconds of work
 MAX_CATCH_UP_ROUNDS: Final = 5
 
 
-class Rollback(Handover):
-    owner, successor, committed_state = "This cluster", "The source", UNFENCING
+class Rollback(OwnerChange):
+    owner, successor, committed_state = "This cluster", "The source", UNBLOCKING
 
     def __init__(self, context: CutoverContext, job: Job[CutoverJob], reverse: ReverseReplicationService) -> None:
         super().__init__(context, job)
         self._reverse = reverse
-        self._fenced_at_count: set[str] = set()  # IDs of the tables that had never lost their fence at the full count
+        self._blocked_at_count: set[str] = set()  # IDs of the tables that had always been blocked at the full count
 
     def check(self) -> list[Problem]:
         reverse = self._reverse
@@ -104,12 +104,12 @@ class Rollback(Handover):
         self._source = self._run_in_sync(self._deadline(counts_rows), ReadInventory(counts_rows))
         if counts_rows:
             self._plan_recount({})
-            self._fenced_at_count = self._always_fenced()
+            self._blocked_at_count = self._always_blocked()
         return self._differences(local)
 
-    def _always_fenced(self) -> set[str]:
-        fenced = {table.id for table in self._source.tables.values() if table.is_fenced}
-        return fenced - self._reverse.state.unfenced.keys()
+    def _always_blocked(self) -> set[str]:
+        blocked = {table.id for table in self._source.tables.values() if table.is_blocked}
+        return blocked - self._reverse.state.unfenced.keys()
 
     def _differences(self, local: _LocalState) -> list[Problem]:
         state, source = self._reverse.state, self._source
@@ -117,8 +117,8 @@ class Rollback(Handover):
             table.id = state.tables.get(table.id, "")
             table.shards, table.replicas = state.shapes.get(table.id, (1, 1))
         for table in source.tables.values():
-            if table.is_fenced:
-                table.write_hook = state.hooks.get(table.id)  # which will replace the fence
+            if table.is_blocked:
+                table.write_hook = state.hooks.get(table.id)  # which will replace the write block
         for name, user in local.inventory.users.items():
             document = local.users[name]
             user.is_password_shared = state.passwords.get(name) == document.salt
@@ -127,10 +127,10 @@ class Rollback(Handover):
         found = compare(local.inventory, source, ROLLBACK)
         if local.is_restoring:
             found.append(Problem(True, "A restore is running.", "Wait until it has finished.", is_transient=True))
-        exposed = self._fenced_at_count - self._always_fenced()
+        exposed = self._blocked_at_count - self._always_blocked()
         for name, table in source.tables.items():
             if table.id in exposed and table.rows is None:
-                message = f"Table {name} lost its fence after its rows were counted, and may have direct writes."
+                message = f"Table {name} lost its write block after its rows were counted, and may have direct writes."
                 found.append(Problem(True, message, "Run the rollback again, which counts them again."))
         return found
 
@@ -152,15 +152,15 @@ class Rollback(Handover):
         self._require_accepted(self._differences(_LocalState(self._context)))
         assert owned.source is not None
         source = replace(owned.source, databases=sorted(self._source.databases.values()))
-        unfencing = Ownership(
-            state=UNFENCING,
+        unblocking = Ownership(
+            state=UNBLOCKING,
             attempt=self._job.id,
             hooks=self._reverse.state.hooks,
             is_rollback=True,
             admin_salt=owned.admin_salt,
             source_admin_salt=owned.source_admin_salt,
         )
-        return unfencing, [
+        return unblocking, [
             SOURCES.put(catalog, source.id, source),
             *self._replica_effects(catalog, owned, source.id),
             *self._user_effects(catalog, owned, source.id),
@@ -204,7 +204,7 @@ class Rollback(Handover):
         except (ReqlError, RewindError) as error:
             raise RewindError(
                 f"The source owns the data now, but may still refuse writes: {error}",
-                "Its fence is removed as soon as it can be reached.",
+                "Its write block is removed as soon as it can be reached.",
             ) from error
 
 

@@ -30,7 +30,7 @@ from rewinddb.migration.cutover.worker.messages import Survey
 from rewinddb.migration.replication.ownership import (
     HOLDING,
     ROLLING_BACK,
-    UNFENCING,
+    UNBLOCKING,
     is_owner,
     ownership,
     replaced_source,
@@ -152,7 +152,11 @@ class CutoverService:
         request = replicator.requests.run(Survey([port for port in ports if port is not None], duration_s))
         survey = Deadline(self._context, REQUEST_TIMEOUT_S, job).result(request)
         cutover = Cutover(
-            self._context, job, replicator, can_fence=survey.can_fence, replication_problems=self._replication_problems
+            self._context,
+            job,
+            replicator,
+            can_block_writes=survey.can_block_writes,
+            replication_problems=self._replication_problems,
         )
         problems = [*cutover.check(), *checks.source_problems(survey), *checks.user_problems(self._documents.catalog())]
         if (backups := self._backups.summary()) is not None:
@@ -206,11 +210,11 @@ class CutoverService:
     # -- recovery
 
     def _recover(self) -> None:
-        """Ends a hold whose job is gone: its leader stopped, or it could not reach the source to remove the fence."""
+        """Ends a hold whose job is gone: its leader stopped, or it could not reach the source to unblock it."""
         document, replicator = ownership(self._documents.catalog()), self._replication.replicator
         if document is not None and document.state == ROLLING_BACK:
             recover = partial(self._context.change, abort_rollback)
-        elif document is not None and document.state in (HOLDING, UNFENCING) and replicator is not None:
+        elif document is not None and document.state in (HOLDING, UNBLOCKING) and replicator is not None:
             recover = partial(release_to_source, self._context, document.attempt, replicator.requests.run)
         else:
             return

@@ -24,10 +24,10 @@ from twisted.python.failure import Failure
 from rewinddb.migration.cutover.checks import Problem, ProblemRow, blocking_message, format_names
 from rewinddb.migration.cutover.client_hold import ClientHold
 from rewinddb.migration.cutover.worker.inventory import Inventory
-from rewinddb.migration.cutover.worker.messages import ReadInventory, RemoveFence, SourceRequest
+from rewinddb.migration.cutover.worker.messages import ReadInventory, SourceRequest, UnblockWrites
 from rewinddb.migration.replication.ownership import (
     HOLDING,
-    UNFENCING,
+    UNBLOCKING,
     Ownership,
     change_ownership,
     is_in_state,
@@ -86,7 +86,7 @@ class CutoverContext:
     Attributes:
         seconds: A monotonic clock.
         now_ms: The log's clock.
-        address: Returns the HOST:PORT that the error of a fence names.
+        address: Returns the HOST:PORT that the error of a write block names.
         system_tables: Returns the names of all system tables.
     """
 
@@ -144,7 +144,7 @@ class Deadline:
         return outcome
 
 
-class Handover(ABC):
+class OwnerChange(ABC):
     """One attempt at a cutover or a rollback. Call `check` and then `run`, in a fiber."""
 
     owner: ClassVar[str]
@@ -269,17 +269,17 @@ def release_to_source(
     timeout_s: float = RELEASE_TIMEOUT_S,
     is_decided: bool = False,
 ) -> None:
-    """Removes the fence with `run`, if one may be set, and releases the clients to the source. Raises RewindError.
+    """Unblocks the source with `run`, if it may be blocked, and releases the clients to it. Raises RewindError.
 
-    Unless the caller has just committed UNFENCING (`is_decided`), that is committed first. It proves that this server
+    Unless the caller has just committed UNBLOCKING (`is_decided`), that is committed first. It proves that this server
     is still the leader, and that the attempt can no longer make this cluster the owner.
     """
     document = ownership(context.data.catalog)
-    if document is None or not is_in_state(context.data.catalog, HOLDING, UNFENCING, attempt=attempt):
+    if document is None or not is_in_state(context.data.catalog, HOLDING, UNBLOCKING, attempt=attempt):
         raise RewindError("Another job or server has changed which cluster owns the data.")
     if run is not None:
         if not is_decided:
-            before, document = document, replace(document, state=UNFENCING)
+            before, document = document, replace(document, state=UNBLOCKING)
             context.set_ownership(before, document)
-        Deadline(context, timeout_s).result(run(RemoveFence(document.hooks or {}, document.is_rollback)))
+        Deadline(context, timeout_s).result(run(UnblockWrites(document.hooks or {}, document.is_rollback)))
     context.set_ownership(document, None)

@@ -1,10 +1,10 @@
 """The document that says which cluster owns the data during a migration. A new leader recovers from it alone.
 
 (none)        The source owns the data and is replicated.
-HOLDING       The source owns the data. Clients are held, and the source may be fenced.
+HOLDING       The source owns the data. Clients are held, and the source may be blocked.
 OWNED         This cluster owns the data, and replicates its changes to the source.
 ROLLING_BACK  This cluster owns the data. Clients are held until the source has the last change.
-UNFENCING     The source owns the data. Clients are held until its fence is removed.
+UNBLOCKING    The source owns the data. Clients are held until its write block is removed.
 FINISHED      This cluster owns the data permanently.
 """
 
@@ -22,7 +22,7 @@ from rewinddb.model.errors import RewindError
 HOLDING: Final = "holding"
 OWNED: Final = "here"
 ROLLING_BACK: Final = "returning"
-UNFENCING: Final = "returned"
+UNBLOCKING: Final = "returned"
 FINISHED: Final = "finished"
 
 
@@ -31,8 +31,8 @@ class Ownership(Document, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         attempt: The ID of the job that wrote it.
-        hooks: The source's own write hooks, while a fence may have to be removed.
-        is_rollback: Whether UNFENCING ends a rollback rather than an aborted cutover.
+        hooks: The source's own write hooks, while a write block may have to be removed.
+        is_rollback: Whether UNBLOCKING ends a rollback rather than an aborted cutover.
         is_closed: Whether the tables reject writes, in the last phase of ROLLING_BACK.
         source: The document of the replaced source.
         copies: The documents of the replicas at the cutover.
@@ -90,7 +90,7 @@ def is_owner(catalog: Catalog) -> bool:
 
 def is_held(catalog: Catalog) -> bool:
     """Whether clients must be held."""
-    return is_in_state(catalog, HOLDING, ROLLING_BACK, UNFENCING)
+    return is_in_state(catalog, HOLDING, ROLLING_BACK, UNBLOCKING)
 
 
 def replaced_source(catalog: Catalog) -> SourceDocument | None:

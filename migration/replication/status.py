@@ -98,8 +98,8 @@ def replication_issues(statuses: Iterable[SourceStatus]) -> Iterator[Issue]:
                 yield Issue("source_behind", key, True, text, {"url": url, "error": error})
             if reverse.unfenced:
                 text = (
-                    f"Tables of {url} briefly lost their fence, for example through a `reconfigure`. Direct writes in "
-                    f"that period are missing here: {', '.join(reverse.unfenced[:MAX_TABLE_ISSUES])}"
+                    f"Tables of {url} briefly lost their write block, for example through a `reconfigure`. Direct "
+                    f"writes in that period are missing here: {', '.join(reverse.unfenced[:MAX_TABLE_ISSUES])}"
                 )
                 yield Issue("source_unfenced", key, False, text, {"url": url, "tables": reverse.unfenced})
         if status.users_error:

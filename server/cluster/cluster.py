@@ -574,7 +574,7 @@ class Cluster:
         """Transfers leadership to a member as soon as that interrupts no query."""
         self._leadership_transfer.transfer_to(member_id)
 
-    def hand_over(self, timeout_s: float = SHUTDOWN_TRANSFER_TIMEOUT_S) -> Deferred[None]:
+    def resign(self, timeout_s: float = SHUTDOWN_TRANSFER_TIMEOUT_S) -> Deferred[None]:
         """Transfers leadership before shutdown. Fires when another member leads, or after the timeout."""
         done: Deferred[None] = Deferred()
         until = self._reactor.seconds() + timeout_s

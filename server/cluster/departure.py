@@ -88,21 +88,21 @@ class Departures:
         self._cluster.announce_stop()
         if self._node.is_leader and self._cluster.has_staying_quorum:
             await self._sleep(ANNOUNCEMENT_DELAY_S)
-            await self._hand_over()
+            await self._resign()
 
     async def depart(self) -> None:
         """Waits until this member may exit, and logs what the vaults lack. Call when its queries have ended."""
         try:
             if self._cluster.member_id in {*self._cluster.conf.voters, *self._cluster.conf.voters_outgoing}:
-                await self._hand_over()  # it may have been elected since
+                await self._resign()  # it may have been elected since
                 for warning in await self._wait_for_permit():
                     log.warning("%s", warning)
         finally:
             self._has_left = True
 
-    async def _hand_over(self) -> None:
+    async def _resign(self) -> None:
         if self._cluster.has_staying_quorum:
-            await self._cluster.hand_over()
+            await self._cluster.resign()
 
     async def _wait_for_permit(self) -> list[str]:
         node, cluster, began_s = self._node, self._cluster, self._seconds()

@@ -1,4 +1,4 @@
-"""Repairs a vault's log from the WAL: fills gaps, replaces damaged segments, and deletes those of a fenced writer."""
+"""Repairs a vault's log from the WAL: fills gaps, replaces damaged segments, and deletes those of a former writer."""
 
 from __future__ import annotations
 

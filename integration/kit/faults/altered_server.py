@@ -117,7 +117,7 @@ def kill_at(order: Path) -> None:
     """Kills processes at the cutover phase or `ownership` state named in the file `order`, which is then deleted."""
     import psutil
 
-    from rewinddb.migration.cutover.steps import CutoverContext, Handover
+    from rewinddb.migration.cutover.steps import CutoverContext, OwnerChange
     from rewinddb.migration.replication.ownership import ownership
 
     def kill(here: Any) -> None:
@@ -131,10 +131,10 @@ def kill_at(order: Path) -> None:
         for pid in children or [os.getpid() if victim == "server" else int(victim)]:
             os.kill(pid, signal.SIGKILL)
 
-    set_phase, change = Handover.set_phase, CutoverContext.change
+    set_phase, change = OwnerChange.set_phase, CutoverContext.change
 
-    def phase_set(handover: Handover, phase: str) -> None:
-        set_phase(handover, phase)
+    def phase_set(attempt: OwnerChange, phase: str) -> None:
+        set_phase(attempt, phase)
         kill(phase)
 
     def changed(ports: CutoverContext, make: Callable[..., Any]) -> None:
@@ -142,7 +142,7 @@ def kill_at(order: Path) -> None:
         document = ownership(ports.data.catalog)
         kill(None if document is None else document.state)
 
-    Handover.set_phase = phase_set  # type: ignore[method-assign]
+    OwnerChange.set_phase = phase_set  # type: ignore[method-assign]
     CutoverContext.change = changed  # type: ignore[method-assign]
 
 

@@ -41,7 +41,7 @@ class TableEntry(Struct):
     settings: dict[str, str] = field(default_factory=DEFAULT_SETTINGS.copy)
     indexes: dict[str, IndexEntry] = {}
     write_hook: str | None = None
-    is_fenced: bool = False
+    is_blocked: bool = False
     shards: int = 1
     replicas: int = 1
     are_replicas_ready: bool = True

@@ -57,7 +57,7 @@ class SurveyResult(Struct, frozen=True):
     """`connections` is the number of connections that are not this server's, or None if it is unknown."""
 
     version: str
-    can_fence: bool
+    can_block_writes: bool
     clients: list[DirectClient]
     connections: int | None
 
@@ -70,7 +70,7 @@ class Survey(SourceRequest[SurveyResult], frozen=True):
     duration_s: float
 
 
-class Fence(SourceRequest[None], frozen=True):
+class BlockWrites(SourceRequest[None], frozen=True):
     hooks: Hooks
     address: str
 
@@ -79,12 +79,12 @@ class Flush(SourceRequest[None], frozen=True):
     tables: list[str]
 
 
-class RemoveFence(SourceRequest[None], frozen=True):
+class UnblockWrites(SourceRequest[None], frozen=True):
     hooks: Hooks
     restores_missing: bool
 
 
-AnyRequest = Connect | ReadAdmin | ReadInventory | Survey | Fence | Flush | RemoveFence
+AnyRequest = Connect | ReadAdmin | ReadInventory | Survey | BlockWrites | Flush | UnblockWrites
 
 
 class RunRequest(Command, tag="request", frozen=True):
@@ -111,11 +111,11 @@ class ReverseState(Document, frozen=True, kw_only=True):
         databases: IDs at the source, by local UUID.
         tables: IDs at the source, by local ID.
         indexes: Names, by local ID.
-        hooks: What replaces each table's fence at a rollback.
+        hooks: What replaces each table's write block at a rollback.
         shapes: The numbers of shards and replicas, by table ID at the source.
         layouts: The layouts of dropped tables, by "db.table".
         passwords: For each user, the local salt of the password that the source is known to accept.
-        unfenced: The names of tables that were found without their fence, by ID at the source.
+        unfenced: The names of tables that were found without their write block, by ID at the source.
         servers: The source's server IDs, as keys.
         problems: Changes that an earlier version skipped because the source refused them.
     """
@@ -159,7 +159,7 @@ class ApplyLog(Command, tag="apply", frozen=True):
 
 
 class Audit(Command, tag="audit", frozen=True):
-    """Checks the source's tables, and restores missing fences."""
+    """Checks the source's tables, and restores missing write blocks."""
 
 
 class AddPasswords(Command, tag="passwords", frozen=True):
@@ -190,7 +190,7 @@ ReverseCommand = ApplyLog | Audit | AddPasswords | StateSaved | RunRequest
 
 
 class ReplicateToSource(WorkerRequest[None, ReverseEvent, ReverseCommand], tag="write_back", frozen=True, kw_only=True):
-    """Starts reverse replication. `address` is the HOST:PORT that the error of a fence names."""
+    """Starts reverse replication. `address` is the HOST:PORT that the error of a write block names."""
 
     is_long_running: ClassVar[bool] = True
     url: str

@@ -1,6 +1,6 @@
 """Runs the server's requests on the source during a cutover or a rollback.
 
-Requests run in order, so a fence is never removed before the request that sets it has ended.
+Requests run in order, so a write block is never removed before the request that sets it has ended.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from queue import SimpleQueue
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.migration.cutover.worker import messages
 from rewinddb.migration.cutover.worker.connections import SourcePool
-from rewinddb.migration.cutover.worker.fence import fence, flush, remove_fence
 from rewinddb.migration.cutover.worker.identity import admin_salt
 from rewinddb.migration.cutover.worker.messages import RequestResult, RunRequest, SourceAdmin
 from rewinddb.migration.cutover.worker.survey import read_inventory, survey
+from rewinddb.migration.cutover.worker.write_block import block_writes, flush, unblock_writes
 from rewinddb.model.errors import RewindError
 
 log = logging.getLogger("rewinddb.backup")
@@ -70,12 +70,12 @@ class SourceRequestHandler:
                 if pool is not None:
                     pool.close()
                 self._connections()
-            case messages.Fence(hooks, address):
-                fence(self._connections(), hooks, address)
+            case messages.BlockWrites(hooks, address):
+                block_writes(self._connections(), hooks, address)
             case messages.Flush(tables):
                 flush(self._connections(), tables)
-            case messages.RemoveFence(hooks, restores_missing):
-                remove_fence(self._connections(), hooks, restores_missing)
+            case messages.UnblockWrites(hooks, restores_missing):
+                unblock_writes(self._connections(), hooks, restores_missing)
         return None
 
     def _connections(self) -> SourcePool:

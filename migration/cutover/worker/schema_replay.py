@@ -14,11 +14,11 @@ from typing import Any, Final, NamedTuple
 from rewinddb.dump.driver_client import CONNECTION_ERRORS, DriverSession, r
 from rewinddb.dump.server_versions import ServerVersion, create_index, has_write_hooks
 from rewinddb.dump.stored_functions import binary_datum, hook_blob, index_blob, is_same_index
-from rewinddb.migration.cutover.worker.fence import fence_hook, is_fenced
 from rewinddb.migration.cutover.worker.identity import SourceUnavailable
 from rewinddb.migration.cutover.worker.inventory import grants_by_user, is_granted
 from rewinddb.migration.cutover.worker.layouts import Layout, fits, shape_of, usual_layout, with_shards
 from rewinddb.migration.cutover.worker.messages import LocalCatalog, ReverseState
+from rewinddb.migration.cutover.worker.write_block import blocking_hook, is_blocked
 from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.effect_types import CreateIndex, CreateTable, IndexEffect, RenameIndex, named
@@ -52,7 +52,7 @@ class SchemaReplay:
 
     Args:
         version: The source's version.
-        address: The HOST:PORT that the error of a fence names.
+        address: The HOST:PORT that the error of a write block names.
         local: The server's catalog.
         checkpoint: Returns once the log has the state.
     """
@@ -113,7 +113,7 @@ class SchemaReplay:
         return isinstance(effect, CreateTable | IndexEffect) and self.local.is_dropped(effect.table_id)
 
     def audit(self) -> str:
-        """Restores fences that were dropped, as by RethinkDB's `reconfigure`.
+        """Restores write blocks that were dropped, as by RethinkDB's `reconfigure`.
 
         Returns what is wrong with the source's tables, or "". Raises ToolFailed if the source is unreachable.
         """
@@ -133,10 +133,10 @@ class SchemaReplay:
     def _audit_table(self, table: SourceTable) -> None:
         if table.config.get("error"):
             raise ToolFailed(f"{table.label} is unavailable at the source.")
-        if has_write_hooks(self._version) and not is_fenced(table.config):
+        if has_write_hooks(self._version) and not is_blocked(table.config):
             self.state.unfenced[table.config["id"]] = table.label
             self.is_changed = True
-            self._fence(table)
+            self._block_writes(table)
 
     def run(self, what: str, query: Any, **options: Any) -> Any:
         """Runs a query. Raises ToolFailed, also for errors that a write reports in its result."""
@@ -231,7 +231,7 @@ class SchemaReplay:
             self._alter_table(table_id, others)  # `table_create` takes only some
 
     def _ensure_table(self, database: str, name: str, options: Row, layout: Layout | None) -> SourceTable:
-        """Creates a fenced table, or reuses one that an interrupted attempt may have left."""
+        """Creates a blocked table, or reuses one that an interrupted attempt may have left."""
         label, primary_key = f"{database}.{name}", options["primary_key"]
         if self._named(database, name) is None:
             settings = {"primary_key": primary_key, "durability": options.get("durability", "hard")}
@@ -247,12 +247,12 @@ class SchemaReplay:
         if table is None or table.config.get("error"):
             raise ToolFailed(f"The new table {label} is not available at the source yet.")
         self._wait_for(table)
-        is_unused = is_fenced(table.config) or self.run(f"read {label}", table.term.is_empty())
+        is_unused = is_blocked(table.config) or self.run(f"read {label}", table.term.is_empty())
         is_taken = table.config["id"] in self.state.tables.values()
         if is_taken or not is_unused or table.config.get("primary_key") != primary_key:
             raise ToolFailed(f"The source has another table named {label}.", "Rename or drop it there.")
         if has_write_hooks(self._version):
-            self._fence(table)
+            self._block_writes(table)
         return table
 
     def _register(self, table_id: int, table: SourceTable, hook: str | None) -> None:
@@ -267,8 +267,8 @@ class SchemaReplay:
         self.state.shapes.pop(key, None)
         return self.state.hooks.pop(key, None)
 
-    def _fence(self, table: SourceTable) -> None:
-        self.run(f"fence {table.label}", table.term.set_write_hook(fence_hook(self._address)))
+    def _block_writes(self, table: SourceTable) -> None:
+        self.run(f"block writes to {table.label}", table.term.set_write_hook(blocking_hook(self._address)))
 
     def _wait_for(self, table: SourceTable) -> None:
         self.run(f"wait for {table.label}", table.term.wait(wait_for="ready_for_writes", timeout=READY_TIMEOUT_S))
@@ -335,7 +335,7 @@ class SchemaReplay:
             copies = [
                 table
                 for key, table in self._tables.items()
-                if key not in mapped and is_fenced(table.config)
+                if key not in mapped and is_blocked(table.config)
                 if database in (None, table.database) and name in (None, table.name)
             ]
             if len(copies) == 1:
@@ -359,7 +359,7 @@ class SchemaReplay:
         self.refresh()
 
     def _set_write_hook(self, table_id: int, hook: Row | None) -> None:
-        """The table keeps its fence, and gets this hook at a rollback."""
+        """The table keeps its write block, and gets this hook at a rollback."""
         key = self.state.tables.get(str(table_id))
         if key is not None:
             self.state.hooks[key] = None if hook is None else hook_blob(hook)

@@ -15,7 +15,6 @@ from rethinkdb.errors import ReqlError
 from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r, server_version
 from rewinddb.dump.server_versions import has_write_hooks
 from rewinddb.migration.cutover.worker.connections import SourcePool
-from rewinddb.migration.cutover.worker.fence import hook_of, is_fenced
 from rewinddb.migration.cutover.worker.inventory import (
     IndexEntry,
     Inventory,
@@ -25,6 +24,7 @@ from rewinddb.migration.cutover.worker.inventory import (
 )
 from rewinddb.migration.cutover.worker.layouts import shape_of
 from rewinddb.migration.cutover.worker.messages import DirectClient, ReadInventory, SurveyResult
+from rewinddb.migration.cutover.worker.write_block import hook_of, is_blocked
 from rewinddb.model.documents import Row
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import DELETED_DATABASE, SYSTEM_DATABASE
@@ -109,7 +109,7 @@ def _table_entry(config: Row, status: Mapping[str, bool], details: Row | ToolFai
         settings={name: config[name] for name in SETTINGS},
         indexes={row["index"]: IndexEntry(row["function"]["data"], row["ready"]) for row in details["indexes"]},
         write_hook=hook_of(config),
-        is_fenced=is_fenced(config),
+        is_blocked=is_blocked(config),
         shards=shards,
         replicas=replicas,
         are_replicas_ready=status["all_replicas_ready"],

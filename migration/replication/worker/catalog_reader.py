@@ -14,7 +14,7 @@ import msgspec
 from rethinkdb.errors import ReqlError, ReqlPermissionError
 
 from rewinddb.dump.driver_client import RAW_FORMATS, r
-from rewinddb.migration.cutover.worker.fence import hook_of, is_fenced
+from rewinddb.migration.cutover.worker.write_block import hook_of, is_blocked
 from rewinddb.migration.replication.worker.drops import DropDetector
 from rewinddb.migration.replication.worker.messages import Grant, ReadSource, SourceCatalog, TableRef, TableSchema
 from rewinddb.model.clocks import MonotonicClock
@@ -132,7 +132,7 @@ class CatalogReader:
     def _describe(self, config: Row) -> TableSchema | None:
         """Returns None if the source cannot describe the table now."""
         indexes = None if config.get("error") else self._read_indexes(config)
-        if indexes is None or is_fenced(config):  # a fence hides the table's own write hook
+        if indexes is None or is_blocked(config):  # a write block hides the table's own write hook
             return None
         try:
             fields = {name: config[name] for name in ("id", "db", "name", "primary_key")}

@@ -29,7 +29,7 @@ NOW_S = 1_000_000.0
 EQUAL = LastComparison(time=Timestamp(epoch_time=NOW_S - 100), rows=1, different=0, keys=[], is_whole=True)
 TABLE = TableStatus(table="shop.users", state="in step", compared=EQUAL)
 SOURCE = SourceStatus(source=SourceDocument(id="main", url="rethinkdb://db1"), state="following", tables=[TABLE])
-SURVEY = SurveyResult("rethinkdb 2.4.4", can_fence=True, clients=[], connections=0)
+SURVEY = SurveyResult("rethinkdb 2.4.4", can_block_writes=True, clients=[], connections=0)
 VAULT = VaultSummary("id", "main", "file:///v", "ok", True, 0.0, 1, 1, 1, 0.0, None)
 
 
@@ -62,7 +62,7 @@ def test_table_not_known_to_be_equal_is_fatal(changes, message):
 @pytest.mark.parametrize(
     ("changes", "is_fatal", "message"),
     [
-        ({"can_fence": False}, False, "2.4.4"),
+        ({"can_block_writes": False}, False, "2.4.4"),
         ({"clients": [DirectClient("10.0.0.3", "app")]}, False, "10.0.0.3 (app)"),
         ({"connections": 4}, False, "4 connections"),
     ],

@@ -6,7 +6,7 @@ import pytest
 from twisted.internet.task import Clock
 
 from rewinddb.migration.cutover.client_hold import MAX_HOLD_S, STALL_TIMEOUT_S, ClientHold
-from rewinddb.migration.replication.ownership import HOLDING, OWNED, UNFENCING, Ownership, change_ownership, ownership
+from rewinddb.migration.replication.ownership import HOLDING, OWNED, UNBLOCKING, Ownership, change_ownership, ownership
 from rewinddb.model.catalog import Catalog
 from rewinddb.server.cluster.members import FEATURES
 
@@ -93,7 +93,7 @@ def test_leader_waits_for_writes_of_all_members(is_lossy):
 def test_aborted_cutover_releases_clients_to_source():
     world = World()
     world.apply(HOLDING)
-    world.apply(UNFENCING)
+    world.apply(UNBLOCKING)
     assert all(member.switch.is_held for member in world.members)
     world.apply(None)
     assert [(member.switch.is_held, member.switch.is_local) for member in world.members] == [(False, False)] * 2

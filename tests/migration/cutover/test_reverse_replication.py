@@ -12,7 +12,7 @@ from rewinddb.migration.cutover.reverse_replication import (
     ReverseReplicationService,
 )
 from rewinddb.migration.cutover.worker.messages import AddPasswords, Applied, Audit, Connect, ReverseState, StateSaved
-from rewinddb.migration.replication.ownership import OWNED, OWNERSHIP, UNFENCING, reverse_state
+from rewinddb.migration.replication.ownership import OWNED, OWNERSHIP, UNBLOCKING, reverse_state
 from rewinddb.model.documents import put_effect
 from rewinddb.model.errors import RewindError
 from rewinddb.proxy.auth import make_credential
@@ -92,9 +92,9 @@ def test_acknowledgement_is_not_sent_to_next_worker(is_saved):
     assert (leader.workers[1].commands, leader.workers[1].kills) == ([], [])
 
 
-def test_nothing_is_replicated_or_fenced_after_rollback():
+def test_nothing_is_replicated_or_blocked_after_rollback():
     leader = Leader()
-    leader.set_ownership(UNFENCING)
+    leader.set_ownership(UNBLOCKING)
     leader.log.archivable_index = 9
 
     leader.tick(60)

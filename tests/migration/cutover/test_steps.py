@@ -11,14 +11,21 @@ from rewinddb.migration.cutover.cutover import Cutover
 from rewinddb.migration.cutover.rollback import Rollback, finish, finish_problems
 from rewinddb.migration.cutover.steps import CUTOVERS, MAX_RECOUNTED_ROWS, CutoverContext, CutoverJob
 from rewinddb.migration.cutover.worker.inventory import IndexEntry, Inventory, TableEntry, UserEntry
-from rewinddb.migration.cutover.worker.messages import Fence, Flush, ReadAdmin, ReadInventory, RemoveFence, SourceAdmin
+from rewinddb.migration.cutover.worker.messages import (
+    BlockWrites,
+    Flush,
+    ReadAdmin,
+    ReadInventory,
+    SourceAdmin,
+    UnblockWrites,
+)
 from rewinddb.migration.replication.documents import REPLICATED_TABLES, REPLICATED_USERS, SOURCES, SourceDocument
 from rewinddb.migration.replication.ownership import (
     HOLDING,
     OWNED,
     OWNERSHIP,
     ROLLING_BACK,
-    UNFENCING,
+    UNBLOCKING,
     frozen_tables,
     is_held,
     is_owner,
@@ -144,8 +151,8 @@ class World:
             return Deferred()
         if type(request) is self.failing and is_held(self.catalog):
             return fail(RewindError("The source is gone."))
-        if isinstance(request, Fence | RemoveFence):
-            self.table.is_fenced = isinstance(request, Fence)
+        if isinstance(request, BlockWrites | UnblockWrites):
+            self.table.is_blocked = isinstance(request, BlockWrites)
         if isinstance(request, ReadInventory):
             return succeed(self._inventory(request))
         return succeed(SourceAdmin("s", "") if isinstance(request, ReadAdmin) else None)
@@ -169,15 +176,15 @@ class World:
 
     def cutover(self, replication_problems=list):
         return Cutover(
-            self.context, self.job, self.replicator, can_fence=True, replication_problems=replication_problems
+            self.context, self.job, self.replicator, can_block_writes=True, replication_problems=replication_problems
         )
 
     def rollback(self):
         return Rollback(self.context, self.job, self)
 
 
-def run(handover):
-    handover.run(handover.check())
+def run(attempt):
+    attempt.run(attempt.check())
 
 
 def after_cutover(rows=5, **fields):
@@ -193,7 +200,7 @@ def test_one_entry_makes_this_cluster_the_owner():
     run(world.cutover())
 
     catalog, state = world.catalog, world.state
-    assert (world.states, world.table.is_fenced, world.job.row.held_ms) == ([HOLDING, OWNED], True, 0)
+    assert (world.states, world.table.is_blocked, world.job.row.held_ms) == ([HOLDING, OWNED], True, 0)
     assert read_only_reasons(catalog) == {} and not SOURCES.all(catalog)
     assert CUTOVERS.get(catalog, "job").state == "successful"
     assert current_grants(catalog, "bob").global_scope == {"read": True, "config": True}
@@ -221,8 +228,8 @@ LATE_CHANGES = [
 @pytest.mark.parametrize(
     "fault",
     [
-        *({"failing": step} for step in ("clients", "cancel", "lease", Fence, "barrier", Flush, ReadInventory)),
-        *({"silent": request} for request in (Fence, ReadInventory)),
+        *({"failing": step} for step in ("clients", "cancel", "lease", BlockWrites, "barrier", Flush, ReadInventory)),
+        *({"silent": request} for request in (BlockWrites, ReadInventory)),
         *({"while_held": change} for change in LATE_CHANGES),
     ],
 )
@@ -232,12 +239,12 @@ def test_failed_cutover_leaves_the_source_the_owner(fault):
     with pytest.raises(RewindError):
         run(world.cutover())
 
-    assert (ownership(world.catalog), world.table.is_fenced) == (None, False)
+    assert (ownership(world.catalog), world.table.is_blocked) == (None, False)
     assert SOURCES.all(world.catalog) and world.now_s < 11
 
 
 def test_max_pause_bounds_the_time_that_clients_are_held():
-    world = World(silent=Fence)
+    world = World(silent=BlockWrites)
     world.job.row = replace(world.job.row, max_pause_ms=2000)
 
     with pytest.raises(RewindError):
@@ -268,7 +275,7 @@ def test_committed_cutover_counts_even_if_its_acknowledgement_was_lost():
 
     run(world.cutover())
 
-    assert is_owner(world.catalog) and world.table.is_fenced
+    assert is_owner(world.catalog) and world.table.is_blocked
 
 
 def test_job_is_not_successful_before_all_clients_are_released():
@@ -280,14 +287,14 @@ def test_job_is_not_successful_before_all_clients_are_released():
     assert is_owner(world.catalog)
 
 
-def test_fence_that_cannot_be_removed_stays_recorded_for_the_next_attempt():
-    world = World("barrier", silent=RemoveFence)
+def test_write_block_that_cannot_be_removed_stays_recorded_for_the_next_attempt():
+    world = World("barrier", silent=UnblockWrites)
 
     with pytest.raises(RewindError):
         run(world.cutover())
 
     document = ownership(world.catalog)
-    assert (document.state, document.hooks) == (UNFENCING, {"there": None})
+    assert (document.state, document.hooks) == (UNBLOCKING, {"there": None})
 
 
 def test_one_entry_makes_the_source_the_owner_again():
@@ -296,7 +303,7 @@ def test_one_entry_makes_the_source_the_owner_again():
     run(world.rollback())
 
     catalog = world.catalog
-    assert (world.states, world.table.is_fenced) == ([ROLLING_BACK, ROLLING_BACK, UNFENCING, None], False)
+    assert (world.states, world.table.is_blocked) == ([ROLLING_BACK, ROLLING_BACK, UNBLOCKING, None], False)
     assert SOURCES.all(catalog) == {"main": SOURCE}
     assert catalog.documents(REPLICATED_TABLES.name)["there"] == LINK
     assert dict(catalog.documents(REPLICATED_USERS.name)) == {"bob": {"source": "main"}}
@@ -317,16 +324,16 @@ def test_failed_rollback_leaves_this_cluster_the_owner(fault):
     with pytest.raises(RewindError):
         run(world.rollback())
 
-    assert (ownership(world.catalog).state, frozen_tables(world.catalog), world.table.is_fenced) == (OWNED, {}, True)
+    assert (ownership(world.catalog).state, frozen_tables(world.catalog), world.table.is_blocked) == (OWNED, {}, True)
 
 
-def test_rollback_is_not_successful_while_the_fence_stands():
-    world = after_cutover(failing=RemoveFence)
+def test_rollback_is_not_successful_while_the_write_block_stands():
+    world = after_cutover(failing=UnblockWrites)
 
     with pytest.raises(RewindError):
         run(world.rollback())
 
-    assert ownership(world.catalog).state == UNFENCING
+    assert ownership(world.catalog).state == UNBLOCKING
 
 
 def test_password_set_here_is_reported_and_does_not_outlive_the_rollback():
@@ -348,9 +355,9 @@ def test_no_rollback_after_finish():
 
     assert CUTOVERS.get(world.catalog, "job").finished is not None
     assert is_owner(world.catalog) and world.state is None
-    for handover in (world.rollback(), world.cutover()):
+    for attempt in (world.rollback(), world.cutover()):
         with pytest.raises(RewindError):
-            run(handover)
+            run(attempt)
 
 
 # -- row counts
@@ -360,9 +367,9 @@ def test_no_rollback_after_finish():
 def test_every_table_is_counted_before_the_pause_and_small_ones_during_it(rows, is_recounted):
     world = World(rows=rows)
 
-    for handover in (world.cutover, world.rollback):
+    for attempt in (world.cutover, world.rollback):
         world.counted.clear()
-        run(handover())
+        run(attempt())
 
         assert world.counted == [(False, "shop.users"), *[(True, "shop.users")] * is_recounted]
         assert to_datum(world.job.row).get("not_recounted") == (None if is_recounted else {"shop.users": 0})
@@ -372,8 +379,8 @@ def test_missing_row_of_a_large_table_is_fatal_in_both_directions():
     before, after = World(rows=LARGE), after_cutover(rows=LARGE)
     before.table.rows, after.table.rows = LARGE + 1, LARGE - 1
 
-    for handover in (before.cutover(), after.rollback()):
-        assert [problem.is_fatal for problem in handover.check()] == [True]
+    for attempt in (before.cutover(), after.rollback()):
+        assert [problem.is_fatal for problem in attempt.check()] == [True]
 
 
 @pytest.mark.parametrize(("counter", "is_tolerated"), [("inserts_and_deletes", True), ("changes", False)])
@@ -402,8 +409,8 @@ def test_table_created_after_the_first_count_is_counted_during_the_pause():
     assert (True, "shop.late") in world.counted
 
 
-def test_large_table_that_loses_its_fence_after_the_count_aborts_the_rollback():
-    world = after_cutover(LARGE, while_held=lambda source: setattr(source.tables["shop.users"], "is_fenced", False))
+def test_large_table_that_loses_its_write_block_after_the_count_aborts_the_rollback():
+    world = after_cutover(LARGE, while_held=lambda source: setattr(source.tables["shop.users"], "is_blocked", False))
 
     with pytest.raises(RewindError, match=r"shop\.users"):
         run(world.rollback())

@@ -1,4 +1,4 @@
-"""Requests to the source during a cutover: survey, inventory and fence."""
+"""Requests to the source during a cutover: survey, inventory and write block."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from rethinkdb import r
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.migration.cutover.worker.connections import POOL_SIZE
 from rewinddb.migration.cutover.worker.messages import (
+    BlockWrites,
     Connect,
-    Fence,
     Flush,
     ReadAdmin,
     ReadInventory,
-    RemoveFence,
     RunRequest,
     SourceAdmin,
     Survey,
+    UnblockWrites,
 )
 from rewinddb.migration.cutover.worker.request_handler import SourceRequestHandler
 from rewinddb.migration.replication.source_requests import SourceRequests
@@ -69,18 +69,18 @@ def create_tables(source: WholeServer) -> list[str]:
 
 
 @in_thread
-def test_fence_rejects_writes_and_original_hooks_are_restored(source):
+def test_write_block_rejects_writes_and_original_hooks_are_restored(source):
     ids, run = create_tables(source), requester(source)
     assert run(Connect()) is None
     hooks = hooks_of(run)
     assert [hooks[key] is None for key in ids] == [False, True]
-    assert run(Fence(hooks, "new:28015")) is None
+    assert run(BlockWrites(hooks, "new:28015")) is None
     for table in (ROWS, PLAIN):
         refused = source.ask(table.insert({"id": 1}))
         assert refused["errors"] == 1 and "new:28015" in refused["first_error"]
-    assert all(table.is_fenced for table in run(ReadInventory(False)).tables.values())
-    assert isinstance(run(Fence(hooks, "new:28015")), RewindError)
-    assert run(RemoveFence(hooks, restores_missing=False)) is None
+    assert all(table.is_blocked for table in run(ReadInventory(False)).tables.values())
+    assert isinstance(run(BlockWrites(hooks, "new:28015")), RewindError)
+    assert run(UnblockWrites(hooks, restores_missing=False)) is None
     assert source.ask(ROWS.insert({"id": 1}), ROWS.get(1)) == {"id": 1, "hooked": True}
     assert source.ask(PLAIN.insert({"id": 1}), PLAIN.get(1)) == {"id": 1}
     assert hooks_of(run) == hooks
@@ -89,13 +89,13 @@ def test_fence_rejects_writes_and_original_hooks_are_restored(source):
 
 
 @in_thread
-def test_hook_set_after_fence_is_kept(source):
+def test_hook_set_after_write_block_is_kept(source):
     create_tables(source)
     run = requester(source)
     hooks = hooks_of(run)
-    run(Fence(hooks, "new:28015"))
+    run(BlockWrites(hooks, "new:28015"))
     source.ask(PLAIN.set_write_hook(lambda context, old, new: new.merge({"own": True})))
-    assert run(RemoveFence(hooks, restores_missing=False)) is None
+    assert run(UnblockWrites(hooks, restores_missing=False)) is None
     assert source.ask(PLAIN.insert({"id": 1}), PLAIN.get(1)) == {"id": 1, "own": True}
 
 
@@ -106,7 +106,7 @@ def test_direct_clients_are_listed(source):
         feed = ROWS.changes().run(other)
         survey = requester(source)(Survey([], 0.1))
         feed.close()
-    assert survey.can_fence and [client.user for client in survey.clients] == ["admin"]
+    assert survey.can_block_writes and [client.user for client in survey.clients] == ["admin"]
     assert survey.connections >= 1
 
 
@@ -131,18 +131,18 @@ def test_salt_of_admin_is_that_of_its_password(source):
 
 @pytest.mark.slow
 @in_thread
-def test_refused_fence_is_an_error(source):
+def test_refused_write_block_is_an_error(source):
     create_tables(source)
     run = requester(source)
     hooks = hooks_of(run)
-    assert run(Fence(hooks, "new:28015")) is None
-    assert run(RemoveFence(hooks, restores_missing=False)) is None
+    assert run(BlockWrites(hooks, "new:28015")) is None
+    assert run(UnblockWrites(hooks, restores_missing=False)) is None
     source.ask(
         r.db("rethinkdb").table("users").insert({"id": "copier", "password": False}),
         r.grant("copier", {"read": True, "write": True}),
         r.db("rethinkdb").grant("copier", {"read": True}),
     )
-    refused = requester(source, "copier")(Fence(hooks, "new:28015"))
+    refused = requester(source, "copier")(BlockWrites(hooks, "new:28015"))
     assert "`config` permission" in str(refused)
     assert source.ask(PLAIN.insert({"id": 1}))["inserted"] == 1
 

@@ -218,7 +218,7 @@ def test_failed_entry_is_retried_by_next_worker(there, here):
 
 @in_thread
 def test_rejected_rows_do_not_advance_position(there, here, monkeypatch):
-    """The fence rejects them, because the worker assumes a version without write hooks."""
+    """The write block rejects them, because the worker assumes a version without write hooks."""
     monkeypatch.setattr(module, "has_write_hooks", lambda version: False)
     for query in (r.db_create("shop"), SHOP.table_create("notes"), SHOP.table("notes").insert({"id": 1})):
         here.ask(query)

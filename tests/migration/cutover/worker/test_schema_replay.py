@@ -9,10 +9,10 @@ from rethinkdb import r
 
 from rewinddb.dump.driver_client import DriverSession
 from rewinddb.migration.cutover.reverse_replication import local_catalog
-from rewinddb.migration.cutover.worker.fence import is_fenced
 from rewinddb.migration.cutover.worker.messages import ReverseState
 from rewinddb.migration.cutover.worker.schema_replay import SchemaReplay, is_schema_change
 from rewinddb.migration.cutover.worker.user_replay import apply_user_change, is_user_change
+from rewinddb.migration.cutover.worker.write_block import is_blocked
 from rewinddb.model import users
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ToolFailed
@@ -166,11 +166,11 @@ def test_index_rename_overwrites():
     assert list(pair.replay.state.indexes.values()) == ["c"]
 
 
-@pytest.mark.parametrize(("version", "has_fence"), [((2, 4, 0), True), ((2, 3, 7), False)])
-def test_new_table_is_fenced_if_hooks_are_supported(version, has_fence):
+@pytest.mark.parametrize(("version", "has_write_block"), [((2, 4, 0), True), ((2, 3, 7), False)])
+def test_new_table_is_blocked_if_hooks_are_supported(version, has_write_block):
     pair = Pair(version)
     pair.change(r.db_create("shop"), SHOP.table_create("items"), ITEMS.index_create("n", multi=True))
-    assert is_fenced(pair.there.run(ITEMS.config())) == has_fence
+    assert is_blocked(pair.there.run(ITEMS.config())) == has_write_block
     assert schema_of(pair.there) == schema_of(pair.here)
 
 
@@ -208,13 +208,13 @@ def test_lost_connection_never_skips_a_change():
         pair.replay.apply((Kind.CREATE_TABLE, 1, "uuid", next(iter(pair.local.databases)), "items", "id", {}))
 
 
-def test_missing_fence_is_set_again_and_recorded():
+def test_missing_write_block_is_set_again_and_recorded():
     pair = Pair()
     pair.change(r.db_create("shop"), SHOP.table_create("items"))
     assert (pair.replay.audit(), pair.replay.state.unfenced) == ("", {})
     pair.there.run(ITEMS.set_write_hook(None))
     assert (pair.replay.audit(), list(pair.replay.state.unfenced.values())) == ("", ["shop.items"])
-    assert is_fenced(pair.there.run(ITEMS.config()))
+    assert is_blocked(pair.there.run(ITEMS.config()))
 
 
 def test_new_table_inherits_layout():
@@ -240,7 +240,7 @@ def test_user_without_write_access_to_system_tables_renames_by_copying():
         pair.apply(again := pair.replay_from(before))  # as after a crash before the state was saved
         assert again.state == pair.replay.state
     assert schema_of(pair.there) == schema_of(pair.here)
-    assert pair.there.run(ITEMS["id"]) == [1] and is_fenced(pair.there.run(ITEMS.config()))
+    assert pair.there.run(ITEMS["id"]) == [1] and is_blocked(pair.there.run(ITEMS.config()))
 
 
 def accepts(world, name, password):

@@ -64,10 +64,10 @@ def test_connection_count_excludes_own(connections, others):
     assert peer.open_connections == 0
 
 
-@pytest.mark.parametrize(("version", "can_fence"), [("2.3.7", False), ("2.4.0", True), ("3.0.0", True)])
-def test_fence_requires_write_hooks(version, can_fence):
+@pytest.mark.parametrize(("version", "can_block_writes"), [("2.3.7", False), ("2.4.0", True), ("3.0.0", True)])
+def test_write_block_requires_write_hooks(version, can_block_writes):
     result = survey(source(version=version), set, SURVEY_S)
-    assert (result.version, result.can_fence) == (f"rethinkdb {version}", can_fence)
+    assert (result.version, result.can_block_writes) == (f"rethinkdb {version}", can_block_writes)
 
 
 def test_failed_survey_closes_its_connection():

@@ -4,7 +4,7 @@ import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlOpFailedError
 
-from rewinddb.migration.cutover.worker.fence import FENCE_MARKER
+from rewinddb.migration.cutover.worker.write_block import BLOCK_MARKER
 from rewinddb.migration.replication.worker.catalog_reader import INDEX_REFRESH_S, CatalogReader
 from rewinddb.migration.replication.worker.messages import Delays, ReadSource, TableRef, TableSchema
 from rewinddb.model.errors import ToolFailed
@@ -86,7 +86,7 @@ def test_table_of_deleted_database_does_not_block_others(source):
         {"error": "None of the replicas can be reached."},
         {"write_hook": {}},
         {"write_hook": {"function": "no binary"}},
-        {"write_hook": {"function": {"data": "AA=="}, "query": f"r.error('{FENCE_MARKER}')"}},  # a fence
+        {"write_hook": {"function": {"data": "AA=="}, "query": f"r.error('{BLOCK_MARKER}')"}},  # a write block
     ],
 )
 def test_unreadable_table_does_not_block_others(source, changes):

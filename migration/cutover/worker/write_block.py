@@ -1,4 +1,4 @@
-"""The fence: write hooks that refuse every write to the source's tables while RewindDB owns the data.
+"""The write block: write hooks that refuse every write to the source's tables while RewindDB owns the data.
 
 RethinkDB has no other lock that also applies to `admin`. A user who may configure a table can bypass its hook.
 A table's own hook is never replaced before the caller has recorded it.
@@ -17,10 +17,10 @@ from rewinddb.model.documents import Row
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE
 
-FENCE_MARKER: Final = "This table is served by RewindDB"  # in the hook's error: distinguishes a fence from other hooks
+BLOCK_MARKER: Final = "This table is served by RewindDB"  # in the hook's error, to tell it from other hooks
 
 
-def fence(connections: SourcePool, former: Hooks, address: str) -> None:
+def block_writes(connections: SourcePool, former: Hooks, address: str) -> None:
     """Makes tables reject writes with an error that names `address` (HOST:PORT). Raises ToolFailed.
 
     `former` has their current hooks, as the caller has recorded them.
@@ -29,7 +29,7 @@ def fence(connections: SourcePool, former: Hooks, address: str) -> None:
     changed = [_name(row) for row in rows if hook_of(row) != former[row["id"]]]
     if changed:
         raise ToolFailed(f"The write hook of {', '.join(changed)} was changed concurrently.")
-    connections.run_all([_table(row).set_write_hook(fence_hook(address)) for row in rows])
+    connections.run_all([_table(row).set_write_hook(blocking_hook(address)) for row in rows])
 
 
 def flush(connections: SourcePool, tables: Iterable[str]) -> None:
@@ -37,23 +37,23 @@ def flush(connections: SourcePool, tables: Iterable[str]) -> None:
     connections.run_all([_table(row).sync() for row in _configs(connections, tables)])
 
 
-def fence_hook(address: str) -> Any:
+def blocking_hook(address: str) -> Any:
     """The write hook that refuses all writes."""
-    refusal = f"{FENCE_MARKER} at {address}: write there."
+    refusal = f"{BLOCK_MARKER} at {address}: write there."
     return lambda context, old, new: r.error(refusal)
 
 
-def remove_fence(connections: SourcePool, former: Hooks, restores_missing: bool) -> None:
-    """Restores the original hooks of fenced tables. Raises ToolFailed.
+def unblock_writes(connections: SourcePool, former: Hooks, restores_missing: bool) -> None:
+    """Restores the original hooks of blocked tables. Raises ToolFailed.
 
-    With `restores_missing`, also those of tables that have no hook, as after a `reconfigure`, which drops the fence.
+    With `restores_missing`, also those of tables that have no hook, as after a `reconfigure`, which drops hooks.
     """
     present = [row for row in connections.run(r.db(SYSTEM_DATABASE).table("table_config")) if row["id"] in former]
     queries = []
     for row in present:
         hook = former[row["id"]]
         is_missing = hook is not None and not row.get("error") and hook_of(row) is None
-        if is_fenced(row) or (restores_missing and is_missing):
+        if is_blocked(row) or (restores_missing and is_missing):
             queries.append(_table(row).set_write_hook(r.expr(None if hook is None else binary_datum(hook))))
     connections.run_all(queries)
     unavailable = [_name(row) for row in present if row.get("error")]
@@ -70,9 +70,9 @@ def _configs(connections: SourcePool, tables: Iterable[str]) -> list[Row]:
     return rows
 
 
-def is_fenced(row: Row) -> bool:
-    """Whether a table, by its row of `table_config`, has the fence."""
-    return FENCE_MARKER in (row.get("write_hook") or {}).get("query", "")
+def is_blocked(row: Row) -> bool:
+    """Whether a table, by its row of `table_config`, has the write block."""
+    return BLOCK_MARKER in (row.get("write_hook") or {}).get("query", "")
 
 
 def hook_of(row: Row) -> str | None:
