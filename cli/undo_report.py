@@ -1,4 +1,8 @@
-"""Describes an undo or its preview: the queries, the fields that would change, and then the conflicts."""
+"""Formats what `rewinddb undo` prints for an undo or its preview.
+
+The input is the job's row of `rethinkdb.undos`. The report lists the queries, the fields that change and the conflicts,
+and suggests the flags that would resolve those.
+"""
 
 from __future__ import annotations
 
@@ -87,7 +91,7 @@ def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
 
 
 def _format_omissions(row: Row) -> Iterator[str]:
-    """Accounts for what the undo leaves. Servers before version 0.7 do not report this."""
+    """Yields a line for each kind of row or write that is not reverted. Servers before 0.7 do not report these."""
     if blocked := row.get("blocked"):
         yield f"{_count(blocked, 'unchanged row')} cannot be reverted, for the reasons below."
     for label, field in (("Skipped", "skipped"), ("Among the reverted", "partly_skipped")):
@@ -102,7 +106,7 @@ def _format_omissions(row: Row) -> Iterator[str]:
 
 
 def _format_written_values(row: Row) -> Iterator[str]:
-    """Shows whether a field has one wrong value among correct ones."""
+    """Lists each field's most frequent written value, and suggests `--value` where it would narrow the undo."""
     cells, hints = [], []
     totals = dict(row["fields"])
     for name in row.get("only_fields") or ():  # a part of an array has the rows of that array
@@ -196,7 +200,7 @@ def _format_key(key: Any) -> str:
 
 
 def _selection_hint(row: Row) -> str:
-    """Returns "" if there is nothing to choose, or the user has chosen."""
+    """Suggests `--field` or `--ignore`. Returns "" if neither would help, or if one is in use already."""
     if row.get("only_fields") or row.get("ignore_fields"):
         return ""
     conflicting = [name for name in _by_rows(row["in_conflict"]) if name not in LABELS and not name.startswith("(")]
@@ -209,6 +213,7 @@ def _selection_hint(row: Row) -> str:
 
 
 def _conflict_hints(row: Row) -> Iterator[str]:
+    """Yields advice on how to resolve the conflicts."""
     conflicts = row["conflicts"]
     refused = {name for name in row["in_conflict"] if name.startswith("(") and name.endswith(")")}
     if refused:

@@ -1,4 +1,8 @@
-"""Selects the fields that an undo reverts, by names such as `address.city` and `items.0.price`."""
+"""Limits an undo to some fields of each row, as its flags `--field` and `--ignore` request.
+
+Fields have dotted names such as `address.city`, or `items.0.price` within an array. The central operation is
+`FieldSelection.merge`, which takes the selected fields from one version of a row and all others from another.
+"""
 
 from __future__ import annotations
 
@@ -22,18 +26,19 @@ class FieldSelection:
         self._positions = [name for name in only if any(part.isdecimal() for part in name.split(".")[1:])]
 
     def includes(self, path: Path) -> bool:
-        """Whether the field itself is selected. For (), whether insertions and deletions of rows are."""
+        """Whether the field at `path` is selected. The empty path stands for the insertion or deletion of a row."""
         names = [".".join(path[: at + 1]) for at in range(len(path))]
         return self.ignore.isdisjoint(names) and not (self.only and self.only.isdisjoint(names))
 
     def divides(self, path: Path) -> bool:
-        """Whether it names a field within this one."""
+        """Whether the selection names a field within this one, so that its parts must be treated separately."""
         return ".".join(path) in self._parents if path else not self.is_everything
 
     def merge(self, base: Any, source: Any, path: Path = ()) -> Any:
         """Returns `base` with the selected fields of `source`. Both are values at `path`, or MISSING.
 
-        An object is created if selected fields need it, and gives way to `source` once it has lost all of its fields.
+        An object is created if selected fields need it. If an object loses all its fields, and `source` has no object
+        in its place, the result is the value of `source`.
         """
         is_row_missing = not path and (base is MISSING or source is MISSING)
         if self.divides(path) and not is_row_missing:
@@ -54,6 +59,7 @@ class FieldSelection:
 
     @property
     def has_positions(self) -> bool:
+        """Whether a selected name has a number in it that may be a position in an array."""
         return bool(self._positions)
 
     def misses_item(self, before: Any, after: Any) -> bool:

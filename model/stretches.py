@@ -1,4 +1,7 @@
-"""The stretches of the log, by which a changefeed position names the history that it belongs to.
+"""Lets a resumed changefeed check that its position belongs to this cluster's history.
+
+A log index is not enough for that: after a recovery, the same index can mean a different write. So the log is divided
+into *stretches*, and a position also names the stretch that contains it.
 
 A stretch is the log written during one leadership. Its first entry stores its document under a random ID. Raft terms
 could not serve, because they repeat after a disk is rolled back.
@@ -22,7 +25,10 @@ ID_BYTES: Final = 8
 
 
 class Stretch(Document, frozen=True, kw_only=True, omit_defaults=True):
-    """It ends before the next one. One that a predecessor wrote ends at `fork_index` at the latest."""
+    """The part of the log that one leader wrote, from `first_index` to the start of the next stretch.
+
+    A stretch that was inherited from a predecessor ends at `fork_index` at the latest.
+    """
 
     cluster_id: str
     first_index: int
@@ -73,7 +79,7 @@ class StretchList:
         self._may_name = False
 
     def name_for(self, log_index: int) -> str:
-        """The stretch ID for a new position, or "" if that must do without one."""
+        """Returns the stretch ID to put into a position, or "" if none is known or some member would not accept it."""
         stretch_id, _ = self._find(log_index)
         return stretch_id if self._may_name else ""
 

@@ -1,4 +1,15 @@
-"""Whether a cluster is the current one of its family: a first cluster and the successors that replaced it.
+"""The documents that say where a cluster comes from, and whether it may accept writes.
+
+A cluster that is recovered from a vault, or promoted from a standby, gets a new ID. It is the *successor* of the
+cluster whose data it continues, and the last log entry that both share is the *fork*. A first cluster and all its
+successors form a *family*. Each promotion writes a numbered *claim* into the vault, and the cluster that wrote the
+highest number should be the only one that accepts writes. A cluster therefore has one of three roles:
+
+    current    It accepts writes. Every cluster starts in this role, and `rewinddb promote` returns to it.
+    demoted    `rewinddb demote` has made it read-only, so that a standby can take over without loss.
+    replaced   It has read a newer claim of another cluster, and is read-only. That claim *fences* it.
+
+`backup/vaults/DESIGN.md` follows three clusters through these roles.
 
 Invariant: the stored state applies only to the cluster whose ID it holds. A standby, a restore, a branch or a copy has
 the document of the cluster that it comes from, and is never stopped by it.
@@ -43,7 +54,7 @@ class Ancestry(Document, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ArchiveEnd(NamedTuple):
-    """The end of the log at the location whose label has the `id` `source`."""
+    """How far a cluster has archived its log in one vault. `source` is the `id` in the label of that location."""
 
     last_index: int
     end_ms: int
@@ -51,7 +62,7 @@ class ArchiveEnd(NamedTuple):
 
 
 class Claim(Struct, frozen=True):
-    """The content of a claim, which records a promotion in a vault.
+    """The record of a promotion, as stored in a vault. The promoted cluster is the claim's holder.
 
     Attributes:
         predecessor: the ID of the cluster that its holder continues, or "".
@@ -75,10 +86,10 @@ class Replacement(Document, frozen=True, kw_only=True):
 
 
 class Succession(Document, frozen=True, kw_only=True):
-    """A cluster's position in its family.
+    """The system document that holds a cluster's origin and role.
 
     Attributes:
-        number: that of the claim by which it, or a predecessor, became current; 0 if there has been none.
+        number: the number of the claim by which it, or a predecessor, became current; 0 if there has been none.
         stop_index: the entry at which it stopped accepting writes; 0 while it is current.
     """
 
@@ -110,7 +121,7 @@ class Succession(Document, frozen=True, kw_only=True):
         return cluster_id != self.cluster_id and number > self.number
 
     def refusal(self) -> str:
-        """Returns the reason why it accepts no writes, or "" if it is current."""
+        """Returns the error message with which the cluster refuses writes, or "" if it is current."""
         if self.replaced_by is not None:
             return (
                 f"This cluster is read-only, because the cluster {self.replaced_by.cluster_id} has replaced it.  "
@@ -136,13 +147,20 @@ SUCCESSION: Final = Collection("succession", Succession)
 
 
 def succession_of(catalog: Catalog, cluster_id: str) -> Succession:
-    """A cluster without a document of its own is the first of its family."""
+    """Returns the origin and role of a cluster.
+
+    A cluster without a document of its own is the first of its family.
+    """
     stored = SUCCESSION.get(catalog, KEY)
     return stored if stored is not None and stored.cluster_id == cluster_id else Succession(cluster_id=cluster_id)
 
 
 class Handover(Document, frozen=True, kw_only=True):
-    """What a cluster has taken over. It is separate from `Succession`, whose unknown fields old standbys pass on.
+    """The system document that records what a cluster has taken over from its predecessor, and how long ago.
+
+    A promotion may be a rehearsal, so the predecessor's backups are kept until the handover is *settled*, for example
+    by SETTLED_AFTER_S of operation. These fields are not in `Succession`, because a standby of an earlier version would
+    pass them on to its successor unchanged.
 
     Attributes:
         claim, number: the newest claim that the cluster itself has written.
@@ -166,5 +184,6 @@ HANDOVER: Final = Collection("handover", Handover)
 
 
 def handover_of(catalog: Catalog, cluster_id: str) -> Handover:
+    """Returns a cluster's own `Handover`, or an empty one if the catalog has only that of a predecessor."""
     stored = HANDOVER.get(catalog, KEY)
     return stored if stored is not None and stored.cluster_id == cluster_id else Handover(cluster_id=cluster_id)

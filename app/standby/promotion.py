@@ -1,4 +1,8 @@
-"""Carries out `rewinddb standby promote` in the standby's job.
+"""Turns a standby into the first server of a new cluster, for `rewinddb standby promote`.
+
+A promotion has two phases. `accept` resolves the recovery target and checks that the old cluster has stopped writing.
+Its result is stored in promotion.json. `complete` then replays the log up to the target, writes the claim that keeps
+the old cluster read-only, and prepares a data directory from which the server starts.
 
     request ──► target resolved ──► family quiet ──► promotion.json ──► replay ──► claim ──► staging/ ──► label
 
@@ -82,7 +86,10 @@ class Promoter:
     sleep: Callable[[float], object]
 
     def accept(self, request: Request) -> Promotion:
-        """Nothing is replayed meanwhile, so the standby cannot pass the target."""
+        """Checks a request, and decides at which log index the standby is promoted.
+
+        Nothing is replayed meanwhile, so the standby cannot pass the target.
+        """
         if request.to is None and self.is_delayed:
             raise BadSetting(
                 "A delayed standby needs a recovery target.",
@@ -119,6 +126,7 @@ class Promoter:
         )
 
     def _accept_in_place(self, request: Request, target: RecoveryTarget, error: RewindError) -> Promotion:
+        """Accepts a promotion at the standby's present position, for --without-vault after `error`."""
         position = self._position
         if target.index is None and target.time_ms is None and not target.newest:  # only the log can resolve it
             raise error
@@ -136,7 +144,11 @@ class Promoter:
         )
 
     def _wait_until_quiet(self, request: Request) -> None:
-        """The standby has been watching the current cluster. Others are watched now, if they have written lately."""
+        """Waits until no cluster of the family has written for QUIET_S. Raises RewindError if one writes.
+
+        The standby has been watching the cluster that it follows, so that time counts. Other clusters are watched from
+        now on, if they have written lately.
+        """
         watch, began_s = self.watch, self.seconds()
         changes, signs, since_ms = watch.changes, watch.family_signs(), self._now_ms() - 2000 * QUIET_S
         recent = [one for one in watch.relatives if one.end_ms > since_ms]
@@ -162,6 +174,7 @@ class Promoter:
                 raise _still_writing(relative.cluster_id, relative.url)
 
     def _passed(self, target: RecoveryTarget) -> RewindError:
+        """Returns the error for a target that the standby has already replayed past."""
         access, position = self.watch.access, self._position
         url = access.url if len(self.watch.lineage.archives) <= 1 else f"{access.url}/cluster={position.cluster_id}"
         words = ["rewinddb", "restore", "--to", target.absolute_text, "--vault", url]
@@ -174,7 +187,7 @@ class Promoter:
         )
 
     def complete(self, promotion: Promotion, is_resumed: bool = False) -> None:
-        """Stages the data directory. If the promotion is overtaken, its record is deleted."""
+        """Carries out an accepted promotion. If another cluster overtakes it, its record is deleted."""
         if not promotion.successor:  # an earlier version accepted it, and so it claims nothing
             self.files.promotion.write(promotion := replace(promotion, successor=str(uuid4()), without_vault=True))
         self.report(f"Replaying the log up to entry {promotion.log_index}.")
@@ -194,7 +207,10 @@ class Promoter:
         self.report("The server is starting.")
 
     def _check_rows(self, promotion: Promotion) -> Promotion:
-        """The replay then replaces damaged rows, unless the promotion does without the vault."""
+        """Finishes checking the standby's storage, and adds a warning if it is damaged.
+
+        The replay then restores damaged rows from the vault, unless the promotion has --without-vault.
+        """
         if self.checks.finish_for_promotion() and not promotion.without_vault:
             self.rows.revert()  # to get a new engine; the replay repeats the entries since the checkpoint
         if (damage := self.rows.damage) is None:
@@ -207,7 +223,10 @@ class Promoter:
         return replace(promotion, warnings=[f"{problem}, so the rows were restored from the vault."])
 
     def _replay(self, promotion: Promotion, retries: int = READ_RETRIES) -> Promotion:
-        """The last round replays nothing, so it applies the erasure list as it is after the replay."""
+        """Replays the log up to the promotion's target. With --without-vault, it stops where the vault fails.
+
+        The last round replays nothing. It serves to apply the erasure list as it is after the replay.
+        """
         try:
             while True:
                 before = self.rows.position
@@ -226,6 +245,7 @@ class Promoter:
             return replace(promotion, log_index=self._position.log_index, obstacle=error.message)
 
     def _check_not_overtaken(self, promotion: Promotion) -> None:
+        """Raises Overtaken if another cluster of the family has written since the promotion was accepted."""
         if promotion.without_vault or promotion.is_lossless:
             return
         self._survey()
@@ -236,6 +256,7 @@ class Promoter:
             raise Overtaken(f"The cluster {writer} has written into the vault since the promotion began.")
 
     def _stage(self, promotion: Promotion) -> None:
+        """Builds the new cluster's data directory in staging/, and writes its claim and label into the vault."""
         position, watch, staging = self._position, self.watch, self.files.data_dir / STAGING
         assert promotion.without_vault or position.log_index == promotion.log_index
         shutil.rmtree(staging, ignore_errors=True)
@@ -292,6 +313,7 @@ class Promoter:
         return [one for one in found if one != promotion.successor]
 
     def _survey(self) -> None:
+        """Lists the vault again, without relying on earlier listings."""
         self.watch.invalidate()
         self.watch.poll(self.rows.position)
 

@@ -1,4 +1,8 @@
-"""Checks that a standby's server could start, before its claim makes the old cluster read-only."""
+"""Checks that a standby's server could start, before its claim makes the old cluster read-only.
+
+A standby does not use all of its settings until it is promoted. A missing certificate that was noticed only then would
+leave no cluster that accepts writes.
+"""
 
 from __future__ import annotations
 
@@ -33,12 +37,15 @@ def check_ready_to_serve(settings: Settings, catalog: Catalog | None) -> list[st
 
 
 def _check_cluster_port(settings: Settings) -> None:
-    """The standby holds the other two ports."""
+    """Checks that the cluster port is free. The standby itself already listens on the driver and web ports."""
     check_ports_free(replace(settings, driver=replace(settings.driver, port=0), http=replace(settings.http, port=0)))
 
 
 def _vault_warnings(catalog: Catalog) -> Iterator[str]:
-    """A vault that cannot be opened must not prevent a failover: the log is retained for it."""
+    """Yields a warning for each vault whose key or credentials this machine lacks.
+
+    That must not prevent a failover, since the server retains the log until the vault can be opened.
+    """
     for vault in VAULTS.all(catalog).values():
         files = filter(None, (getattr(vault, name) for name in FILE_FIELDS))
         lacking = [f"the file {file}" for file in files if not os.access(file, os.R_OK)]

@@ -1,4 +1,8 @@
-"""What a promotion writes into the vault, and whether the vault shows that it loses nothing."""
+"""Announces a standby's promotion in the vault.
+
+Two objects are written. The claim makes the old cluster read-only and defeats other standbys. The label of the new
+cluster's location tells restores where the log continues. `ends_with_demotion` shows whether any write can be lost.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,11 @@ from rewinddb.model.succession import Succession, handover_of
 
 
 class SuccessorClaim:
-    """Writes with the standby's credentials, which may be read-only, or else with those of the restored cluster."""
+    """Writes the claim and the label of one promotion.
+
+    The standby's own credentials are tried first. They may be read-only, so those that the old cluster has stored for
+    the same vault are tried next.
+    """
 
     def __init__(
         self, watch: VaultWatch, catalog: Catalog, successor: Succession, sleep: Callable[[float], object]
@@ -37,7 +45,10 @@ class SuccessorClaim:
         self._accesses = [watch.access, *(one for one in stored if base_url(one.url) == self._base)]
 
     def win(self, noted: tuple[int, str] | None, is_lossless: bool, say: Callable[[str], None]) -> int | None:
-        """Returns the number of the claim, or None if the vault is read-only. Raises Overtaken or RewindError."""
+        """Writes the claim, and returns its number, or None if the vault is read-only.
+
+        `noted` is the number and holder of the newest claim when the promotion began. Raises Overtaken or RewindError.
+        """
         successor = self._successor
         lineage = self._watch.lineage
         if (predecessor := lineage.named(self._predecessor)) is None:
@@ -70,7 +81,7 @@ class SuccessorClaim:
         return location
 
     def _open(self, access: VaultAccess, url: str, is_own: bool = True) -> WritableVault:
-        """Only the client options may be the cluster's. The standby's key is known to read the vault."""
+        """Opens a location with the credentials of `access`, but with the standby's key, which is known to work."""
         own = self._watch.access
         access = replace(access, url=url, key_file=own.key_file, passphrase_file=own.passphrase_file)
         try:

@@ -1,4 +1,7 @@
-"""Extends retention, deletion by name and purges to the backups of a cluster's predecessors.
+"""Deletes the backups of a cluster's predecessors, for retention, for a deletion by name, and for a purge.
+
+A replaced cluster no longer runs, so its backups would stay forever unless its successor *retired* them. But the
+successor may be a rehearsal, and those backups may be all that production has.
 
 Invariant: nothing of a predecessor is deleted unless `Lineage.protections` allows it, the predecessor has stopped
 writing, and the cluster can be restored from a verified backup of its own. Labels, claims, holds and erasure lists
@@ -84,7 +87,10 @@ def expire_history(
     retires: bool = True,
     is_scheduled: bool = False,
 ) -> ExpiryResult:
-    """Like `expire`, for the history of a cluster. Unless it `retires` predecessors, their backups only count."""
+    """Applies a retention policy to a cluster and its predecessors, as `expire` does to one location.
+
+    If `retires` is false, the predecessors' backups count towards the policy, but none of them is deleted.
+    """
     expire_own = partial(expire, vault, policy, now_ms, dry_run, running_since_ms, progress)
     predecessors = None if policy.is_empty else find_predecessors(vault)
     if predecessors is None or not predecessors.inherited:
@@ -125,7 +131,10 @@ def check_retirable(predecessors: Predecessors, archive: ClusterArchive, progres
 
 
 def purge_history(vault: WritableVault, image: str, cluster_ids: Collection[str], progress: Progress) -> list[str]:
-    """Like `purge_before`, and empties the locations of the predecessors `cluster_ids`. Raises RewindError."""
+    """Deletes the history before the backup `image`, and all backups and log of the predecessors `cluster_ids`.
+
+    Returns the names of the deleted backups. Raises RewindError.
+    """
     predecessors, deleted = find_predecessors(vault), purge_before(vault, image, progress)
     if predecessors is None:
         return deleted
@@ -143,6 +152,7 @@ def purge_history(vault: WritableVault, image: str, cluster_ids: Collection[str]
 
 
 def _check_deletable(predecessors: Predecessors, reasons: dict[ClusterArchive, str], progress: Progress) -> None:
+    """Raises StillRequired if there is a reason to keep one of these predecessors, or if one still writes."""
     if not any(reasons.values()):
         writers = find_writers(predecessors.vault, [one for one in reasons if one.has_data], progress)
         reasons = {one: _still_writing(one) for one in writers}
@@ -256,6 +266,7 @@ def _report(
     plan: JoinedPlan,
     reasons: dict[str, str],
 ) -> ExpiryResult:
+    """Adds what was deleted and kept of the predecessors to the result for the cluster's own location."""
     kept, notes = dict(own.expiry.kept), []
     for archive, contents, _ in generations:
         reason = reasons[archive.cluster_id]

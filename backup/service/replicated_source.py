@@ -1,6 +1,7 @@
-"""What the jobs of this package need to know and do about a cluster that this server replicates.
+"""The interface through which backup jobs deal with tables that this server replicates from another cluster.
 
-`migration.source_jobs` implements it.
+A backup must wait until such replicas have caught up, and on a proxy a restore must write to the other cluster.
+Replication is in a higher layer, so `migration/source_jobs` implements this interface, and explains its terms.
 """
 
 from __future__ import annotations
@@ -19,7 +20,11 @@ from rewinddb.server.jobs.queue import Job, Work
 
 
 class Proofs(NamedTuple):
-    """The IDs of the replicas that have every write acknowledged before a request, and why the others do not."""
+    """The result of waiting for replicas to catch up.
+
+    `table_ids` are those that have every write acknowledged before the wait. `incomplete` maps the name of each other
+    one to the reason.
+    """
 
     table_ids: Collection[int] = ()
     incomplete: dict[str, str] = {}
@@ -32,7 +37,7 @@ class Proofs(NamedTuple):
 
 
 class Resumption(NamedTuple):
-    """The source that a promoted proxy replicates again and the effects that do so, or why it cannot."""
+    """How a promotion resumes replication: the source's URL and the effects to commit, or warnings if it cannot."""
 
     url: str | None = None
     effects: Callable[[Catalog], Iterable[Effect]] = lambda catalog: ()
@@ -40,17 +45,17 @@ class Resumption(NamedTuple):
 
 
 class ReplicatedSource(Protocol):
-    """Its methods raise RewindError."""
+    """The cluster that this server replicates, if any. The methods raise RewindError."""
 
     @property
     def is_proxy(self) -> bool:
         """Whether applications read another cluster through this server."""
 
     async def prepare_resumption(self, job: Job[Any]) -> Resumption:
-        """Checks whether this is the proxy of the cluster that its predecessor replicated."""
+        """Checks whether a promotion can resume the replication that this cluster's predecessor ran."""
 
     async def prove(self, job: Job[Any], names: Sequence[str]) -> Proofs:
-        """Waits for a proof of the source's tables among these databases and tables, or of all."""
+        """Waits until the replicas among these databases and tables, or all replicas, have caught up."""
 
     def backing_up(self, table_ids: Collection[int]) -> AbstractAsyncContextManager[None]:
         """Marks the states within the block as proved for these tables."""

@@ -1,4 +1,9 @@
-"""Records whether a successor's vault is the place that its predecessor used (see `ExpectedLabel`)."""
+"""Records whether a successor has found the same vault that its predecessor used.
+
+A successor inherits the URLs of its vaults, but runs on another machine. There, a path may be an empty mount point
+instead of the backup volume. So the vault's document holds the label that should be found (`ExpectedLabel`), until the
+archiver has seen it.
+"""
 
 from __future__ import annotations
 
@@ -17,9 +22,10 @@ from rewinddb.server.jobs.documents import Timestamp
 def place_effects(
     opened: VaultDocument, label: Label | None, lacks_predecessor: bool, now_ms: int, catalog: Catalog
 ) -> Iterator[Effect]:
-    """Yields the effects of what the archiver has found in a vault. `label` is that of the cluster's own location.
+    """Yields the effects that record what the archiver has found. `label` is that of the cluster's own location.
 
-    A volume that is mounted late hides the backups on the mount point, so it gets a new one.
+    If the real volume is mounted late, it hides the backups that were written onto the mount point. Those are marked as
+    expired, and a new backup is queued.
     """
     vault = VAULTS.get(catalog, opened.id)
     if vault is None or vault.url != opened.url or vault.expected is UNSET:

@@ -1,4 +1,7 @@
-"""Waits for the vaults to catch up with the log, and reports those that have not."""
+"""Waits for the vaults to catch up with the log, and reports those that have not.
+
+A demotion and a clean shutdown use this, so that a standby or a restore gets the cluster's last write.
+"""
 
 from __future__ import annotations
 
@@ -87,7 +90,7 @@ class VaultProgress:
 
 
 class ArchiveAtStop:
-    """Implements `LogArchive` (`server.cluster.departure`)."""
+    """Archives the end of the log while a server shuts down. Implements `LogArchive` (`server.cluster.departure`)."""
 
     def __init__(self, progress: VaultProgress) -> None:
         self._progress = progress

@@ -1,4 +1,8 @@
-"""Records what the source's tables have but their replicas do not: shards, and the source's own grants."""
+"""Records the shards, users and grants of the source, so that a restore can recreate a table there as it was.
+
+A replica holds the rows and indexes of a table, but neither its layout nor the source's own grants. Those are stored as
+system documents, and so are part of every backup. `restore_into/placement` applies them.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,10 @@ from rewinddb.reql.context.permissions import ADMIN
 
 
 def placement_effects(catalog: Catalog, source: SourceCatalog) -> Iterator[Effect]:
-    """A table or a user that the source does not describe now keeps what was recorded."""
+    """Yields the effects that update the recorded shards and grants of each replicated table.
+
+    A table or a user that the source does not describe now keeps what was recorded.
+    """
     local, database_ids = replicas(catalog), {name: key for key, name in source.databases.items()}
     by_scope: dict[tuple[str, ...], UserPermissions] = {}
     for user, grants in (source.users or {}).items():

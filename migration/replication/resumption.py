@@ -1,4 +1,9 @@
-"""Remembers what a lost cluster replicated, so that its successor can continue. No I/O."""
+"""Lets a cluster that was rebuilt from a vault resume the replication of the cluster that it replaces. Does no I/O.
+
+A rebuilt cluster may be a mere copy, so it does not connect to the source by itself, and its replicas become ordinary
+tables. `ending_effects` records which tables and users were replicated. When an operator promotes a rebuilt proxy,
+`resuming_effects` turns them into replicas again.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,15 @@
-"""The proofs of a replicated table, and when they are requested. No I/O.
+"""Tracks when a replicated table is known to be complete, so that restores and undos can rely on it. Does no I/O.
 
-A *proof* shows that the log has every write that the source acknowledged before it was requested: the feed has passed
-a barrier, every key has been checked, and the rows are on disk. It is *timely* if that took at most TIMELY_S, or if
-nothing has arrived since the proof before it. Consecutive timely proofs enclose a *proved period*; the rest are gaps.
+A silent changefeed may mean that nothing was written, or that writes are stuck on the way. So the leader regularly
+sends a barrier through each table's feed (`worker/feed_barrier`). It has a *proof* once the barrier has come back,
+every key has been checked, and the rows are on disk: the log then has every write that the source acknowledged before
+the request.
+
+A proof is *timely* if it took at most TIMELY_S, or if nothing has arrived since the proof before it. Consecutive timely
+proofs enclose a *proved period*. All other time is a *gap*:
+
+    timely    timely    timely      late      timely    timely
+       ├── proved period ──┤        gap          ├── proved period ──►
 """
 
 from __future__ import annotations
@@ -21,7 +28,9 @@ KEPT_PERIODS: Final = 8
 
 @dataclass(slots=True)
 class TableProofs:
-    """Times in seconds are monotonic, and those in milliseconds are the log's.
+    """The pending requests and the proved periods of one table.
+
+    Times in seconds are monotonic, and those in milliseconds are the log's.
 
     Attributes:
         number: The newest barrier that has become a proof, timely or not.
@@ -47,10 +56,11 @@ class TableProofs:
         return bool(self._pending)
 
     def request(self, number: int, now_s: float) -> None:
+        """Records that the barrier with this number was requested."""
         self._pending[number] = self.requested_s = now_s
 
     def complete(self, number: int, now_s: float, now_ms: int, log_index: int) -> bool:
-        """Answers the requests up to `number`. Returns whether that is a timely proof."""
+        """Records that the barriers up to `number` have become a proof. Returns whether it is timely."""
         answered = [self._pending.pop(one) for one in list(self._pending) if one <= number]
         if not answered:
             return False
@@ -73,20 +83,21 @@ class TableProofs:
         return is_overdue
 
     def open_gap(self, is_period_wrong: bool = False) -> None:
-        """Ends the proved period after its last proof, or withdraws all of it."""
+        """Ends the proved period after its last proof. With `is_period_wrong`, the whole period becomes a gap."""
         if self.since_ms is not None:
             self.gap_starts[self.since_ms] = self.since_ms if is_period_wrong else self.proved_ms + 1
             self.gap_starts = dict(list(self.gap_starts.items())[-KEPT_PERIODS:])
             self.since_ms = None
 
     def lose_feed(self) -> None:
+        """Opens a gap because the changefeed has ended, and forgets the barriers that can no longer come back."""
         self.open_gap()
         self._pending.clear()
         self._late_s = None
 
 
 def due_proofs(tables: Mapping[str, TableProofs], now_s: float) -> list[str]:
-    """Chooses the tables to prove in this tick."""
+    """Chooses the tables to prove in this tick: those that have waited longest, with priority for active ones."""
     urgency = {
         key: age_s * (ACTIVE_WEIGHT if proofs.is_active or proofs.since_ms is None else 1)
         for key, proofs in tables.items()

@@ -1,4 +1,8 @@
-"""Takes the keys that differ between two recovery targets from the log, so that the cost follows the writes."""
+"""Speeds up a rescue (`rescue`) by finding in the log which rows changed between its two recovery targets.
+
+The alternative is to compare every row of both states. That gives the same keys, and is used if the log cannot be read
+or too many rows have changed.
+"""
 
 from __future__ import annotations
 
@@ -27,6 +31,7 @@ Differences = Callable[[Sequence[TableName], DiffPage], DiffReport]
 def differences_on_server(
     server: ConnectionParams, first: str, second: str, names: Sequence[TableName], page: DiffPage
 ) -> DiffReport:
+    """Returns a page of the differences between two targets, from a running server."""
     key = [first, second, list(map(str, names)), {"skip": page.skip, "limit": page.limit}]
     with closing(DriverSession(server, dict(RAW_FORMATS))) as session:
         return msgspec.convert(session.run("", r.db(SYSTEM_DATABASE).table("differences").get(key)), DiffReport)
@@ -35,6 +40,7 @@ def differences_on_server(
 def differences_in_vault(
     first: RestorePlan, second: RestorePlan, names: Sequence[TableName], page: DiffPage
 ) -> DiffReport:
+    """Returns a page of the differences between two targets, from a vault. Raises RewindError."""
     if list(first.known.cluster_ids) != list(second.known.cluster_ids) or not first.plan.image.is_whole_server:
         raise RewindError("No single log leads from one recovery target to the other.")
     return compare(second.known, _stop(first), _stop(second), names, page).report()
@@ -46,14 +52,14 @@ def _stop(planned: RestorePlan) -> StopPoint:
 
 
 class ChangedKeys:
-    """`rows` has the size of each table at the later target."""
+    """Lists the changed keys of tables. `rows` has the size of each table at the later target."""
 
     def __init__(self, differences: Differences, rows: Mapping[TableName, int]) -> None:
         self._differences = differences
         self._rows = rows
 
     def of(self, name: TableName) -> list[bytes] | None:
-        """Returns None if comparing all rows is cheaper, or the log cannot be read. That finds the same keys."""
+        """Returns the keys that changed in a table, or None if the caller should compare all rows instead."""
         if self._first_pages is None:
             return None
         if (page := self._first_pages.get(str(name))) is None:

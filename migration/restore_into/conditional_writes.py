@@ -1,4 +1,8 @@
-"""Replaces rows on another server, each only if it still has an expected value. The write itself checks that."""
+"""Replaces rows on another server without overwriting what an application has written there meanwhile.
+
+Each write is a compare-and-swap: it carries a digest of the expected row, and the server changes the row only if that
+still matches. Rescues and undos at a source write in this way.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ GROUP_BYTES: Final = 128 << 10  # RethinkDB sends all new rows of a write to eac
 
 
 class Replacement(NamedTuple):
-    """The rows are JSON texts; None stands for no row."""
+    """A write that stores `new` if the row is still `old`. Both are JSON texts, or None for no row."""
 
     key: bytes
     old: bytes | None
@@ -43,7 +47,7 @@ class ConditionalWriter:
         return written
 
     def query(self, batch: Sequence[Replacement]) -> Any:
-        """Returns a query for `written_keys`. Rows share writes, so that a disk is not synced for each."""
+        """Builds the query for a batch. Rows share writes, so that a disk is not synced for each."""
         existing = (one for one in batch if one.old is not None)
         writes = list(map(self._replace_group, _batches(existing, GROUP_BYTES)))
         if new := [one.new.decode() for one in batch if one.old is None and one.new is not None]:
@@ -72,6 +76,7 @@ def rows_by_key(rows: Iterable[bytes], primary_key: str) -> dict[bytes, bytes]:
 
 
 def written_keys(summaries: Iterable[Any]) -> set[bytes]:
+    """Returns the keys of the rows that were changed, given the result of a `ConditionalWriter.query`."""
     return {primary_key_bytes(d.canonical(key)) for summary in summaries for key in summary["keys"]}
 
 

@@ -1,4 +1,8 @@
-"""Rows that differ but compare as equal, as with one instant in two time zones. Servers skip such a replacement."""
+"""Detects replacements that a server would silently skip.
+
+A server does not store a row that compares as equal to the present one. But equal rows can differ, as with one instant
+in two time zones, and a restore or an undo must not report such a row as written.
+"""
 
 from __future__ import annotations
 
@@ -20,5 +24,6 @@ def is_skipped(old: bytes | None, new: bytes | None) -> bool:
 
 
 def skipped_rows(present: RowSource, wanted: RowSource, keys: Sequence[bytes], primary_key: str) -> list[Replacement]:
+    """Returns the replacements among these keys that a server would skip."""
     old, new = (rows_by_key(side.rows(keys), primary_key) for side in (present, wanted))
     return [Replacement(key, old[key], new[key]) for key in keys if is_skipped(old.get(key), new.get(key))]

@@ -14,12 +14,12 @@ Need = tuple[str, ...]
 
 
 def row_needs(name: TableName, has_hook: bool) -> list[Need]:
-    """Those for repairing rows, which bypasses a write hook."""
+    """Returns the permissions for repairing a table's rows. Bypassing its write hook also requires `config`."""
     return [(permission, name.database, str(name.table)) for permission in ("read", "write", *["config"] * has_hook)]
 
 
 def missing_permissions(session: DriverSession, needs: Iterable[Need]) -> list[Need]:
-    """Returns those that the session's user lacks."""
+    """Returns the permissions among `needs` that the session's user lacks."""
     user = session.target.user
     if user == ADMIN:
         return []
@@ -38,7 +38,7 @@ def missing_permissions(session: DriverSession, needs: Iterable[Need]) -> list[N
 
 
 def require_permissions(session: DriverSession, needs: Iterable[Need]) -> None:
-    """Raises ToolFailed."""
+    """Raises ToolFailed, with a list of what to grant, if the session's user lacks any of these permissions."""
     if missing := missing_permissions(session, needs):
         listed = ", ".join(f"`{permission}` on {'.'.join(scope) or 'all databases'}" for permission, *scope in missing)
         raise ToolFailed(

@@ -26,7 +26,10 @@ _SYSTEM: Final = r.db(SYSTEM_DATABASE)
 
 
 class TableCreator:
-    """Methods raise ToolFailed. `warn` receives whatever cannot be applied."""
+    """Creates the tables of a restore on another server.
+
+    Methods raise ToolFailed. `warn` receives whatever cannot be applied.
+    """
 
     def __init__(self, session: DriverSession, warn: Callable[[str], None]) -> None:
         self._session = session
@@ -65,7 +68,10 @@ class TableCreator:
             self._write(f"configure {name}", table.config().update(changes))
 
     def _table_grants(self, past: TableAtTarget, placement: Placement, name: TableName) -> UserPermissions:
-        """A copy is also denied what the original's database denied, and what the original denies by now."""
+        """Returns the grants for a restored table.
+
+        These are its former ones, plus the denials of its former database and those that the original has now.
+        """
         grants = {user: dict(one) for user, one in (placement.grants or {}).items()}
         for user, one in (placement.database_grants or {}).items() if name.database != past.name.database else ():
             grants[user] = _denials(one) | grants.get(user, {})
@@ -75,12 +81,13 @@ class TableCreator:
         return {user: one for user, one in grants.items() if one}
 
     def _first_name(self, name: str, needs_setup: bool, config: str) -> str:
+        """Returns the name under which to create an object: a temporary one if it needs setup and can be renamed."""
         if not needs_setup or missing_permissions(self._session, _granting(config)):
             return name
         return temporary_name(name)
 
     def _create_table(self, name: TableName, first: str, primary_key: str, layout: Layout) -> None:
-        """Uses the same servers if it can, and otherwise the same numbers of shards and replicas."""
+        """Creates a table on its former servers if possible, or else with as many shards and replicas."""
         action, servers = f"create table {name}", self._list("server_config")
         may_place = not missing_permissions(self._session, [("write", SYSTEM_DATABASE, "table_config")])
         if layout and may_place and fits(layout, {server["name"] for server in servers}):
@@ -115,7 +122,7 @@ class TableCreator:
         return self._list("permissions")
 
     def _list(self, table: str) -> list[Any]:
-        """Returns no rows if the user may not read them. The callers then warn."""
+        """Reads a system table. Returns no rows if the user may not read it, of which the callers warn."""
         try:
             return list(self._session.run(f"read {table}", _SYSTEM.table(table)))
         except PermissionDenied:

@@ -1,4 +1,8 @@
-"""Applies the writes between two recovery targets to a server whose rows have since gone their own way.
+"""Copies the writes that a failover left behind into the new cluster, for `rewinddb restore --since`.
+
+The old cluster may have accepted writes after the point at which its standby took over, and the new cluster has had
+writes of its own since. A rescue is therefore a three-way merge. It compares each row at an earlier and a later
+recovery target of the old cluster with the row at the destination:
 
     earlier   later   destination
     A         B       A             B is written
@@ -51,13 +55,13 @@ class NoRows:
 
 @dataclass(slots=True)
 class TableRescue:
-    """One table. `counts` has its name at the destination, and the rows that were written or would be.
+    """The rescue of one table. `counts` has its name at the destination, and the numbers of written rows.
 
     Attributes:
         exists: the destination has it. If not, and it is not new, it was dropped there.
         erased: the keys that the destination has erased in it. `skipped` counts those that were met.
-        verdicts: those on both states, if it was a replica.
-        keys: those that differ between the targets, if the log has supplied them.
+        verdicts: whether it is proved complete at each target, if it was a replica.
+        keys: the keys that differ between the targets, if the log has supplied them.
     """
 
     counts: TablePlan
@@ -72,6 +76,7 @@ class TableRescue:
 
 
 def read_erasure_list(session: DriverSession) -> list[Erasure]:
+    """Returns the destination's erasures, whose rows a rescue must not bring back."""
     if not is_rewinddb(session):
         return []
     query = r.db(SYSTEM_DATABASE).table(ERASURE_LIST.name)
@@ -79,7 +84,9 @@ def read_erasure_list(session: DriverSession) -> list[Erasure]:
 
 
 class Rescue:
-    """`tables` pairs each table at the later target with its name at the destination. Methods raise ToolFailed.
+    """Runs one rescue into the server `target`.
+
+    `tables` pairs each table at the later target with its name at the destination. Methods raise ToolFailed.
 
     With `follows_renames`, a table that the destination has renamed is found by its ID. The rows of
     `source_erasures` are hidden at both targets, so they can only be reported. `changed_keys` returns the keys that
@@ -104,7 +111,10 @@ class Rescue:
         self._source_erasures = source_erasures
 
     def run(self, is_dry: bool, warn: Callable[[str], None]) -> list[TableRescue]:
-        """A dry run cannot tell which rows a constraint of the destination would refuse."""
+        """Rescues all tables, and returns the outcome for each.
+
+        A dry run cannot tell which rows a constraint of the destination would refuse.
+        """
         rescues = list(self._match(warn))
         for one in rescues:
             if any(verdict.gap for verdict in one.verdicts):
@@ -129,6 +139,7 @@ class Rescue:
         self._session.close()
 
     def _match(self, warn: Callable[[str], None]) -> Iterator[TableRescue]:
+        """Pairs each table at the later target with its earlier state, and with its table at the destination."""
         listed = r.db(SYSTEM_DATABASE).table("table_config").pluck("id", "db", "name", "primary_key", "write_hook")
         configs = {TableName(one["db"], one["name"]): one for one in self._session.run("list tables", listed)}
         names = {config["id"]: name for name, config in configs.items()} if self._follows_renames else {}

@@ -1,5 +1,9 @@
-"""Backups, restores, undos and erasures of tables whose rows live in the replicated cluster.
+"""Makes backups, restores, undos and erasures work for tables that this server replicates from another cluster.
 
-The replica is the source's history. It is trusted only where it was proved complete, and while this server is the
-source's proxy, every repair is written to the source.
+That cluster is the *source*, and the local copy of one of its tables is a *replica*. The replica's log serves as the
+history of the source, but only for the times at which it was proved complete (`replication/table_proofs`).
+
+If this server is also the source's *proxy*, applications read and write the source through it. Repairing a replica
+would then change nothing for them. So a job reads the past here, writes to the source, and waits until those writes
+have replicated back.
 """

@@ -1,4 +1,4 @@
-"""What the jobs that write to the source share."""
+"""Gives the jobs that write to the source its address and tables, and runs their workers."""
 
 from __future__ import annotations
 
@@ -27,6 +27,8 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SourceContext:
+    """The parts of the server that a restore, undo or erasure at the source uses."""
+
     settings: Settings
     backups: BackupService
     replication: ReplicationService
@@ -41,7 +43,7 @@ class SourceContext:
         )
 
     def access(self) -> SourceAccess | None:
-        """Returns None unless this server is a proxy, and the cluster that it replicates owns the data."""
+        """Returns how to log in to the source, or None unless this server both replicates it and is its proxy."""
         source = current_source(self.backups.documents.catalog())
         return self.access_to(source) if source is not None and self.is_proxy else None
 
@@ -76,7 +78,10 @@ class SourceContext:
         approve: Callable[[EventT], Awaitable[None]],
         on_progress: Callable[[Progress], None],
     ) -> T:
-        """Runs a worker that waits after each event until `approve` has returned. An error of that ends it."""
+        """Runs a worker that needs the server's approval for each step, and returns its result.
+
+        The worker sends an event and waits until `approve` has returned. If that raises, the worker is killed.
+        """
         approval: Deferred[None] | None = None
         refusals: list[Exception] = []
 

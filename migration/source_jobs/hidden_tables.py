@@ -1,4 +1,8 @@
-"""Warns of jobs on a proxy's own tables. Applications read the proxied cluster, so they do not see those."""
+"""Warns when a job on a proxy has worked on tables that applications cannot see.
+
+A proxy forwards the queries of applications to another cluster. A table that it does not replicate from there exists
+only locally, so a successful backup or restore of that table is probably not what the operator intended.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,7 @@ JobT = TypeVar("JobT", bound=JobDocument)
 
 
 def with_hidden_warning(catalog: Catalog, row: JobT) -> JobT:
-    """Returns the final document of a proxy's job."""
+    """Adds a warning to the row of a successful job if it covers such tables."""
     if not isinstance(row, BackupJob | RestoreJob | UndoJob | ErasureJob):
         return row
     if current_source(catalog) is None:
@@ -48,6 +52,7 @@ def with_hidden_warning(catalog: Catalog, row: JobT) -> JobT:
 
 
 def replication_advice(catalog: Catalog) -> str:
+    """Returns a sentence with the command that starts or resumes replication."""
     if (ended := resumable_replication(catalog)) is None:
         return "`rewinddb replicate URL --replace` makes them replicas."
     return (

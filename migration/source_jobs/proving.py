@@ -1,4 +1,9 @@
-"""Waits on the leader for proofs that replicas are complete (`replication.table_proofs`)."""
+"""Lets a job wait until the replicas that it needs have caught up with the source.
+
+A backup, for example, must contain every write that the source acknowledged before the backup was requested. The job
+therefore requests a proof of that for each table (`replication/table_proofs`). It keeps waiting while rows arrive, and
+across reconnections, and gives up when the source has been silent for too long.
+"""
 
 from __future__ import annotations
 
@@ -29,13 +34,13 @@ Check = Callable[[], None]
 
 
 def selects(names: Sequence[str], table: str) -> bool:
-    """Whether "db" and "db.table" names include a table. No names include all."""
+    """Whether a list of "db" and "db.table" names includes a table. An empty list includes all tables."""
     return not names or table in names or table.partition(".")[0] in names
 
 
 @dataclass(slots=True)
 class _Wait:
-    """The state of one `Prover.prove`, which may outlast replicators. Tables are known by their IDs at the source."""
+    """The progress of one `Prover.prove` across reconnections. Tables are keyed by their IDs at the source."""
 
     names: Sequence[str]
     until_s: float
@@ -46,6 +51,8 @@ class _Wait:
 
 
 class Prover:
+    """Requests proofs and waits for them. It runs on the leader."""
+
     def __init__(
         self, replication: ReplicationService, documents: SystemDocuments, sleeper: Sleeper, seconds: MonotonicClock
     ) -> None:
@@ -55,7 +62,7 @@ class Prover:
         self._seconds = seconds
 
     async def prove(self, names: Sequence[str], check: Check) -> Proofs:
-        """Waits until the selected tables have every write acknowledged by now, for as long as rows arrive."""
+        """Waits until the selected tables have every write acknowledged by now. Returns which do, and which do not."""
         catalog = self._documents.catalog()
         source, known = current_source(catalog), {key: catalog.name_of(one) for key, one in replicas(catalog).items()}
         local = set(map(catalog.name_of, catalog.tables.values())).difference(known.values())
@@ -110,6 +117,7 @@ class Prover:
         await self._replication.states.flush({one.table_id for one in tables.values() if one.table_id is not None})
 
     async def _prove_with(self, replicator: Replicator, wait: _Wait, check: Check) -> None:
+        """Waits for the proofs over one connection, until all have arrived, it fails, or the time is up."""
         wait.replicators += 1
         if not await self._refresh(replicator, wait.until_s, check):
             return

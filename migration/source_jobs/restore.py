@@ -1,7 +1,8 @@
-"""Runs a job of the table `restores` while applications read the source.
+"""Runs a restore on a proxy, by writing the past rows into the source that applications read.
 
-The source's tables are written there, row by row, and the job succeeds once those writes have replicated back. Tables
-that this server keeps itself are then restored as on any other.
+A worker (`worker/restore`) compares the past with the source and sends a plan. Once the server has checked and logged
+that plan, the worker writes the rows that differ. The job succeeds when those writes have replicated back. Any selected
+tables that exist only on this server are then restored in the usual way.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ NOT_BACK: Final = "All rows were written, but they have not replicated back."
 
 
 class SourceRestore:
-    """One job."""
+    """The server's side of one restore into the source."""
 
     def __init__(self, context: SourceContext, job: Job[RestoreJob], access: SourceAccess) -> None:
         self._context = context
@@ -45,6 +46,7 @@ class SourceRestore:
         self._warnings: list[str] = []
 
     async def run(self, locally: Work[RestoreJob]) -> RestoreJob:
+        """Returns the job's final row. `locally` restores the tables that are not the source's."""
         context, job, history = self._context, self._job, self._context.backups.history
         began_index = context.applied_index()
         try:
@@ -64,6 +66,7 @@ class SourceRestore:
         return await locally(job) if self._planned.local else job.row
 
     async def _from_source(self, name: str, source: HistorySource) -> RestoreJob | None:
+        """Runs the worker on the local history or on one vault. Returns None if no table is replicated."""
         catalog, backups = self._documents.catalog(), self._context.backups
         scratch = backups.history.scratch_dir / f"restore-{secrets.token_hex(6)}"
         self._job.row = replace(self._request, phase=f"reading from {name}")
@@ -84,6 +87,7 @@ class SourceRestore:
             await backups.context.in_thread(shutil.rmtree, scratch, True)
 
     async def _approve(self, planned: RestorePlanned) -> None:
+        """Checks and logs the worker's plan before it writes anything. Raises RewindError."""
         self._context.check_writable()
         tables = [*planned.local, *(one.source for one in planned.remote)]
         validate_tables(planned.row, tables, self._documents.catalog())
@@ -110,6 +114,7 @@ class SourceRestore:
             self._warnings.append(f"This server does not replicate {name}, so it is neither backed up nor erased.")
 
     def _lineage_effects(self, planned: RestorePlanned, began_index: int, catalog: Catalog) -> Iterator[Effect]:
+        """Yields the effects that record where the restored rows came from, so that an erasure finds the copies."""
         row = planned.row
         keys = None if row.keys is None else list(map(primary_key_bytes, row.keys))
         for target in planned.remote:

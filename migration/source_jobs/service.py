@@ -1,4 +1,8 @@
-"""Connects the backup service with replication, and serves the system table `replica_states`."""
+"""The entry point through which backups, restores, undos and erasures reach the replicated cluster.
+
+It also serves the system table `replica_states`, which tells a client whether the replicas at a recovery target are
+proved complete.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +45,7 @@ from rewinddb.server.jobs.queue import Job, Work
 
 
 class SourceJobs:
-    """Implements `ReplicatedSource`."""
+    """Implements `ReplicatedSource`, which documents the methods."""
 
     def __init__(self, server: ServerContext, backups: BackupService, replication: ReplicationService) -> None:
         self._documents = server.documents
@@ -144,7 +148,10 @@ class SourceJobs:
         return any(selects(names, catalog.name_of(table)) for table in replicas(catalog).values())
 
     def _replica_states(self, env: Env, key: Any) -> ReplicaStates:
-        """Users other than `admin` see the tables whose past they may read, without the grants."""
+        """Computes the row of `replica_states` for the key [recovery target, names].
+
+        Users other than `admin` see the tables whose past they may read, without the grants.
+        """
         is_pair = isinstance(key, list) and len(key) == 2 and isinstance(key[1], list)
         if not is_pair or not all(isinstance(name, str) for name in key[1]):
             raise ReqlOpFailedError(f"A row of `{REPLICA_STATES}` is read with get([recovery target, names]).")

@@ -1,7 +1,8 @@
-"""Runs a job of the table `undos` that reverts a period of one of the source's tables.
+"""Runs an undo on a proxy, by reverting at the source what was written to one table during a period.
 
-Changefeeds name neither query nor user, so the period is all that can be selected. The job's row has its progress after
-each batch, from which an interrupted job resumes.
+The writes arrived through a changefeed, which names neither query nor user, so they can be selected only by time. The
+server waits until the replica is complete, and then starts a worker (`worker/undo`). It logs each batch before the
+worker sends it (`undo_journal`), together with the job's progress, from which an interrupted job resumes.
 """
 
 from __future__ import annotations
@@ -35,7 +36,10 @@ NOT_BACK: Final = "All rows were reverted, but they have not replicated back."
 
 
 class SourceUndo:
-    """One job. `conflicts` receives all its conflicts. Raises BadSetting unless applications read the source."""
+    """The server's side of one undo at the source. `conflicts` receives all its conflicts.
+
+    Raises BadSetting unless this server replicates the table from the cluster that it proxies.
+    """
 
     def __init__(self, context: SourceContext, job: Job[UndoJob], conflicts: ConflictFile | None) -> None:
         access, [name] = context.access(), job.row.tables
@@ -56,6 +60,7 @@ class SourceUndo:
         self._has_written = job.row.done is not None
 
     async def run(self) -> None:
+        """Runs the undo, and leaves the outcome in the job's row. A worker that fails after writing is replaced."""
         job, history, failures = self._job, self._context.backups.history, 0
         if job.row.source:
             await self._prove(INCOMPLETE)
@@ -78,7 +83,7 @@ class SourceUndo:
             self._context.check_writable()
 
     async def _begin(self) -> None:
-        """Fixes the end of the period."""
+        """Determines where the period ends, and logs that so that a resumed job reverts the same writes."""
         job = self._job
         (_, until_ms), requested_ms = period_ms(job.row), round(job.row.requested.epoch_time * 1000)
         job.row = replace(job.row, source=self._access.url, until=Timestamp.at(min(until_ms, requested_ms)))
@@ -89,6 +94,7 @@ class SourceUndo:
             job.row = replace(job.row, until=Timestamp.at(proved_ms))  # "now" includes the writes that were in flight
 
     def _is_continued(self, earlier: UndoJob) -> bool:
+        """Whether this job repeats an earlier one for the same table and period, which failed partway."""
         row = self._job.row
         is_same = (earlier.tables, period_ms(earlier)) == (row.tables, period_ms(row))
         return (
@@ -106,6 +112,7 @@ class SourceUndo:
         await context.backups.history.wait_until_readable(context.applied_index())
 
     async def _from_source(self, name: str, source: HistorySource) -> UndoJob:
+        """Runs the worker on the local history or on one vault."""
         job, backups = self._job, self._context.backups
         assert source.log is not None
         scratch = backups.history.scratch_dir / f"undo-{secrets.token_hex(6)}"
@@ -129,6 +136,7 @@ class SourceUndo:
             await backups.context.in_thread(shutil.rmtree, scratch, True)
 
     async def _log_step(self, step: UndoStep) -> None:
+        """Commits the worker's journal rows and progress, after which the worker may continue."""
         job = self._job
         job.row = replace(job.row, phase="undoing")
         row = replace(step.row, phase=job.row.phase, percent=job.row.percent)

@@ -1,7 +1,10 @@
-"""The journal of undos that write to the source, and the history of a row with their writes recognized. No I/O.
+"""Keeps an undo at the source from reverting a write twice when it is interrupted or repeated. Does no I/O.
 
-Such a write comes back through the changefeed like any other. Each batch is therefore logged before it is sent, and
-its outcome afterwards. Invariant: a write that may have been applied counts as applied, so none is made twice.
+The undo's own writes come back through the changefeed, where they look like those of an application. To recognize them,
+the undo keeps a journal in the log. Each write is recorded as SENT before it is sent, with a digest of the resulting
+row, and as WRITTEN or REFUSED afterwards. `build_history` matches these records with the row's versions.
+
+Invariant: a write that may have been applied counts as applied. Otherwise a counter could be corrected twice.
 """
 
 from __future__ import annotations
@@ -26,7 +29,10 @@ REFUSED: Final = "refused"
 
 
 class JournalRow(Struct, frozen=True, array_like=True):
-    """`key` is in hex. `digest` is that of the row after the write, or "" if it cannot be known in advance."""
+    """The record of one write of an undo, or of its outcome.
+
+    `key` is in hex. `digest` is that of the row after the write, or "" if it cannot be known in advance.
+    """
 
     key: str
     state: str
@@ -36,6 +42,8 @@ class JournalRow(Struct, frozen=True, array_like=True):
 
 
 class JournalEntry(Document, frozen=True, kw_only=True):
+    """One batch of records. `undo` is the ID of the job."""
+
     undo: str
     rows: list[JournalRow]
 
@@ -44,7 +52,7 @@ JOURNAL: Final = Collection("source_undos", JournalEntry)  # by table ID
 
 
 def journal_effects(catalog: Catalog, table_id: int, entry: JournalEntry) -> list[Effect]:
-    """Only the log needs it, so the same entry deletes it."""
+    """Returns the effects that log a batch. They delete it at once, since it is read only from the log."""
     return [JOURNAL.put(catalog, str(table_id), entry), JOURNAL.delete(str(table_id))]
 
 
@@ -53,7 +61,7 @@ def version_digest(row: RowText) -> str:
 
 
 class Attempt(NamedTuple):
-    """A row of the journal. `is_observed` is whether the log has each single change since."""
+    """A journal record as read from the log. `is_observed` says that the changefeed has been unbroken since."""
 
     log_index: int
     undo: str
@@ -62,7 +70,10 @@ class Attempt(NamedTuple):
 
 
 class Version(NamedTuple):
-    """A replicated write. An entry has at most one for a key, so its index serves as the position."""
+    """A row as one replicated write left it. `is_target` says that the undo is to revert this write.
+
+    A log entry has at most one such write for each key, so the log index identifies it.
+    """
 
     log_index: int
     row: RowText
@@ -70,7 +81,10 @@ class Version(NamedTuple):
 
 
 class RecognizedRow(NamedTuple):
-    """`applied` has the writes of undos that took effect, and `doubtful` the fields of those that may have."""
+    """The history of a row, in which the writes of earlier undos are marked.
+
+    `applied` has the writes of undos that took effect, and `doubtful` the fields of those that may have.
+    """
 
     builder: HistoryBuilder
     applied: list[Attempt]
@@ -83,7 +97,10 @@ def build_history(
     journal: Sequence[Attempt],
     selection: WriteSelection = ALL_WRITES,
 ) -> RecognizedRow | None:
-    """Returns None if no version is targeted. `versions` is called more than once only if there is a `journal`."""
+    """Builds a row's history from its `base` version, its later versions and the journal records for it.
+
+    Returns None if no version is targeted. `versions` is called more than once only if there are such records.
+    """
     reverts: dict[int, tuple[Reverted, ...]] = {}  # by the index of the version, or else of the attempt
     applied, doubtful, unseen = [], set[Path](), []
     for attempt, outcome in _with_outcomes(journal):
@@ -118,7 +135,10 @@ def build_history(
 
 
 def _with_outcomes(journal: Sequence[Attempt]) -> Iterable[tuple[Attempt, JournalRow | None]]:
-    """Leaves out the writes that were refused, and those that were sent again because they had no effect."""
+    """Pairs each write that was sent with its outcome, or with None if that is unknown.
+
+    Leaves out the writes that were refused, and those that were sent again because they had no effect.
+    """
     for attempt, following in zip_longest(journal, journal[1:]):
         if attempt.row.state != SENT:
             continue
@@ -129,6 +149,7 @@ def _with_outcomes(journal: Sequence[Attempt]) -> Iterable[tuple[Attempt, Journa
 
 
 def _are_changed(paths: Iterable[Path], row: RowText, versions: Iterable[Version], after_index: int) -> bool:
+    """Whether any version after a log index changes one of these fields."""
     for version in versions:
         old, new = (MISSING if text is None else d.loads(text) for text in (row, version.row))
         for changed, _ in changes_between(old, new, ()) if version.log_index > after_index else ():

@@ -1,6 +1,8 @@
-"""Delays the first write of each query: before a leadership transfer or a demotion, and at startup.
+"""Pauses new writes without failing them, while the queries that have begun to write finish.
 
-A query that meets a hold has had no effect. It runs again when all holds have ended.
+A leadership transfer and a demotion use a hold so that they interrupt no query halfway. A starting server uses one
+until it knows that its cluster was not replaced. A hold stops a query at its first write, when it has had no effect,
+and the query runs again once all holds have ended.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ def changes_only(collections: Collection[str], effects: Iterable[Effect]) -> boo
 
 @dataclass(frozen=True, slots=True, eq=False)
 class WriteHold:
-    """An item of `Replica.holds`. System documents in `writable_collections` may still be changed."""
+    """One reason to pause writes, in `Replica.holds`. System documents in `writable_collections` are exempt."""
 
     writable_collections: Collection[str] = ()
     lets_writers_finish: bool = True

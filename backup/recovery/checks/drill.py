@@ -46,7 +46,9 @@ RIVALS_HINT: Final = "If another cluster competes for the vault, `rewinddb statu
 
 
 def drill(vault: WritableVault, scratch: Path, progress: Progress, url: str | None = None) -> DrillReport:
-    """Raises the errors of a recovery. A damaged base backup is marked in the vault.
+    """Runs a drill in the directory `scratch`, and returns its report.
+
+    Raises the errors of a recovery. A damaged base backup is marked in the vault.
 
     Args:
         vault: the location of the cluster that the recovery must find.
@@ -94,7 +96,7 @@ def drill(vault: WritableVault, scratch: Path, progress: Progress, url: str | No
 
 
 def _find_location(vault: Vault, url: str | None) -> Vault:
-    """Raises RewindError unless the URL leads to the cluster at `vault`."""
+    """Opens the location that a recovery would use. Raises RewindError unless that is the cluster at `vault`."""
     lineage = read_lineage(vault.url, vault.at)
     if (own := lineage.at(vault.url)) is None:
         raise NoBaseImage(f"{vault.url} holds no base backup.", "Take one with `rewinddb backup`.")

@@ -28,7 +28,10 @@ def verify_history(
     part: tuple[int, int] | None = None,
     erasure_wait_s: int = 0,
 ) -> VerifyReport:
-    """See `verify`. Only the holder of the newest claim marks the damage that it finds in a predecessor."""
+    """Runs `verify` on a cluster's location and on each predecessor's, and returns one report.
+
+    Damage in a predecessor is always reported, but only the holder of the newest claim marks it in the vault.
+    """
 
     def check(location: WritableVault, wait_s: int, inherited: Inherited | None = None) -> VerifyReport:
         work = partial(verify, location, depth, progress, scratch, part, wait_s, inherited)

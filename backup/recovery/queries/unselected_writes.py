@@ -1,7 +1,10 @@
-"""Counts the writes that have the shape of an undo's targets, but lie before or after them in the log.
+"""Finds out whether an undo misses writes like those that it reverts, so that its report can warn of them.
 
-They show that a release began earlier than the selection, or is still running. The search works outwards from the
-selection, and back from the end of the log. Its effort follows the size of the selection, so it reports how far it got.
+An operator who undoes a bad release has to guess when it began and ended. Writes of the same *shape*, meaning the same
+user and query text, before or after the selection show that the release began earlier or is still running.
+
+The search works outwards from the selection, and back from the end of the log. Its effort is limited in proportion to
+the selection, so the result says how far it got.
 """
 
 from __future__ import annotations
@@ -134,7 +137,10 @@ class _Search:
         return UnselectedWrites(rows=self._rows, time=time, until=until, searched_to=searched_to)
 
     def _read_block(self, first: int, last: int, *, budget: int) -> tuple[int, list[int]]:
-        """Returns the cost, which exceeds the budget if it stopped early, and the times of the block's ends."""
+        """Counts the writes in a range of entries. Returns the cost, and the times of the first and last entry.
+
+        The cost exceeds the budget if the range was not read to its end.
+        """
         cost, oldest, newest = 0, None, None
         for log_index, _, time_ms, payload in self._log.read(first, last, only=self._only):
             if cost > budget:
@@ -150,7 +156,7 @@ class _Search:
         return cost, [corrected_ms(self._corrections, *end) for end in (oldest, newest) if end]
 
     def _count_entry(self, log_index: int, time_ms: int, payload: bytes) -> int:
-        """Returns the cost."""
+        """Counts the matching writes of one entry, and returns the cost of decoding it."""
         self.last_counted = log_index
         parts = OriginReader().read(log_index, decode_stored(payload).effects)
         if log_index == self._boundary.log_index:

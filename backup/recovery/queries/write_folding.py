@@ -1,8 +1,10 @@
-"""Folds the groups of a repeated shape (user and query text) into one, so that a new shape stands out in the list.
+"""Shortens the list of `rewinddb writes`, so that an unusual query stands out among an application's routine ones.
 
-A shape has ordinary groups until it would get more than MAX_GROUPS. They are then merged, and its later writes are
-counted directly. So folding needs no further pass, and a folded group has all row writes of its shape in its range, as
-its ID requires.
+Each line of that list is a group of writes. An application runs the same few *shapes* (user and query text) all day,
+which would fill the list. So once a shape has more than MAX_GROUPS groups, they are *folded* into one, and its later
+writes are added to that one directly. This needs no second pass over the log.
+
+Invariant: a folded group has all row writes of its shape in its range, because an undo of its ID selects all of them.
 """
 
 from __future__ import annotations
@@ -37,6 +39,8 @@ class ShapeTotals:
 
 @dataclass(slots=True)
 class FoldedGroup(WriteGroup):
+    """The single group that stands for all writes of a shape, from any address."""
+
     totals: ShapeTotals = field(default_factory=ShapeTotals)
 
     @property
@@ -46,7 +50,11 @@ class FoldedGroup(WriteGroup):
 
 @dataclass(slots=True)
 class _Shape:
-    """`groups` are those that may still be folded, by their first query; None if that has happened or never will."""
+    """The state of one shape while the log is read.
+
+    At first, `groups` collects its ordinary groups by their first query. Folding replaces them with `folded`, and sets
+    `groups` to None. Both are None for a shape that cannot be folded.
+    """
 
     groups: dict[QueryId, WriteGroup] | None = field(default_factory=dict)
     folded: FoldedGroup | None = None
@@ -54,7 +62,10 @@ class _Shape:
 
 
 class FoldingGrouper(WriteGrouper):
-    """Ranks by time. Catalog changes, packed rows and unknown origins keep their own groups."""
+    """Groups writes, folds repeated shapes, and ranks the groups by time.
+
+    Catalog changes, packed rows and writes of unknown origin are never folded.
+    """
 
     def __init__(self, limit: int) -> None:
         super().__init__(limit, largest=False)
@@ -117,7 +128,7 @@ class FoldingGrouper(WriteGrouper):
         return groups, more
 
     def _record_query(self, totals: ShapeTotals, query: QueryId, origin: Origin, log_index: int, rows: int) -> None:
-        """`rows` are all that the query has written so far."""
+        """Updates a shape's addresses and largest query. `rows` counts all that the query has written so far."""
         if len(self._recent_rows) >= MAX_RECENT_QUERIES:
             self._recent_rows = dict(nlargest(MAX_RECENT_QUERIES // 20, self._recent_rows.items(), key=itemgetter(1)))
             self._forgotten_index = log_index
@@ -129,6 +140,7 @@ class FoldingGrouper(WriteGrouper):
             self._addresses += 1
 
     def _fold(self, shape: _Shape) -> FoldedGroup:
+        """Replaces the groups of a shape with one folded group."""
         assert shape.groups is not None
         groups = sorted(shape.groups.values(), key=attrgetter("last_index"))
         first = min(groups, key=attrgetter("first_index"))
@@ -153,7 +165,10 @@ class FoldingGrouper(WriteGrouper):
         return folded
 
     def _drop_groups(self) -> None:
-        """Folds early, because a shape that has lost one of its groups could no longer get an exact ID."""
+        """Drops groups to bound memory.
+
+        Shapes are folded first, because one that had lost a group could no longer get an exact ID.
+        """
         for shape in self._shapes.values():
             if shape.groups is not None and len(shape.groups) > 1:
                 self._fold(shape)

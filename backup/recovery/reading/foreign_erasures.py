@@ -1,4 +1,9 @@
-"""Applies the erasures of one cluster to the history of another that shares only a part of its log."""
+"""Keeps erased rows hidden when a history is read across a failover.
+
+An erasure hides the versions of a row before its own log index, in tables that it names by ID. After a fork, indexes
+and table IDs mean different things in a cluster and its successor. These functions translate the erasures of one
+cluster for the history of the other.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Waits for the log that a running cluster adds to its vault after a restore was planned."""
+"""Waits for the log that a running cluster adds to its vault after a restore was planned.
+
+The proof that a replica was complete at a recovery target is logged some time after that target (`proved_states`).
+Without this wait, a restore of a recent target would be refused only because the proof was not archived yet.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,10 @@ MAX_CLOCK_ERROR_MS: Final = 900_000  # nobody is writing a log that ended longer
 
 
 def follow_log(vault: Vault, cluster_id: str, listed: VaultContents, log_index: int, until_ms: int) -> Iterator[Log]:
-    """Implements `FollowLog` for a cluster's location. Raises VaultUnavailable."""
+    """Polls a cluster's location, and yields the log whenever it has grown beyond `log_index`.
+
+    Ends when the log has reached `until_ms` or has stopped growing. Raises VaultUnavailable.
+    """
     segments, marks, quiet_s = listed.segments[-1:], listed.marks[-1:], 0.0
     for _ in range(MAX_POLLS):
         end_ms = max([0, *(one.last_ms for one in segments), *(one.time_ms for one in marks)])

@@ -1,4 +1,7 @@
-"""The past that a vault, a server, or both can show: base states and one log.
+"""Opens the past for reading, from a vault, from a server's own files, or from both.
+
+Restores, undos and queries of the past all need the same two things: a *base state*, which is a base backup or a
+checkpoint, and the log after it. A `History` provides both, wherever they are stored and across failovers.
 
 Invariant: no erased row leaves a `History`.
 """
@@ -42,7 +45,7 @@ from rewinddb.model.origin import WINDOW_ENTRIES
 
 @dataclass(frozen=True)
 class History:
-    """Created by `vault_history` or `local_history`.
+    """The base states and the log of one cluster. Open it with `vault_history` or `local_history`.
 
     Attributes:
         cluster_ids: the clusters that wrote the archived log, oldest first.
@@ -160,7 +163,7 @@ class History:
         return replace(self, contents=contents, _log=log, _erasures=self._erasures + local._erasures, local=local)
 
     def with_later_erasures(self, erasures: Iterable[Erasure]) -> History:
-        """Applies the list of one of `erasing_ids`. The erasures that this history has too keep their meaning."""
+        """Adds the erasures of a cluster in `erasing_ids`. Those that are new here hide all versions of their rows."""
         known = {erasure.id for erasure in self._erasures}
         later = hiding_all_versions([one for one in erasures if one.id not in known], self.backups, self._log)
         return replace(self, _erasures=(*self._erasures, *later))

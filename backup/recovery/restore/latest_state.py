@@ -1,4 +1,7 @@
-"""The steps of a recovery on an empty machine. A bootstrap and a drill both take them."""
+"""Selects the cluster and plans the restore for a recovery on an empty machine.
+
+A bootstrap and a restore drill share these steps, so that a drill tests what a real recovery would do.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,10 @@ from rewinddb.backup.vaults.planning.recovery_target import LATEST_TARGET
 
 
 def cluster_to_recover(lineage: Lineage, url: str, cluster: str = "") -> ClusterArchive | None:
-    """Like `Lineage.current`, but also refuses a cluster that a successor could not identify as its predecessor."""
+    """Returns the cluster that a recovery from `url` restores, or None for an empty vault.
+
+    Raises AmbiguousCluster if that is unclear, or if the cluster lacks the label by which its successor would name it.
+    """
     archive = lineage.current(url, cluster)
     if archive is not None and not archive.has_label:
         raise AmbiguousCluster(
@@ -23,5 +29,5 @@ def cluster_to_recover(lineage: Lineage, url: str, cluster: str = "") -> Cluster
 
 
 def plan_latest(vault: Vault, without: Collection[str] = ()) -> RestorePlan:
-    """Returns the input of `restore_to_directory`. `without` are base backups that are known to be damaged."""
+    """Plans the restore of a location's latest state. `without` are base backups that are known to be damaged."""
     return plan_from_vault(vault, LATEST_TARGET, without=without)

@@ -1,4 +1,7 @@
-"""Keeps one cluster of a family writable: the fence, `demote` and `promote`, and the search for rivals.
+"""Keeps two clusters from accepting an application's writes after one has replaced the other.
+
+A promotion writes a claim into the vault. A cluster that reads a newer claim than its own is *fenced*: it becomes
+read-only. `model/succession` defines the terms, and `backup/vaults/DESIGN.md` gives an example.
 
     claims in the vault ──► fence ──► closes the commit gate ──► the document `succession` (`model/succession`)
     `demote`, `promote` ──► role_changes ──► vault_jobs ──► claims in the vault

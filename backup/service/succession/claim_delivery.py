@@ -1,6 +1,8 @@
-"""Copies the cluster's claim into each vault that lacks it: also one that is added later, or was unreachable.
+"""Makes sure that every vault of a promoted cluster gets its claim.
 
-The archivers already watch the claims, so a vault that has it costs no request.
+A vault without the claim would not stop the replaced cluster. A standby writes it into only one vault, and others may
+be added later or be unreachable for a while. So the leader keeps trying (`inheritance/spreading`), and reports an issue
+while that fails. The archivers already watch the claims, so a vault that has the claim costs no request.
 """
 
 from __future__ import annotations
@@ -31,6 +33,8 @@ RETRY_S: Final = 30.0
 
 @dataclass(slots=True)
 class _Attempt:
+    """The delivery to one vault that lacks the claim, and why it has not succeeded yet."""
+
     vault: VaultDocument
     task: BackgroundTask
     obstacle: Obstacle | None = None
@@ -38,7 +42,7 @@ class _Attempt:
 
 
 class ClaimDelivery:
-    """Call `tick` once per second. Only the leader of a current cluster delivers."""
+    """Delivers the claim while this server leads a current cluster. Call `tick` once per second."""
 
     def __init__(self, backups: BackupService, fence: Fence, rivals: Rivals) -> None:
         self._backups = backups

@@ -1,5 +1,8 @@
 """Makes a demoted or replaced cluster read-only.
 
+Every write passes the commit gate (`server/data/commit`), which the fence closes. It learns the cluster's role from two
+sources: the `Succession` document in the log, and the claims that this server reads in the vaults.
+
 Invariant: once this server has read a claim that fences its cluster, it accepts no further write. It closes the commit
 gate first, and then commits the document that closes it on all members.
 """
@@ -61,7 +64,7 @@ class Fence:
 
     @property
     def problems(self) -> dict[str, NewestClaim]:
-        """The invalid ones among `claims`."""
+        """The newest claims that could not be read or validated, by vault ID."""
         return {key: claim for key, claim in self.claims.items() if claim is not None and claim.problem}
 
     @property
@@ -79,6 +82,7 @@ class Fence:
         return replace(state, is_demoted=True) if self._is_demoting else state
 
     def sync(self) -> None:
+        """Opens or closes the commit gate according to `state`."""
         state = self.state
         if (refusal := state.refusal()) != self._refusal:
             was_current, self._refusal = not self._refusal, refusal
@@ -88,14 +92,14 @@ class Fence:
                 self._on_change(state)
 
     def tick(self) -> None:
-        """Commits a claim that this server has read, if it leads. A failure is logged, and the next tick repeats it."""
+        """On the leader, writes a role that only this server knows into the log. A failure is retried."""
         if self._server.documents.is_leader() and self.state != self.stored:
             self.recording.start(self._server.documents.change, self._record)
 
     # -- claims
 
     def on_claim(self, vault_id: str, claim: NewestClaim | None) -> None:
-        """Takes note of the newest claim in a vault."""
+        """Records the newest claim in a vault, and stops writes at once if that claim replaces this cluster."""
         self.claims[vault_id] = claim
         if claim is not None and not claim.problem and self.stored.is_fenced_by(claim.number, claim.cluster_id):
             if self._seen is None or claim.number > self._seen.number:
@@ -106,7 +110,10 @@ class Fence:
     def read_fencing_claim(
         self, vault: VaultDocument, on_request: Callable[[], object] = lambda: None
     ) -> Deferred[NewestClaim | None]:
-        """A directory is read in a thread, because a worker would delay every start by half a second."""
+        """Reads a vault's newest claim, if that would replace this cluster. `on_request` is called just before.
+
+        A directory is read in a thread, because a worker would delay every start by half a second.
+        """
         server = self._server
         if local_directory(vault.access.url) is None:
             request = ReadClaim(vault=vault.ref, succession=self.stored)
@@ -119,7 +126,10 @@ class Fence:
     # -- changes of role
 
     async def demote(self) -> None:
-        """Closes the gate as it proposes the document, so that no write follows that entry. Raises RewindError."""
+        """Makes the cluster read-only. Raises RewindError.
+
+        The gate closes at the moment when the document is proposed, so that no write follows that entry.
+        """
 
         def effects(catalog: Catalog) -> Iterator[Effect]:
             self._is_demoting = True

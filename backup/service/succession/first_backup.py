@@ -1,4 +1,8 @@
-"""Repeats the first base backup of a new cluster until one has succeeded."""
+"""Repeats the first base backup of a new cluster until one has succeeded.
+
+A recovered or copied cluster archives into a new location, and queues a backup when it is created. If that job failed
+for good, the location would have no base backup until a schedule or an operator took one.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ MAX_DELAY_S: Final = 600.0
 
 
 def first_backup_effects(catalog: Catalog, now_ms: int) -> Iterator[Effect]:
-    """Yields the next attempt if it is due. The delay doubles with each failure."""
+    """Yields the effect that queues another attempt, if one is due. The delay doubles with each failure."""
     jobs = [job for job in BACKUPS.all(catalog).values() if job.is_whole_server]
     failed_s = [job.finished.epoch_time for job in jobs if job.schedule == FIRST_BACKUP and job.finished is not None]
     if not failed_s or any(job.state != FAILED for job in jobs):

@@ -1,4 +1,11 @@
-"""Maintains the document `Handover`, and reports what a successor has not taken over yet."""
+"""Records what this cluster has taken over from its predecessor, and reports what is still open.
+
+The leader keeps the `Handover` document up to date. It stores a copy of the cluster's claim, which other vaults need,
+and counts the hours of operation after which the predecessor's backups may expire.
+
+Three issues are reported: the predecessor replicated a source that this cluster does not, an erasure does not reach the
+predecessor's backups, or retention is about to start deleting those backups.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +44,7 @@ def describe_ended_replication(url: str) -> str:
 
 
 class HandoverRecorder:
-    """Call `tick` once per second."""
+    """Updates the `Handover` document while this server leads a current cluster. Call `tick` once per second."""
 
     def __init__(self, backups: BackupService, fence: Fence, rivals: Rivals) -> None:
         self._backups = backups
@@ -64,6 +71,7 @@ class HandoverRecorder:
             self._writing.start(self._documents.change, lambda catalog: [updated.put(catalog)])
 
     def _updated(self, handover: Handover, catalog: Catalog) -> Handover:
+        """Adds the cluster's claim once a vault shows it, and clears `ended_source` once replication runs again."""
         number = self._fence.stored.number
         for claim in filter(None, self._fence.claims.values()):
             if claim.cluster_id == self._cluster_id and handover.number < claim.number == number and not claim.problem:

@@ -1,4 +1,4 @@
-"""The rows of `rethinkdb.role_changes`, the jobs of `rewinddb demote` and `rewinddb promote`."""
+"""Defines and validates the jobs that `rewinddb demote` and `rewinddb promote` insert into `rethinkdb.role_changes`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ NOUNS: Final = {DEMOTE: "demotion", PROMOTE: "promotion"}
 
 
 class RoleChange(JobDocument, frozen=True, kw_only=True):
-    """For a demotion, `log_index` is the entry after which the cluster accepts no writes.
+    """A job that demotes or promotes this cluster.
+
+    For a demotion, `log_index` is the entry after which the cluster accepts no writes.
 
     Attributes:
         discard: the IDs of the clusters that a promotion may replace, or prefixes of them.
@@ -39,7 +41,10 @@ ROLE_CHANGES: Final = Collection("role_changes", RoleChange)
 
 
 def parse_role_change(change: RowChange, now_ms: int) -> tuple[RoleChange, bool]:
-    """Only `admin` may insert, because the job decides which cluster serves all other users."""
+    """Validates an inserted row. Returns the job, and whether the query waits for it.
+
+    Only `admin` may insert, because the job decides which cluster serves all other users.
+    """
     if change.env.permissions is not None:
         raise change.env.permissions.refusal(ADMIN)
     fields = RowParser(ROLE_CHANGES.name, change.new or {})
@@ -62,6 +67,7 @@ def parse_role_change(change: RowChange, now_ms: int) -> tuple[RoleChange, bool]
 
 
 def describe_role_change(job: RoleChange) -> LogEvent:
+    """Returns the row of the event log for a job that has ended."""
     fields = {"name": job.name, "user": job.requested_by, "seconds": job.seconds, "error": job.error}
     if job.state == SUCCESSFUL:
         return LogEvent(f"{job.name} successful", f"{job.name} successful", fields)

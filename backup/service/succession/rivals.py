@@ -1,12 +1,14 @@
-"""Checks the vaults for other clusters that may be serving the same applications, and reports them.
+"""Warns the operator when another cluster may be serving the same applications as this one.
 
-A rival is a successor that no claim discards, or a predecessor that still writes or has written since a recovery.
-Finding one never stops a cluster.
+A claim fences the cluster that it replaces, but a recovery from backups writes no claim. Two clusters of one family can
+then both accept writes. The leader therefore lists each vault periodically and looks for *rivals*: a successor that no
+claim discards, or a predecessor that has written since it was replaced. A rival is reported as the issue
+`cluster_has_rival`. It never stops a cluster, because it may be a harmless staging server.
 
-Invariant: a cluster that may be a copy or a rehearsal is never given a command that discards another.
+A cluster counts as writing once its log has changed between three checks in a row. This compares no clocks, and ignores
+the last few entries of a cluster that has just been fenced.
 
-A cluster counts as writing once its log has changed between three checks in a row, so no clocks are compared, and the
-last entries of a cluster that has been fenced do not count.
+Invariant: a cluster that may be a copy or a rehearsal is never advised to run a command that discards another.
 """
 
 from __future__ import annotations
@@ -62,7 +64,7 @@ class _VaultCheck:
 
 
 class Rivals:
-    """Call `tick` once per second. Only the leader checks."""
+    """Checks the vaults on the leader, and keeps the last result of each. Call `tick` once per second."""
 
     def __init__(self, backups: BackupService, fence: Fence) -> None:
         self._backups = backups
@@ -88,7 +90,7 @@ class Rivals:
         return self._checks.setdefault(vault.id, _VaultCheck(task))
 
     def invalidate(self) -> None:
-        """Forgets what a promotion has settled."""
+        """Discards all results, because a new claim has made them obsolete. The next tick checks again."""
         self._checks.clear()
 
     def standings(self) -> Iterator[tuple[VaultDocument, Standing]]:
@@ -97,7 +99,10 @@ class Rivals:
         return ((vaults[key], check.standing) for key, check in self._checks.items() if key in vaults)
 
     def suggested_promotion(self, discarded: Iterable[str]) -> str:
-        """Returns the command for a message. Without --discard, it explains what it would replace, and refuses."""
+        """Returns the `rewinddb promote` command to suggest for replacing the clusters `discarded`.
+
+        Where that could stop production, --discard is omitted. The command then only explains what it would replace.
+        """
         state, discarded = self._fence.stored, set(discarded)
         earlier = {state.family, state.predecessor, *self._predecessors()}
         is_discarded = any(state.cluster_id in one.content.discarded for one in self._fence.claims.values() if one)
@@ -110,6 +115,7 @@ class Rivals:
 
     @property
     def _may_be_copy(self) -> bool:
+        """Whether this cluster was started from another's backups and has never been promoted."""
         state = self._fence.stored
         has_claim = handover_of(self._backups.documents.catalog(), state.cluster_id).claim is not None
         return not has_claim and bool(state.predecessor or self._predecessors())
@@ -118,6 +124,7 @@ class Rivals:
         return {one.cluster_id for _, _, one in self._found() if one.is_predecessor}
 
     def writing_predecessors(self) -> set[str]:
+        """Returns the IDs of the predecessors whose archived log is still growing."""
         return {
             one.cluster_id for _, check, one in self._found() if one.is_predecessor and check.is_writing(one.cluster_id)
         }

@@ -1,4 +1,7 @@
-"""Carries out `rewinddb demote` and `rewinddb promote`. Both can be repeated.
+"""Carries out `rewinddb demote` and `rewinddb promote` on the leader of a running cluster.
+
+A demotion makes the cluster read-only and archives its last write, so that a standby can take over without loss. A
+promotion makes it the current cluster by writing a new claim, which fences the others. Both are safe to repeat.
 
     demote     check the vaults ──► let writers finish ──► close the gate, commit ──► wait until it is archived
     promote    check the vaults and --discard ──► claim in all vaults ──► commit, open the gate
@@ -44,6 +47,8 @@ COPY_WARNING: Final = (
 
 
 class RoleChanger:
+    """Runs the jobs of `rethinkdb.role_changes`."""
+
     def __init__(self, backups: BackupService, fence: Fence, rivals: Rivals, writers: RunningWriters) -> None:
         self._backups = backups
         self._documents = backups.documents
@@ -74,7 +79,7 @@ class RoleChanger:
         return replace(job.row, log_index=stop_index)
 
     async def _check_demotion(self, job: Job[RoleChange]) -> None:
-        """A demotion must be able to finish, and `promote` to reverse it."""
+        """Raises RewindError unless the vaults would let the demotion finish, and let a promotion reverse it."""
         if all(vault.pause for vault in self._vaults()):
             raise RewindError(
                 "No vault is archiving, so no standby could take over.",
@@ -133,6 +138,7 @@ class RoleChanger:
         return row
 
     def _check_discarded(self, prefixes: Sequence[str], views: Iterable[FamilyView]) -> None:
+        """Raises RewindError unless --discard names every cluster whose writes are given up, and no unknown one."""
         state = self._fence.state
         required = {
             *self._rivals.writing_predecessors(),
@@ -157,7 +163,11 @@ class RoleChanger:
                 raise RewindError(f"No vault shows another cluster {prefix}.", "`rewinddb status` names the rivals.")
 
     def _claim_content(self, prefixes: Sequence[str], views: Sequence[FamilyView]) -> Claim:
-        """It settles all handovers, except from a predecessor that it discards, whose own writes may be needed."""
+        """Builds the claim of this promotion.
+
+        An operator has confirmed this cluster, so the claim settles the earlier handovers. It stops at a predecessor
+        that --discard names, because that one has writes of its own which may still be needed.
+        """
         state, standings = self._fence.state, [view.standing for view in views]
         earlier = handover_of(self._documents.catalog(), state.cluster_id).claim or Claim()
         lines = [earlier.ancestors, *(one.ancestors for one in standings)]
@@ -176,7 +186,7 @@ class RoleChanger:
         return list(self._documents.all(VAULTS).values())
 
     async def _inspect(self) -> dict[str, FamilyView]:
-        """Reads all vaults, also paused ones, whose claims are not obeyed."""
+        """Returns what each vault shows of the family, by vault ID. Paused vaults are read too, but cannot fence."""
         views = {}
         for vault in self._vaults():
             request = InspectFamily(vault=vault.ref, succession=self._fence.stored, writer=self._writer)
@@ -197,6 +207,7 @@ class RoleChanger:
                 raise RewindError(view.lease_error)
 
     async def _archive(self, log_index: int, timeout_s: float) -> list[VaultBehind]:
+        """Waits until the vaults have an entry, and returns those that still lack it after the timeout."""
         behind = await self._backups.progress.wait_for(log_index, timeout_s)
         if not self._documents.is_leader():
             raise RewindError(STEPPED_DOWN)
@@ -204,6 +215,7 @@ class RoleChanger:
 
 
 def _confirm_places(catalog: Catalog) -> Iterator[Effect]:
+    """Yields the effects that accept each vault as it is, even if it lacks the predecessor (see `vault_places`)."""
     for key, vault in VAULTS.all(catalog).items():
         if vault.expected is not UNSET and vault.place_problem:
             yield VAULTS.put(catalog, key, replace(vault, expected=replace(vault.expected, is_waived=True)))

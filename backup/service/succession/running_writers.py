@@ -17,19 +17,24 @@ DRAIN_TIMEOUT_S: Final = 60.0
 
 
 class RunningWriters:
+    """Finds and waits for the queries, restores and undos that are writing on this server."""
+
     def __init__(self, server: ServerContext, backups: BackupService) -> None:
         self._server = server
         self._sleeper = backups.context.sleeper
         self._queues: dict[str, JobQueue[Any]] = {"restore": backups.restore_queue, "undo": backups.undo_queue}
 
     def hold_jobs(self, change: int) -> None:
-        """See `JobQueue.holds`."""
+        """Keeps restores and undos from starting if `change` is 1, and releases that hold if it is -1."""
         for queue in self._queues.values():
             queue.holds += change
 
     @asynccontextmanager
     async def finished(self, check: Callable[[], None]) -> AsyncIterator[None]:
-        """Admits no new writer during the block. Raises RewindError if one remains, and the errors of `check`."""
+        """Waits until all writers have finished, and admits no new one during the block.
+
+        `check` is called while waiting, and may raise to give up. Raises RewindError after DRAIN_TIMEOUT_S.
+        """
         server = self._server
         until_s = server.reactor.seconds() + DRAIN_TIMEOUT_S
 
@@ -54,7 +59,10 @@ class RunningWriters:
         return [f"the {kind} {queue.running.row.name}" for kind, queue in self._queues.items() if queue.running]
 
     def _queries(self) -> list[Any]:
-        """Live replication never finishes, and a query that waits for a job may be waiting for this demotion."""
+        """Returns the running queries that the demotion must wait for.
+
+        This omits live replication, which never finishes, and queries that wait for a job, which may be this demotion.
+        """
         replica, waiting = self._server.replica, self._server.documents.job_waiters
         fibers = (one for one in replica.writers if one is not replica.read_only.exempt_fiber)
         return [fiber.item for fiber in fibers if fiber.item is not None and fiber not in waiting]

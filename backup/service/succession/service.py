@@ -1,4 +1,4 @@
-"""Connects the fence, the role changes and the search for rivals to a server, with their tables and issues."""
+"""Assembles this package for a server, and publishes the cluster's role in `rethinkdb.succession` and as issues."""
 
 from __future__ import annotations
 
@@ -44,7 +44,10 @@ class SuccessionRow(TypedDict):
 
 
 class SuccessionService:
-    """Call `tick` once per second. `end_feeds` fails the changefeeds of all the server's processes."""
+    """Owns and drives the components that track and change the cluster's role.
+
+    Call `tick` once per second. `end_feeds` fails the changefeeds of all the server's processes.
+    """
 
     def __init__(self, server: ServerContext, backups: BackupService, end_feeds: Callable[[], None]) -> None:
         self._server = server
@@ -86,11 +89,15 @@ class SuccessionService:
             queued.addErrback(ignore_logged_failure)
 
     def _on_change(self, state: Succession) -> None:
+        """Holds backups and vault tasks while the cluster is read-only."""
         for queue in (self._backups.backup_queue, self._backups.task_queue):
             queue.holds += -1 if state.is_current else 1
 
     def on_document(self) -> None:
-        """Called while the document is being applied, and after a snapshot has replaced the state."""
+        """Applies a change of the stored role. A read-only cluster ends its changefeeds, so that clients move on.
+
+        Called while the document is being applied, and after a snapshot has replaced the state.
+        """
         self.fence.sync()
         if not self.fence.stored.is_current:  # the feeds have been given every change that precedes it
             self._server.timers.callLater(0, self._end_feeds)

@@ -1,4 +1,6 @@
-"""Reads the claims in all vaults before a server accepts its first write.
+"""Checks whether the cluster was replaced while this server was down, before the server accepts a write.
+
+A standby may have been promoted meanwhile, and only its claim in a vault shows that.
 
 Writes wait until every vault has answered or failed. One that does neither in time must not cause an outage, so writes
 are then accepted, with an issue.
@@ -28,7 +30,10 @@ POLL_S: Final = 0.005
 
 
 class StartupCheck:
-    """Call `tick` once per second. `hold_jobs` gets 1 when jobs that write must wait, and -1 afterwards."""
+    """Holds writes back while the claims of all vaults are read for the first time.
+
+    Call `tick` once per second. `hold_jobs` gets 1 when jobs that write must wait, and -1 afterwards.
+    """
 
     def __init__(self, server: ServerContext, fence: Fence, hold_jobs: Callable[[int], None]) -> None:
         self._server = server
@@ -38,7 +43,7 @@ class StartupCheck:
         self._deadlines_s: dict[str, float] = {}  # by the ID of each vault that has not answered
 
     async def run(self) -> None:
-        """Returns when the check is done, or so slow that reads should be served meanwhile."""
+        """Starts the check. Returns when it is done, or after LISTING_TIMEOUT_S, so that reads can be served."""
         server, seconds = self._server, self._server.launcher.seconds
         vaults = [vault for vault in server.documents.all(VAULTS).values() if not vault.pause]
         if not vaults:
@@ -57,6 +62,7 @@ class StartupCheck:
             log.warning("writes wait until vault %s shows whether this cluster was replaced", vault.name)
 
     def tick(self) -> None:
+        """Releases the writes once every vault has answered or missed its deadline."""
         now_s = self._server.launcher.seconds()
         if self._hold is not None and all(now_s >= self._deadlines_s[vault.id] for vault in self._unread()):
             self._server.replica.holds.remove(self._hold)

@@ -1,4 +1,8 @@
-"""The workers that read and write a family's claims, and that look for its other clusters."""
+"""The worker jobs that read and write claims, and that look for the other clusters in a vault.
+
+Requests to a vault can block, so the server runs them in worker processes. Each request class below is handled by the
+function that is named like its tag.
+"""
 
 from __future__ import annotations
 
@@ -41,19 +45,22 @@ from rewinddb.server.jobs.pipe import SimplePipe
 
 
 class ReadClaim(VaultRequest[NewestClaim | None], tag="read_fencing_claim", frozen=True, kw_only=True):
-    """Returns the newest claim of a cluster's family, if it would fence that cluster. Reports progress just before."""
+    """Requests the newest claim of a cluster's family, if it would fence that cluster.
+
+    The worker reports progress just before it contacts the vault, so that its own start does not count as a delay.
+    """
 
     succession: Succession
 
 
 class Standing(Struct, frozen=True, kw_only=True):
-    """A cluster's position in one vault's `Lineage`.
+    """What a server needs from one vault's `Lineage` to report rivals and inherited backups.
 
     Attributes:
         misdirection: why the vault's URL does not lead to it, or "".
         inherited: the IDs of the predecessors that still have backups or log.
-        unannounced: those of them whose handover an earlier version has recorded.
-        unclaimed: the IDs of the clusters in its history whose erasures do not reach all of those.
+        unannounced: those that were replaced under a version that never deleted a predecessor's backups.
+        unclaimed: the clusters in its history whose erasures do not reach older backups, for lack of a claim.
     """
 
     archives: list[ClusterArchive] = []
@@ -66,7 +73,7 @@ class Standing(Struct, frozen=True, kw_only=True):
 
 
 class FamilyView(Struct, frozen=True, kw_only=True):
-    """What one vault shows of a cluster's family.
+    """What a demotion or promotion needs to know about one vault.
 
     Attributes:
         holders: the clusters that have ever written a claim or a bid.
@@ -80,19 +87,24 @@ class FamilyView(Struct, frozen=True, kw_only=True):
 
 
 class FindRelatives(VaultRequest[Standing], tag="list_relatives", frozen=True, kw_only=True):
-    """With `known`, the archives of the last result, only the end of each log is listed."""
+    """Requests a cluster's `Standing` in a vault.
+
+    With `known`, the archives of the last result, only the end of each log is listed.
+    """
 
     succession: Succession
     known: list[ClusterArchive] = []
 
 
 class InspectFamily(VaultRequest[FamilyView], tag="inspect_family", frozen=True, kw_only=True):
+    """Requests the `FamilyView` of a vault."""
+
     succession: Succession
     writer: ServerJob
 
 
 class VaultClaim(Struct, frozen=True):
-    """See `ClaimSite`."""
+    """A `ClaimSite` in a form that can be sent to a worker."""
 
     vault: VaultRef
     noted: ClaimName | None
@@ -100,21 +112,24 @@ class VaultClaim(Struct, frozen=True):
 
 
 class SpreadClaim(VaultRequest[Obstacle | None], tag="store_claim", frozen=True, kw_only=True):
-    """See `spread_claim`."""
+    """Requests that the cluster's claim be copied into a vault (see `spread_claim`)."""
 
     claim: NewestClaim
     writer: ServerJob
 
 
 class ClaimWon(Struct, frozen=True):
-    """`emptied` names the vaults in which a discarded successor may have deleted this cluster's backups."""
+    """The result of `WriteClaims`: the number of the new claim, and the vaults that need a new base backup.
+
+    `emptied` names the vaults in which a discarded successor may have deleted this cluster's backups.
+    """
 
     number: int
     emptied: list[str]
 
 
 class WriteClaims(SimpleRequest[ClaimWon], tag="write_claims", frozen=True, kw_only=True):
-    """Claims one number in all vaults, greater than `above`."""
+    """Requests that a new claim be written into all vaults, with one number that is greater than `above`."""
 
     claims: list[VaultClaim]
     succession: Succession
@@ -123,7 +138,10 @@ class WriteClaims(SimpleRequest[ClaimWon], tag="write_claims", frozen=True, kw_o
 
 
 def fencing_claim(access: VaultAccess, succession: Succession) -> NewestClaim | None:
-    """Needs the vault's key only if the newest claim's name says that it fences. Raises RewindError."""
+    """Returns the newest claim in a vault if it replaces this cluster, or else None. Raises RewindError.
+
+    The claim's name decides that, so the vault's key is needed only if there is such a claim.
+    """
     without_key = replace(access, key_file="", passphrase_file="")
     name = newest_name(list_claims(_open_at(without_key, base_url(access.url)), succession.family))
     if name is None or not succession.is_fenced_by(name.number, name.cluster_id):
@@ -173,6 +191,7 @@ def store_claim(request: SpreadClaim, pipe: SimplePipe) -> Obstacle | None:
 
 
 def _may_be_emptied(ref: VaultRef) -> bool:
+    """Whether part of a location's log has expired without a later base backup to restore from."""
     try:
         return (index := expired_index(vault := ref.open(is_patient=False))) > 0 and not has_backup_since(vault, index)
     except RewindError:  # the claim is written, so the promotion must not fail; a backup reports the error

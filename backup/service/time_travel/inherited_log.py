@@ -1,7 +1,8 @@
-"""Extends a successor's retained log, which begins at the fork, by its predecessors' entries from a vault.
+"""Lets a changefeed resume after a switchover, from a position in the previous cluster's log.
 
-Changefeeds resume from them after a switchover. One worker at a time copies them into a scratch file for all
-subscribers, without the erased rows. A later erasure deletes the file.
+The new cluster's own log begins where it took over, so the earlier entries come from a vault. One worker at a time
+copies them into a scratch file that all subscribers share. Erased rows are left out, and a later erasure deletes the
+file.
 """
 
 from __future__ import annotations
@@ -56,6 +57,7 @@ class InheritedEntries:
         self._idle_ticks = 0
 
     def prepare_replay(self, log_index: int, is_inherited: bool) -> None:
+        """Blocks the calling fiber until the entries from `log_index` on are copied, or no more are available."""
         while is_inherited and log_index < self.log_first_index():
             if self._copy is None:
                 file = self._history.scratch_dir / f"inherited-log-{next(self._numbers)}"

@@ -1,4 +1,7 @@
-"""Words the warnings about writes that have the shape of an undo's targets, but are not selected."""
+"""Writes the warning that an undo leaves out writes of the same user and query text as those that it reverts.
+
+Such writes suggest that the operator has selected too little. `recovery/queries/unselected_writes` counts them.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ UNKNOWN_START_MS: Final = 24 * 3_600_000  # how much earlier the suggested list 
 
 
 def unselected_warnings(found: TargetsFound, catalog: Catalog) -> Iterator[str]:
-    """Yields one warning if there are such writes."""
+    """Yields one warning if there are unselected writes before, during or after the selection."""
     before, after, sides = found.before, found.after, []
     if before.rows:
         sides.append(f"{_rows(before)} before it (since {before.time}{' or earlier' if before.searched_to else ''})")
@@ -39,6 +42,7 @@ def _rows(writes: UnselectedWrites) -> str:
 
 
 def _list_command(found: TargetsFound, catalog: Catalog) -> str:
+    """Returns the `rewinddb writes` command that lists the unselected writes."""
     since = found.before.time or min(query.time for query in found.queries)
     if found.before.rows and found.before.searched_to:
         since = format_time(max(parse_time_ms(since) - UNKNOWN_START_MS, 0))

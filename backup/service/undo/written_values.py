@@ -1,4 +1,7 @@
-"""Finds the values that the targets of an undo wrote most often, for its preview.
+"""Finds the values that the queries of an undo wrote most often, for its preview.
+
+A bug often writes one wrong value, such as null, through the same query that also writes correct ones. The preview
+shows that value, so that the operator can select only those writes with `--value`.
 
 Memory is bounded by the Misra-Gries algorithm: a field with too many distinct values forgets the rarer half. A value
 that first appears after that may have been seen before, so its count is a lower bound.
@@ -26,6 +29,8 @@ Observation = tuple[str, bytes, str, bytes]
 
 @dataclass(slots=True)
 class _Count:
+    """How often one value was seen, with an example row. `rank` also counts the times that may be forgotten."""
+
     table: str
     key: bytes
     is_exact: bool
@@ -34,7 +39,7 @@ class _Count:
 
 
 class WrittenValues:
-    """`is_resumed` means that it does not see the undo's first rows."""
+    """Counts written values by field. With `is_resumed`, earlier rows were missed, so no count is exact."""
 
     def __init__(self, is_resumed: bool = False) -> None:
         self._is_resumed = is_resumed

@@ -1,6 +1,7 @@
-"""Polls a vault for the newest claim of the cluster's family, in a thread of the archiver's worker.
+"""Lets a running cluster notice that another one was promoted, by polling a vault for the newest claim.
 
-The archiver itself may wait for the lease or for a retry, which must not delay the fence.
+The poll runs in the archiver's worker, but in a thread of its own. The archiver may wait for its lease or for a retry,
+and a replaced cluster must not keep accepting writes for that long.
 """
 
 from __future__ import annotations
@@ -26,7 +27,10 @@ REMOTE_POLL_S: Final = 10.0  # object stores charge for listings
 
 
 def create_claims_directory(url: str, family: str) -> None:
-    """An NFS client remembers that a name is missing, so without the directory it would see the first claim late."""
+    """Creates the directory for a family's claims in advance, if the vault is in the file system.
+
+    An NFS client remembers that a name is missing, so without the directory it would see the first claim late.
+    """
     if (base := local_directory(base_url(url))) is not None and Path(base).is_dir():
         with suppress(OSError):  # a promotion creates it too
             DirectoryStore(base).make_directory(Path(base, CLAIMS, family))
@@ -46,7 +50,7 @@ class ClaimWatch:
         self.interval_s = REMOTE_POLL_S if local_directory(access.url) is None else LOCAL_POLL_S
 
     def poll(self) -> None:
-        """Makes one request, unless the newest claim has changed or is invalid. Raises RewindError."""
+        """Checks for a new claim. This costs one request, unless the claim is new or invalid. Raises RewindError."""
         if (fingerprints := file_fingerprints(self._access)) != self._fingerprints or self._base is None:
             self._base, self._fingerprints = open_vault(self._access, retries=False), fingerprints
         name, known = newest_name(list_claims(self._base, self._family)), self._newest

@@ -1,4 +1,7 @@
-"""Makes a promotion exclusive, through bids and claims in the vault (`format/claims`).
+"""Decides which cluster wins when several are promoted at the same time.
+
+The candidates share nothing but the vault. Each picks the next free number, announces it with a *bid*, and writes its
+claim (`format/claims`) only if it sees no competitor:
 
     list ──► write a bid ──► list ──► write the claim ──► list ──► won
       ▲                        │                            │
@@ -36,7 +39,10 @@ class BidRefused(VaultUnavailable):
 
 
 class ClaimSite(NamedTuple):
-    """A vault's base, the newest claim there when the promotion began, and what the new claim says."""
+    """A vault in which a claim is to be written.
+
+    `noted` is the newest claim there when the promotion began, and `content` is what the new claim says.
+    """
 
     base: WritableVault
     noted: ClaimName | None

@@ -1,4 +1,8 @@
-"""Checks that a server's WAL continues the log in a vault, before the archiver adds to it."""
+"""Checks that a server's WAL continues the log in a vault, before the archiver adds to it.
+
+A server that was started from an old copy of its data directory has the right cluster ID, but other entries at the same
+indexes. Archiving those would mix two histories, so the two logs are compared where they overlap.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ from rewinddb.wal.record import FIRST_ENTRY_KIND
 
 
 class ArchivedLog(Log):
-    """The segments up to `last`, without timestamps. Raises UnfitArchive if that one is damaged."""
+    """Reads the vault's side of the comparison, up to the segment `last`. Raises UnfitArchive if that is damaged."""
 
     def __init__(self, vault: Vault, segments: Iterable[SliceName], last: SliceName) -> None:
         earlier = (one for one in segments if one.last_index < last.last_index)
@@ -41,7 +45,7 @@ class ArchivedLog(Log):
 
 
 class WalLog(Log):
-    """The server's WAL, without timestamps. Reading raises EntriesGone or OSError."""
+    """Reads the server's side of the comparison. Reading raises EntriesGone or OSError."""
 
     def __init__(self, tail: LogTail, known: Known) -> None:
         super().__init__([SliceName(known.first_index, known.last_index, 0, 0)])
@@ -57,7 +61,10 @@ class WalLog(Log):
 
 
 def check_continues(archived: ArchivedLog, wal: WalLog, cluster_id: str, is_last_writer: bool) -> None:
-    """Raises HistoryMismatch. If the logs cannot be compared, only the cluster that last held the lease continues."""
+    """Raises HistoryMismatch unless the WAL continues the archived log.
+
+    If the logs share no change that could be compared, only the cluster that last held the vault's lease may continue.
+    """
     last, url = archived.ranges.last, archived.vault.url
     is_possible = archived.cluster_id == cluster_id and last <= wal.known.last_index
     result, log_index = compare_logs(archived, wal, last) if is_possible else Comparison("different", last)

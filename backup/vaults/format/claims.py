@@ -1,10 +1,14 @@
-"""The claims in a vault, which record the promotions of each family of clusters (`model/succession`).
+"""Reads and writes claims, the objects that record promotions in a vault.
+
+An old cluster and its replacement may be unable to reach each other, but both use the vault. So a promoted cluster
+stores a numbered claim there. Other clusters of its family (`model/succession`) become read-only when they read it, and
+restores use it to find the current cluster.
 
     claims/<family>/<number>-<cluster>        the cluster became current; the highest number is the newest
     claims/<family>/<number>-<cluster>-bid    it was about to write that claim
     claims/<family>/<key ID>/<number>-<cluster>   the same claim, sealed with a later key
 
-They are at the vault's base, beside the first cluster's objects, and are never deleted. A claim keeps its first key,
+Claims are at the vault's base, beside the first cluster's objects, and are never deleted. A claim keeps its first key,
 because it must still fence a replaced cluster that has no other.
 
 Invariant: a claim that cannot be read or validated is reported as a problem. It is neither obeyed nor passed over.
@@ -121,7 +125,7 @@ def reseal_claim(base: WritableVault, family: str, cluster_id: str, recorded: Ne
 
 
 def read_newest_claim(base: Vault, family: str) -> NewestClaim | None:
-    """Raises VaultUnavailable."""
+    """Returns a family's newest claim, or None if it has never had a promotion. Raises VaultUnavailable."""
     name = newest_name(list_claims(base, family))
     return None if name is None else read_claim(base, name)
 
@@ -133,5 +137,5 @@ def write_claim(base: WritableVault, name: ClaimName, content: Claim) -> None:
 
 
 def copy_claim(base: WritableVault, name: ClaimName, content: Claim) -> None:
-    """Like `write_claim`, for a claim that was won in another vault. Another job may be copying it too."""
+    """Stores a claim that was won in another vault. It may exist already, since another job may be copying it too."""
     base.replace(name.name, msgspec.json.encode(content))

@@ -1,7 +1,10 @@
-"""Copies a cluster's whole history to another vault: its own location, its predecessors', and the claims.
+"""Copies a cluster's whole history to another vault, so that the copy can restore whatever the source can.
 
-A predecessor keeps the location that it has in the destination, or gets one below `clusters/`. Where it has archived
-itself, only the holder of the claim adds anything.
+After a recovery, that history consists of the cluster's own location, those of its predecessors, and the claims. A
+predecessor keeps the location that it has in the destination, or gets a new one below `clusters/`.
+
+If a predecessor has itself archived into the destination, it may still be using that location. Only the holder of the
+newest claim adds to it. Any other cluster merely reports what is missing there.
 """
 
 from __future__ import annotations
@@ -29,7 +32,10 @@ from rewinddb.backup.vaults.planning.successors import cluster_location, find_mi
 def copy_history(
     source: WritableVault, target: WritableVault, progress: Progress, running_since_ms: int | None = None
 ) -> CopyResult:
-    """Does not change `source`. For the other arguments and the errors, see `copy_vault`."""
+    """Copies what `target` lacks, and reports as a problem whatever can then be restored only from `source`.
+
+    Does not change `source`. For the other arguments and the errors, see `copy_vault`.
+    """
     predecessors = find_predecessors(source)
     promised = None if predecessors is None else _survey_history(source, running_since_ms)
     own = partial(copy_vault, source, target, progress, None, running_since_ms)
@@ -51,6 +57,7 @@ def copy_history(
 
 
 def _survey_history(vault: Vault, running_since_ms: int | None = None) -> Restorable:
+    """Returns what can be restored from a location and its predecessors."""
     contents = list_contents(vault)
     finished = (one for one in contents.images if running_since_ms is None or one.time_ms < running_since_ms)
     return survey(vault, with_predecessors(vault, replace(contents, images=tuple(finished))))
@@ -98,6 +105,7 @@ def _explain_gap_after_fork(source: Vault, target: WritableVault) -> None:
 
 
 def _compare_only(location: Vault, inherited: Inherited, destination: Vault) -> Iterator[CopyResult]:
+    """Reports what a predecessor's location in the destination lacks, without writing to it."""
     original = survey(location, list_inherited(location, inherited))
     for first, last in original.lacking_in(survey(destination)):
         yield _failure(
@@ -107,7 +115,10 @@ def _compare_only(location: Vault, inherited: Inherited, destination: Vault) -> 
 
 
 def _copy_claims(predecessors: Predecessors, base: WritableVault) -> None:
-    """The newest goes first, so that an interrupted copy never leads to an earlier holder."""
+    """Copies the family's claims, if the newest one belongs to this cluster or a predecessor.
+
+    The newest goes first, so that an interrupted copy never leads to an earlier holder.
+    """
     lineage, own = predecessors.lineage, predecessors.own
     newest, source = lineage.claims.get(own.family), predecessors.vault.at(lineage.url)
     line = {one.cluster_id for one in (own, *lineage.predecessors(own))}

@@ -1,4 +1,7 @@
-"""Opens the locations of a cluster's predecessors.
+"""Gives a cluster access to the backups of the clusters that it has replaced.
+
+Retention, purges and copies apply to the whole history, part of which is in the locations of predecessors. Any
+successor may read those, but a staging server or a replaced cluster must not change them.
 
 Invariant: each write there is preceded by a check that the cluster still holds the vault's newest claim.
 """
@@ -25,7 +28,10 @@ class ClaimRequired(VaultUnavailable):
 
 @dataclass(frozen=True)
 class Predecessors:
-    """Those of the cluster `own`, whose location is `vault`. This is also the `WritePermit` for their locations."""
+    """The predecessors of the cluster `own`, which archives at `vault`.
+
+    This object is also the `WritePermit` of their locations, so `confirm` runs before each write there.
+    """
 
     vault: WritableVault
     lineage: Lineage
@@ -33,10 +39,11 @@ class Predecessors:
 
     @cached_property
     def inherited(self) -> list[Inherited]:
-        """All of them, oldest first."""
+        """How much of each predecessor belongs to the cluster's history, oldest first."""
         return self.lineage.inherited(self.own)
 
     def open(self, archive: ClusterArchive) -> WritableVault:
+        """Opens a predecessor's location. Writes to it fail unless this cluster holds the newest claim."""
         assert any(one.archive == archive for one in self.inherited), "it is no predecessor"
         return WritableVault(self.vault.at(archive.url), self)
 
@@ -46,7 +53,10 @@ class Predecessors:
         return next((one for one in archives if has_traces(self.vault.at(one.url), image)), None)
 
     def protections(self, uptime_s: int, is_scheduled: bool = False) -> dict[str, str]:
-        """See `Lineage.protections`. For the handovers of earlier versions, only the log shows a demotion."""
+        """Returns, by predecessor ID, the reason for keeping its backups, or "" (see `Lineage.protections`).
+
+        The claims of earlier versions do not say whether a predecessor was demoted, so that is read from its log.
+        """
         demoted = []
         for older, newer, _, _ in self.inherited if self.lineage.held_claim(self.own) else ():
             if newer.predecessor_index is None and newer.predecessor == older.short_id:
@@ -60,7 +70,7 @@ class Predecessors:
         return self.vault.permit.data_dir
 
     def confirm(self) -> None:
-        """Raises ClaimRequired, or LeaseHeld."""
+        """Checks that the cluster still has its lease and the newest claim. Raises LeaseHeld or ClaimRequired."""
         self.vault.permit.confirm()
         claim, family = self.lineage.held_claim(self.own), self.own.family
         held = None if claim is None else ClaimName(family, claim.number, claim.cluster_id)
@@ -76,7 +86,10 @@ class Predecessors:
 
 
 def find_predecessors(vault: WritableVault) -> Predecessors | None:
-    """Returns None if a location's cluster is no successor. Raises VaultUnavailable or UnfitArchive."""
+    """Returns the predecessors of the cluster at a location, or None if it is not a successor.
+
+    Raises VaultUnavailable or UnfitArchive.
+    """
     if not has_predecessor(vault):
         return None
     lineage = read_lineage(vault.url, vault.at)

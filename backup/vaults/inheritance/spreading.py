@@ -1,7 +1,10 @@
-"""Copies a cluster's claim into another of its vaults.
+"""Copies a promoted cluster's claim into another of its vaults, if that is safe.
 
-Invariant: this fences no cluster that is running. A rehearsal on a copy of one vault holds a claim too, and inherits
-production's other vaults.
+A standby writes its claim only into the vault that it follows. The other vaults need it too, so that their URLs lead to
+the new cluster, and so that the old cluster stays read-only whichever vault it can reach.
+
+Invariant: a copied claim never fences a cluster that is running. This protects production from a rehearsal that was
+promoted on a copy of one vault: the rehearsal holds a claim too, and has inherited the URLs of the real vaults.
 """
 
 from __future__ import annotations
@@ -17,14 +20,17 @@ from rewinddb.backup.vaults.planning.successors import read_lineage
 
 
 class Obstacle(NamedTuple):
-    """The cluster because of which a vault does not get the claim. `reason` is a clause about it."""
+    """Why a vault must not get the claim. `reason` completes the sentence "The cluster `cluster_id` ..."."""
 
     cluster_id: str
     reason: str
 
 
 def spread_claim(vault: WritableVault, claim: NewestClaim, progress: Progress) -> Obstacle | None:
-    """`vault` is the holder's own location. Returns None once its vault has the claim. Raises RewindError."""
+    """Copies a claim into the vault in which its holder has the location `vault`.
+
+    Returns None once the vault has the claim, or else what prevents that. Raises RewindError.
+    """
     lineage = read_lineage(vault.url, vault.at)
     if (own := lineage.at(vault.url)) is None:
         raise VaultMissing(vault)
@@ -44,6 +50,7 @@ def spread_claim(vault: WritableVault, claim: NewestClaim, progress: Progress) -
 
 
 def _find_obstacle(vault: WritableVault, lineage: Lineage, own: ClusterArchive, claim: NewestClaim) -> Obstacle | None:
+    """Looks for a competing claim, and for a predecessor that has continued without knowing that it was replaced."""
     newest = lineage.claims.get(own.family)
     if newest is not None and (newest.problem or newest.cluster_id != own.cluster_id):
         replaced = {one[:ID_DIGITS] for one in (*lineage.ancestors(own), *claim.content.ancestors)}

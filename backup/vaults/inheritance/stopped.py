@@ -1,4 +1,9 @@
-"""Decides from a vault whether another cluster has stopped writing. No clocks are compared."""
+"""Decides from a vault whether another cluster has stopped writing.
+
+A successor needs to know this before it deletes that cluster's backups or copies a claim that would fence it. A cluster
+has stopped if its archived log ends with its demotion or replacement. Otherwise its location is watched for QUIET_S,
+within which a running cluster always writes. Neither test compares the clocks of two machines.
+"""
 
 from __future__ import annotations
 
@@ -65,6 +70,7 @@ def find_writers(vault: Vault, archives: Sequence[ClusterArchive], progress: Pro
 
 
 def _signs_of_life(vault: Vault, archive: ClusterArchive) -> list[str]:
+    """Lists the objects that a running cluster keeps adding: lease tokens, idle marks and log segments."""
     location = vault.at(archive.url)
     names = [name for directory in (WRITERS, MARKS, LOG) for name, _ in location.names(directory)]
     if archive.has_label and not location.exists(LABEL):  # an empty mount point never changes

@@ -1,4 +1,8 @@
-"""Applies one retention policy to the backups of a cluster and its predecessors. Does no I/O.
+"""Plans which backups a retention policy keeps when the history spans several clusters. Does no I/O.
+
+A policy such as "keep 30 days" must not start over at each failover. So the backups of a cluster and its predecessors
+are put on one timeline, on which each cluster is a *generation*, and the usual planner is applied to that.
+`images/retirement` carries out the plan.
 
 Invariant: the clocks of two clusters are not compared. A predecessor's backups have the age that they had when it
 stopped, plus the time for which its successors have run.
@@ -26,7 +30,7 @@ GENERATION_SPAN: Final = 1 << 64  # above any log index, since those of two clus
 
 
 class Generation(NamedTuple):
-    """One cluster of a history. For `last_index`, see `Inherited`."""
+    """One cluster and its backups. `last_index` is its last entry that belongs to the history, if that is limited."""
 
     archive: ClusterArchive
     contents: VaultContents
@@ -34,7 +38,7 @@ class Generation(NamedTuple):
 
 
 class JoinedPlan(NamedTuple):
-    """The policy keeps every recovery target from the entry `log_index` of the generation at `position` on.
+    """What the policy keeps: every recovery target from entry `log_index` of the generation at `position` on.
 
     Attributes:
         kept: backup name -> reason for keeping it.
@@ -52,7 +56,10 @@ class JoinedPlan(NamedTuple):
 def plan_joined_expiry(
     generations: Sequence[Generation], policy: RetentionPolicy, now_ms: int, uptime_s: int | None
 ) -> JoinedPlan:
-    """`generations` are oldest first. `uptime_s` is that of the last one's `Handover`; None to trust all clocks."""
+    """Applies a policy to the generations of a history, which are given oldest first.
+
+    `uptime_s` is how long the newest cluster has run, according to its `Handover`. With None, all clocks are trusted.
+    """
     began_ms = generations[-1].archive.created_ms
     if uptime_s is not None and uptime_s < SETTLED_AFTER_S:  # it is still measured, and exposes a jump of the clock
         now_ms = min(now_ms, began_ms + 1000 * uptime_s)
@@ -84,7 +91,7 @@ def plan_joined_expiry(
 
 
 def _clock_shifts(generations: Sequence[Generation]) -> list[int]:
-    """Returns what to add to the times of each generation. No backup becomes older by it."""
+    """Returns what to add to each generation's times, so that it does not end before its successor begins."""
     began_ms, shifts_ms = generations[-1].archive.created_ms, [0]
     for archive, contents, _ in generations[-2::-1]:
         end_ms = archive.end_ms or max([archive.created_ms, *(one.time_ms for one in contents.images)])

@@ -1,4 +1,4 @@
-"""Extends a cluster's listing across the forks that its label and those of its predecessors record.
+"""Joins the listings of a cluster and its predecessors, so that a restore can read them as one history.
 
 A successor's log continues its predecessor's after `fork_index`, so that it can be restored before its first base
 backup. The result is only for reading: whatever writes or deletes works on one location at a time.
@@ -82,7 +82,11 @@ def _count_backups(contents: VaultContents, target: RecoveryTarget | None) -> in
 
 
 def _joined(older: VaultContents, newer: VaultContents, part: InheritedLog) -> VaultContents:
-    """The predecessor's marks say nothing of its successor, but the fork shows that its log must reach that far."""
+    """Puts a predecessor's backups and log, up to the fork, in front of a successor's listing.
+
+    The predecessor's idle marks say nothing about the successor. One mark at the fork replaces them, so that a log
+    which ends earlier is seen to be incomplete.
+    """
     return replace(
         newer,
         images=(*(image for image in older.images if image.log_index <= part.last_index), *newer.images),

@@ -1,11 +1,22 @@
-"""How the clusters in a vault are related: which one is current, and what each may do to the others. Does no I/O.
+"""Works out how the clusters in a vault are related, which one is current, and what each may do to the others.
 
-Invariant: only a claim (`format/claims`) gives a cluster power over another cluster's backups. A recovery writes none,
-because it looks exactly like a staging server.
+Each recovery adds a cluster to the vault, in a location of its own (`successors`). The location's label names the
+cluster's predecessor and the fork, which is the last log entry that both share. The clusters thus form trees:
 
-The current cluster is the holder of the newest claim. A successor without a claim takes its place for as long as the
-predecessor's log does not grow. The clocks of two clusters are compared only to warn or to refuse, for labels that
-record no fork, and to assign a target time to one side of a promotion.
+    A ──► B ──► C     C was promoted last, so it holds the newest claim (`format/claims`).
+          └───► R     R is a rehearsal. Unless a claim discards it, it is a rival of C.
+
+`Lineage` holds these trees, and answers three questions without any I/O:
+
+1. Which cluster does the vault's URL mean? It means the holder of the newest claim. A successor without a claim takes
+   its predecessor's place for as long as the predecessor's log does not grow. If that leaves a doubt, the answer is
+   `AmbiguousCluster`.
+2. What is a cluster's history? It is the cluster's own log, preceded by that of each predecessor up to the fork.
+3. May a cluster delete or erase in the backups of another? Only a claim allows that. A recovery from backups writes
+   no claim, because the vault cannot tell it from a staging server.
+
+The clocks of two clusters may disagree. They are compared only to warn or to refuse, for old labels that record no
+fork, and to assign a target time to one side of a promotion.
 """
 
 from __future__ import annotations
@@ -40,12 +51,12 @@ class AmbiguousCluster(RewindError):
 
 
 class LockedClaim(AmbiguousCluster):
-    """The vault shows its current cluster only with a key that is missing, so there is nothing to choose."""
+    """The newest claim cannot be decrypted, so the user must supply a key rather than choose a cluster."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterArchive:
-    """One cluster's backups in a vault.
+    """A summary of what one cluster has stored in a vault.
 
     Attributes:
         predecessor: the short ID of the cluster that it succeeds, or "".
@@ -102,6 +113,7 @@ class ClusterArchive:
         return self.has_backup or self.fork_index is not None
 
     def is_running(self, now_ms: int) -> bool:
+        """Whether the cluster has written to the vault so recently that it appears to be running."""
         return abs(now_ms - self.end_ms) <= RUNNING_MS
 
     def has_outlived(self, successor: ClusterArchive) -> bool:
@@ -125,7 +137,9 @@ class LogPart(NamedTuple):
 
 
 class Inherited(NamedTuple):
-    """A predecessor, and the next cluster in the vault.
+    """How much of a predecessor's log belongs to the history of a later cluster.
+
+    `archive` is the predecessor, and `successor` is the next cluster on the way to the later one.
 
     Attributes:
         last_index: its last entry that the history includes; None if no fork is recorded.
@@ -139,7 +153,7 @@ class Inherited(NamedTuple):
 
 
 class Relative(Struct, frozen=True, kw_only=True):
-    """A predecessor of a cluster, or a successor of it or of another cluster of its family.
+    """Another cluster of the same family, as seen from a cluster that is checking for rivals.
 
     Attributes:
         is_independent: see `Inherited`.
@@ -173,9 +187,11 @@ class Lineage:
     claims: Mapping[str, NewestClaim] = field(default_factory=dict)
 
     def at(self, url: str) -> ClusterArchive | None:
+        """Returns the cluster that archives at exactly this location, if any."""
         return next((one for one in self.archives if one.url == url.rstrip("/")), None)
 
     def named(self, cluster_id: str) -> ClusterArchive | None:
+        """Returns the cluster with this full or short ID, if the vault has it."""
         return self._by_id.get(cluster_id[:ID_DIGITS])
 
     def knows(self, cluster_id: str) -> bool:
@@ -198,7 +214,9 @@ class Lineage:
     def select(
         self, url: str, cluster: str = "", *, target: RecoveryTarget | None = None, now_ms: int | None = None
     ) -> list[ClusterArchive]:
-        """Returns the clusters from the one at `url` to the one that a request means. Raises AmbiguousCluster.
+        """Finds the cluster that a request for `url` means. Raises AmbiguousCluster.
+
+        The result is the path to that cluster: it is the last item, and follows the predecessors that were passed.
 
         Args:
             cluster: a prefix of a cluster ID, which selects that cluster.
@@ -272,7 +290,7 @@ class Lineage:
         return self.url if first in line or (line[0].predecessor and is_of_first) else line[0].url
 
     def misdirection(self, archive: ClusterArchive) -> str:
-        """Says why its `recovery_url` does not lead to a running cluster, or returns ""."""
+        """Checks that a recovery would find this running cluster. Returns why it would not, or ""."""
         try:
             *_, current = self.succession(url := self.recovery_url(archive))
         except AmbiguousCluster as error:
@@ -280,7 +298,10 @@ class Lineage:
         return "" if current == archive else describe_misdirection(url, current, archive)
 
     def _check_not_replaced(self, current: ClusterArchive) -> None:
-        """Raises AmbiguousCluster if a younger copy has run longer without a cluster than beside it."""
+        """Detects a copy that an operator has apparently put into production in place of `current`.
+
+        Raises AmbiguousCluster if a younger copy has run longer without a cluster than beside it.
+        """
         for one in self._undecided(current):
             if one.created_ms > current.created_ms:
                 beside_ms, alone_ms = current.end_ms - one.created_ms, one.end_ms - current.end_ms
@@ -306,7 +327,7 @@ class Lineage:
         return list(found.values())[:0:-1]
 
     def inherited(self, archive: ClusterArchive) -> list[Inherited]:
-        """Describes the `predecessors`, oldest first."""
+        """Returns how much of each predecessor belongs to a cluster's history, oldest first."""
         found: list[Inherited] = []
         last_index = None
         for newer, older in pairwise(reversed([*self.predecessors(archive), archive])):
@@ -327,7 +348,10 @@ class Lineage:
         return parts
 
     def relatives(self, archive: ClusterArchive) -> list[Relative]:
-        """Copies are no relatives. A successor that is the first of its own family is one."""
+        """Returns a cluster's predecessors, and all other clusters that belong to its family or descend from it.
+
+        A copy has no predecessor and begins a family of its own, so it is not a relative.
+        """
         earlier = {one.archive.url: one.is_independent for one in self.inherited(archive)}
         return [
             Relative(
@@ -361,14 +385,21 @@ class Lineage:
         return archive.url in self._claimed_urls
 
     def ancestors(self, archive: ClusterArchive) -> tuple[str, ...]:
-        """Returns `Claim.ancestors` for a cluster. They include those that only claims and labels name."""
+        """Returns the short IDs of all clusters from which one descends, newest first.
+
+        Unlike `predecessors`, this includes clusters that the vault lacks, if a claim or a label names them.
+        """
         found: list[str] = []
         for one in (archive, *reversed(self.predecessors(archive))):
             found += [one.short_id, one.predecessor, *self._recorded_ancestors(one)]
         return tuple(dict.fromkeys(filter(None, found)))[1:]
 
     def next_claim(self, predecessor: ClusterArchive, successor_id: str, is_lossless: bool, uptime_s: int) -> Claim:
-        """Returns the claim of a standby. `uptime_s` is that of the predecessor's `Handover`."""
+        """Returns the claim that a standby of `predecessor` writes when it is promoted.
+
+        `is_lossless` says that the standby has every write, which settles the handover. `uptime_s` comes from the
+        predecessor's `Handover`, and may settle the earlier ones.
+        """
         others = {one.cluster_id for one in self.relatives(predecessor) if not one.is_predecessor} - {successor_id}
         ancestors, settled = self.ancestors(predecessor), 0
         if (claim := self.held_claim(predecessor)) is not None:
@@ -380,7 +411,7 @@ class Lineage:
     def left_behind(self, cluster_id: str, holder: str) -> list[str]:
         """Returns the IDs of the later clusters whose writes a new successor of a cluster lacks, newest first.
 
-        `holder` is that of the claim which the successor replaces, or "". It may have left nothing else in the vault.
+        `holder` wrote the claim that the successor replaces, or is "". It may have left nothing else in the vault.
         """
         archive = self.named(cluster_id)
         line = (cluster_id[:ID_DIGITS], *(self.ancestors(archive) if archive else ()))
@@ -410,12 +441,14 @@ class Lineage:
     def protections(
         self, archive: ClusterArchive, uptime_s: int, demoted: Collection[str] = (), is_scheduled: bool = False
     ) -> dict[str, str]:
-        """Says, by the ID of each predecessor, why a cluster may not delete from it; "" if it may.
+        """Decides whether a cluster may delete the backups of its predecessors.
+
+        The result maps each predecessor's ID to the reason for keeping its backups, or to "" if there is none.
 
         What protects one predecessor also protects the older ones, which are its history.
 
         Args:
-            uptime_s: that of the cluster's `Handover`.
+            uptime_s: how long the cluster has run since its promotion, according to its `Handover`.
             demoted: the IDs of the predecessors whose log shows that they were demoted at the fork.
             is_scheduled: no operator has requested this deletion.
         """
@@ -449,7 +482,7 @@ class Lineage:
         return [one for one in remaining if one.predecessor and self.named(one.predecessor) is None]
 
     def _holder(self, claim: NewestClaim) -> ClusterArchive | None:
-        """If the holder has no location, its promotion was not completed, and its nearest ancestor stands in."""
+        """Returns the cluster that wrote a claim, or its nearest ancestor if the promotion created no location."""
         ids = (claim.cluster_id, claim.content.predecessor, *claim.content.ancestors)
         return next(filter(None, map(self.named, ids)), None)
 
@@ -508,7 +541,10 @@ class Lineage:
         return found
 
     def _unclaimed_step(self, current: ClusterArchive, successors: Sequence[ClusterArchive]) -> ClusterArchive:
-        """A successor that is the first of its own family is beyond doubt once it is claimed in that family."""
+        """Picks the successor to follow where the family's claim does not decide. Raises AmbiguousCluster.
+
+        A successor that has begun a family of its own, and is claimed there, takes precedence.
+        """
         candidates = list(filter(self.is_claimed, successors)) or successors
         if len(candidates) > 1:
             raise self._ambiguous(f"Several clusters were recovered from {current.cluster_id}")
@@ -517,6 +553,7 @@ class Lineage:
         return candidates[0]
 
     def _undecided(self, archive: ClusterArchive) -> list[ClusterArchive]:
+        """Returns the clusters with a backup that `archive` has not replaced, and that no claim discards."""
         line = (archive, *(one.archive for one in self.inherited(archive) if not one.is_independent))
         return [
             one for one in self.archives if one.has_backup and one not in line and one.cluster_id not in self.discarded

@@ -1,4 +1,9 @@
-"""Judges whether the replicated tables at a recovery target are proved complete.
+"""Decides whether the replicated tables at a recovery target are known to be complete.
+
+A replica follows a table of another cluster, the source. While replication lags or is interrupted, the replica lacks
+writes, and restoring that state over the source would destroy them. The leader therefore logs *proofs* that a replica
+has caught up (`migration/replication/table_proofs`). A time that they cover is *proved*, and any other is in a *gap*. A
+proof is logged after the writes that it covers, so judging a target means reading the log beyond it.
 
 Invariant: a state that is not proved never overwrites or deletes a row. Every restore and undo asks `judge_target`,
 whether it reads a server or a vault. `replication_gaps` describes the documents.
@@ -41,7 +46,7 @@ FollowLog = Callable[[int, int], Iterator[Log]]
 
 
 class Verdict(Struct, frozen=True, kw_only=True):
-    """The judgment of one replicated table.
+    """Whether one replicated table is proved complete at a recovery target.
 
     Attributes:
         gap: set unless the state is proved.
@@ -78,7 +83,7 @@ def require_proved(
     target: str = "at the recovery target, so it may not overwrite or delete rows",
     hint: str = "Choose a proved time, or restore into a new table with --as.",
 ) -> None:
-    """Raises UnprovedState. None stands for a table that was no replica."""
+    """Raises UnprovedState if any table is in a gap. None stands for a table that was not a replica."""
     if unproved := [verdict for verdict in verdicts if verdict is not None and verdict.gap is not None]:
         raise UnprovedState(unproved, target, hint)
 
@@ -110,9 +115,9 @@ class ReachedTarget(NamedTuple):
 def judge_target(
     target: ReachedTarget, later: Log, names: Mapping[int, str], follow: FollowLog | None = None
 ) -> dict[int, Verdict]:
-    """Returns the verdicts on those of the tables in `names` (ID -> name) that were replicas.
+    """Judges the tables in `names` (ID -> name) that were replicas at a target, and returns the verdicts by ID.
 
-    A proof follows the rows that it covers. If `later` ends before it, this waits for it with `follow`.
+    `later` is the log after the target. If it ends before the deciding proof, `follow` is used to wait for more.
     """
     gaps, states = ReplicationGaps(target.catalog), target.catalog.documents(COPY_STATES)
 
@@ -171,7 +176,7 @@ def _unproved(name: str, gap: ReplicationGap, is_pending: bool) -> Verdict:
 
 
 def unproved_tables(image: ImageManifest) -> set[int]:
-    """Returns the IDs of the replicas that a base backup has in a state within a gap."""
+    """Returns the IDs of the replicas that were in a gap when a base backup was taken."""
     states = {put.key: put.document for put in PutSystem.among(image.catalog) if put.collection == COPY_STATES}
     return {
         table.table_id

@@ -1,4 +1,7 @@
-"""Where a new cluster keeps its backups, and the listing of all clusters in a vault.
+"""Assigns each cluster its location in a vault, and lists the clusters that a vault holds.
+
+Two clusters must never archive into the same directory, because their logs differ after the fork. So each has a
+*location* of its own, with a *label* that says whose it is and where that cluster comes from:
 
     VAULT/                               the first cluster
     VAULT/clusters/NEW                   a copy: of a data directory, or of a restored state
@@ -58,7 +61,7 @@ def read_lineage(url: str, open_at: Callable[[str], Vault], known: Lineage | Non
 
 
 def find_misdirection(vault: Vault) -> str:
-    """Returns `Lineage.misdirection` for the cluster at a location."""
+    """Checks that a recovery would find the cluster at this location. Returns why it would not, or ""."""
     lineage = read_lineage(vault.url, vault.at)
     return "" if (own := lineage.at(vault.url)) is None else lineage.misdirection(own)
 
@@ -73,7 +76,10 @@ def has_predecessor(vault: Vault) -> bool:
 def claim_location(
     vault: WritableVault, cluster_id: str, is_known: bool, time_ms: int, ancestry: Ancestry | None
 ) -> None:
-    """Like `claim_if_new`. A successor's label records where its predecessor's log ends in this vault."""
+    """Writes the label that reserves a new location for a cluster. This is unrelated to the claim of a promotion.
+
+    A successor's label also records where its predecessor's log ends in this vault. See `claim_if_new` for the rest.
+    """
     if ancestry is not None and not is_known and vault.label() is None:
         ancestry = ancestry_in(read_lineage(vault.url, vault.at), ancestry)
     claim_if_new(vault, cluster_id, is_known, time_ms, ancestry)
@@ -106,7 +112,11 @@ def find_own_location(vault: Vault, cluster_id: str, claim: NewestClaim | None) 
 
 
 def ancestry_in(lineage: Lineage, ancestry: Ancestry) -> Ancestry:
-    """Returns the ancestry for a new label. The vaults of a cluster that has crashed end at different entries."""
+    """Adjusts a successor's ancestry to where its predecessor's log ends in this particular vault.
+
+    The vaults of a cluster that has crashed end at different entries. Without the adjustment, one that is slightly
+    ahead would suggest that the predecessor is still writing.
+    """
     older = lineage.named(ancestry.predecessor)
     if older is None or older.label_id == ancestry.source:
         return ancestry
@@ -124,7 +134,7 @@ def own_archive(lineage: Lineage, url: str, succession: Succession) -> ClusterAr
 
 
 def parse_ancestry(label: Label) -> Ancestry | None:
-    """Raises DamagedLabel."""
+    """Returns the origin that a label records, or None for the first cluster of a family. Raises DamagedLabel."""
     try:
         return msgspec.convert(label, Ancestry) if "family" in label else None
     except msgspec.ValidationError as error:
@@ -149,7 +159,7 @@ def nested_locations(url: str, open_at: Callable[[str], Vault]) -> list[str]:
 
 
 def _read_archive(vault: Vault, location: str, known: ClusterArchive | None) -> ClusterArchive | None:
-    """Returns None if there is no vault."""
+    """Summarizes the cluster at a location. Returns None if there is neither a label nor a base backup."""
     label, ancestry, found = None, None, _LOCATION.search(location)
     with suppress(DamagedLabel):
         stored = vault.label()

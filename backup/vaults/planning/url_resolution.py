@@ -1,4 +1,6 @@
-"""Resolves a vault's URL that a user gave to the location of one of its clusters (see `lineage`).
+"""Finds the cluster that a user means by `--vault URL`, and warns of others that could be meant.
+
+After a recovery, a vault holds several clusters (`lineage`), but the user still knows only one URL:
 
     VAULT                the current cluster, or an earlier one if that has the recovery target
     VAULT/cluster=ID     the cluster whose ID begins with ID
@@ -33,7 +35,7 @@ CLUSTER_CHOICE: Final = re.compile(r"/cluster=([0-9A-Za-z-]+)/?\Z")
 
 
 class ResolvedUrl(NamedTuple):
-    """The location to read.
+    """The location of the cluster that a URL means, and what was found on the way there.
 
     Attributes:
         notes: warnings that name the other clusters which the user may have meant.

@@ -1,6 +1,8 @@
-"""Decides that an unlisted table was dropped, without the grace period. No I/O.
+"""Tells a table that the source has dropped from one that is only unavailable. Does no I/O.
 
-RethinkDB lists a table while any server that stores it is connected. If all of them are, an unlisted table is gone.
+Both vanish from the source's list of tables, so replication normally waits for a grace period before it drops the
+replica. But RethinkDB lists a table while any server that stores it is connected. If all of them are connected, an
+unlisted table is certainly gone, and the drop can be logged at once.
 """
 
 from __future__ import annotations
@@ -16,7 +18,10 @@ SERIES_S: Final = 2.0  # the tables of a database vanish one by one, and belong 
 
 
 class DropDetector:
-    """`servers` has the IDs of the servers that store each table, as far as they are known."""
+    """Tracks which servers of the source are connected, and which tables they store.
+
+    `servers` has the IDs of the servers that store each table, as far as they are known.
+    """
 
     def __init__(self, servers: Mapping[str, list[str]], seconds: MonotonicClock) -> None:
         self.servers = dict(servers)
@@ -37,7 +42,10 @@ class DropDetector:
                 self.servers[key] = sorted(self._ids[name] for name in names) if names <= self._ids.keys() else []
 
     def dropped(self, unlisted: Collection[str], delivering: Collection[str], is_urgent: bool) -> list[str]:
-        """Returns none while the feed of one is still `delivering`, so that the log gets its last changes."""
+        """Returns the tables among `unlisted` that were certainly dropped.
+
+        The result is empty while the feed of one is still `delivering`, so that the log gets its last changes.
+        """
         now_s = self._seconds()
         gone = [key for key in unlisted if self._would_be_listed(key, now_s)]
         is_recent = any(now_s - self._listed_s[key] < SERIES_S for key in gone if key in self._listed_s)

@@ -1,1 +1,1 @@
-"""The parts of these jobs that run in worker processes, with the blocking driver."""
+"""The worker processes that restore, undo and delete rows at the source. They use the blocking driver."""

@@ -1,4 +1,8 @@
-"""Logs in to the source in order to write to it."""
+"""Checks that a job is about to write to the right cluster and table.
+
+The source's URL may lead to another cluster by now, or the proxy may forward to a different one. Clusters are therefore
+identified by the IDs of their databases and servers before anything is written.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,10 @@ from rewinddb.model.selection import SYSTEM_DATABASE
 
 
 def open_source(access: SourceAccess) -> ConnectionParams:
-    """Raises ToolFailed unless it is the cluster that was replicated, and the one that applications read."""
+    """Returns the connection parameters of a reachable server of the source.
+
+    Raises ToolFailed unless that is both the cluster that was replicated and the one that applications read.
+    """
     target = find_reachable_server(access.url, access.password_file, access.tls_ca_file)
     ids = _cluster_ids(target)
     if access.databases and ids.isdisjoint([*access.databases, *access.servers]):
@@ -31,7 +38,7 @@ def open_source(access: SourceAccess) -> ConnectionParams:
 
 
 def check_table(session: DriverSession, table: SourceTable) -> bool:
-    """Returns whether it has a write hook. Raises ToolFailed unless it still has its name and may be written."""
+    """Raises ToolFailed unless a table still has its name and may be written. Returns whether it has a write hook."""
     query = r.db(SYSTEM_DATABASE).table("table_config").get(table.id)
     config, name = session.run(f"configuration of {table.name}", query) or {}, table.name
     if (config.get("db"), config.get("name")) != name:

@@ -1,4 +1,8 @@
-"""The worker job that deletes the rows of an erasure at the source."""
+"""The worker job that deletes the rows of an erasure at the source.
+
+Erasing them only in the replica would not do: applications would still read them, and replication would bring them
+back. All tables are checked before the first row is deleted.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The protocols between the server and the workers that read the replica's history and write to the source."""
+"""The messages between the server and the workers that restore, undo or delete rows at the source.
+
+Only the server can write to the log, and knows whether a cutover has begun. So before a restore or an undo writes, its
+worker sends an event that describes the step, and waits for `Proceed`.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,11 @@ REPLICA_STATES: Final = "replica_states"  # a system table
 
 
 class SourceAccess(Struct, frozen=True, kw_only=True):
-    """How to log in to the source, the IDs of its databases and servers, and those to which the proxy forwards."""
+    """How to log in to the source, and how to recognize it.
+
+    `databases` and `servers` are the IDs that it is known to have. `upstream` has the addresses to which the proxy
+    forwards queries.
+    """
 
     url: str
     password_file: str
@@ -46,13 +54,15 @@ class Proceed(Command, tag="proceed", frozen=True):
 
 
 def send_for_approval(pipe: WorkerPipe[Any, Proceed], event: Event) -> None:
-    """Returns once the server agrees. Otherwise it ends this process."""
+    """Sends an event, and waits until the server approves. A server that refuses kills this process."""
     pipe.send(event)
     while pipe.next_command(60) is None:
         pass
 
 
 class ReplicaState(Struct, frozen=True, kw_only=True):
+    """One replica at a recovery target: whether it is proved complete, and its shards and grants at the source."""
+
     id: str
     database_id: str
     verdict: Verdict
@@ -73,7 +83,10 @@ class JudgeReplicas(SimpleHistoryRequest[ReplicaStates], tag="judge_replicas", f
 
 
 class RestorePlanned(Event, tag="planned", frozen=True, kw_only=True):
-    """Nothing has been written yet. `row` has the preview, and `local` the tables that this server keeps itself."""
+    """The plan of a restore, which is sent before anything is written.
+
+    `row` has the preview. `remote` are the tables to write at the source, and `local` those that exist only here.
+    """
 
     row: RestoreJob
     remote: list[TableToRestore]
@@ -95,12 +108,13 @@ class RestoreToSource(
 
 
 def period_ms(job: UndoJob) -> tuple[int, int]:
+    """Returns the start and the end of the period that an undo reverts."""
     since_ms, until_ms = (0 if time is None else round(time.epoch_time * 1000) for time in (job.since, job.until))
     return since_ms, until_ms
 
 
 class UndoStep(Event, tag="undo_step", frozen=True, kw_only=True):
-    """Rows for the journal. At the end of a batch, also the job's new totals and the batch's conflicts."""
+    """Asks the server to log journal records. After a batch, it also has the job's totals and the new conflicts."""
 
     journal: list[JournalRow]
     row: UndoJob

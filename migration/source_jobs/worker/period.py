@@ -1,4 +1,8 @@
-"""Reads from the log the history of each row of a replica that was written in a period. Memory is bounded."""
+"""Collects the input of an undo at the source: the history of each row that was written during a period.
+
+A first pass over the replica's log finds the keys of those rows. A second collects all their versions up to the
+present, and the journal records of earlier undos. Both are sorted by key on disk, so memory is bounded.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +37,9 @@ BASE: Final = 0  # the position of a row's version there. The journal has negate
 
 
 class PeriodReader:
-    """`planned` leads to the time just before the period.
+    """Reads the row histories for one undo. Call `read`, and then `rows`.
+
+    `planned` is the plan of a restore to the time just before the period.
 
     Attributes:
         changes: The number of writes in the period.
@@ -90,7 +96,7 @@ class PeriodReader:
             )
 
     def _proved_periods(self, first: int) -> Iterator[SyncState]:
-        """Yields each one once, up to the first that begins after the undo's period."""
+        """Yields the table's proved periods from entry `first` on, up to the first after the undo's period."""
         collection, since_ms = SYNC_STATES.name.encode(), 0.0
         for *_, payload in self._source.log.read(first, self._request.last_index, only=NO_ROWS):
             for put in PutSystem.among(decode_stored(payload).effects if collection in payload else ()):
@@ -106,7 +112,7 @@ class PeriodReader:
         return self._since_ms <= corrected_ms(self._corrections, log_index, time_ms) <= self._until_ms
 
     def _add_base_versions(self, first: int) -> TouchedKeys:
-        """Adds one for each targeted row that the job has not done yet."""
+        """Finds the targeted rows that the job has not done yet, and adds their versions in the base state."""
         job, source, touched = self._request.row, self._source, TouchedKeys()
         selected, done = set(map(primary_key_bytes, job.keys)), b"" if job.done is None else bytes.fromhex(job.done[1])
         (folder := self._scratch / "keys").mkdir()
@@ -140,6 +146,7 @@ class PeriodReader:
 
 
 def _recognize(items: Iterator[RowWrite], spilled: SpilledBytes, selection: WriteSelection) -> RecognizedRow | None:
+    """Builds one row's history from its sorted items: journal records, the base version, and later versions."""
     journal: list[Attempt] = []
     while (item := next(items, None)) is not None and item[2] < BASE:
         journal.insert(0, msgspec.msgpack.decode(item[3] or b"", type=Attempt))

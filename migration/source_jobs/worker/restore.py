@@ -1,4 +1,8 @@
-"""Worker jobs that judge a recovery target, and that restore it into the source."""
+"""The worker jobs that restore past rows into the source, and that check whether those rows are complete.
+
+A restore rebuilds the tables as of the recovery target in a scratch directory, and compares them with the source. It
+sends the result to the server for approval, and then writes only the rows that differ.
+"""
 
 from __future__ import annotations
 
@@ -45,6 +49,7 @@ Pipe = WorkerPipe[RestorePlanned, Proceed]
 
 
 def judge_replicas(request: JudgeReplicas, pipe: SimplePipe) -> ReplicaStates:
+    """Reports for each selected replica whether it is proved complete at a recovery target."""
     planned, selection = request.source.plan(request.to), Selection.parse(request.names)
     with suggesting_workarounds(planned):
         scan = scan_to_target(source := planned.source)
@@ -64,6 +69,7 @@ def judge_replicas(request: JudgeReplicas, pipe: SimplePipe) -> ReplicaStates:
 
 
 def restore_to_source(request: RestoreToSource, pipe: Pipe) -> RestoreJob | None:
+    """Restores the job's replicated tables, and returns its updated row, or None if it has no such table."""
     row, names = request.row, [*request.row.databases, *request.row.tables]
     planned = request.source.plan(row.to, names, row.image, row.history)
     with ExitStack() as stack:
@@ -125,7 +131,11 @@ def restore_to_source(request: RestoreToSource, pipe: Pipe) -> RestoreJob | None
 
 
 def _check_stale(catalog: Catalog, plans: Sequence[TablePlan]) -> list[str]:
-    """Returns warnings for former replicas of a rebuilt proxy. Raises ToolFailed if one would overwrite rows."""
+    """Checks for a recovery target at which a rebuilt proxy had not resumed replication yet.
+
+    Its tables lacked the source's recent writes then. Returns warnings, or raises ToolFailed if rows would be
+    overwritten or deleted.
+    """
     ended, warnings = ENDED_REPLICATION.get(catalog, ONLY_KEY), []
     former = set() if ended is None else {link.table for link in ended.tables.values()}
     for plan in plans:
@@ -157,6 +167,8 @@ def _preview(plan: TablePlan) -> TablePreview:
 
 
 class _PipeProgress(ProgressBar):
+    """Sends progress to the server instead of drawing a bar."""
+
     def __init__(self, pipe: Pipe, phase: str, total: int) -> None:
         super().__init__(phase, total, show=False)
         self._pipe, self._phase, self._total = pipe, phase, total

@@ -1,8 +1,11 @@
-"""The worker job that reverts a period of one table by conditional writes to the source.
+"""The worker job that reverts a period of one table at the source, while applications keep writing to it.
 
-For each batch: read the present rows, compute their undo, log the writes, send them, and log their outcome. A row that
-has changed meanwhile is computed again. A write is never repeated blindly: if its outcome is unknown, the worker
-fails, and the next one learns it from the log (`undo_journal`).
+For each batch, it reads the present rows, computes their undo, has the server log the writes, sends them, and has their
+outcome logged. Each write is conditional: it applies only if the row is still as it was read. A row that has changed
+meanwhile is computed again.
+
+A write is never repeated blindly. If its outcome is unknown, the worker fails, and the next one learns the outcome from
+the log (`undo_journal`).
 """
 
 from __future__ import annotations
@@ -98,7 +101,7 @@ def _batches(rows: Iterable[tuple[bytes, RecognizedRow]]) -> Iterator[dict[bytes
 
 
 class _SourceUndo:
-    """`job` is the document after the last whole batch."""
+    """Reverts batches of rows over one connection. `job` has the totals after the last complete batch."""
 
     def __init__(self, request: UndoAtSource, job: UndoJob, session: DriverSession, pipe: Pipe) -> None:
         self.job = job
@@ -114,6 +117,7 @@ class _SourceUndo:
         self._written = WrittenValues(bool(job.done))
 
     def revert(self, batch: dict[bytes, RecognizedRow]) -> None:
+        """Reverts a batch, and retries the rows that change meanwhile. Raises ToolFailed after MAX_TRIES."""
         results: dict[bytes, UndoResult] = {}
         pending = batch
         for tries in range(MAX_TRIES):
@@ -137,6 +141,7 @@ class _SourceUndo:
         )
 
     def _compute(self, rows: dict[bytes, RecognizedRow]) -> Iterator[tuple[bytes, UndoResult]]:
+        """Reads the present rows from the source, and yields what the undo makes of each."""
         present = dict(stored_row(text, self._table.primary_key) for text in self._remote.rows(list(rows)))
         for key, (builder, _, _) in rows.items():
             if present.get(key) != builder.history.row:
@@ -149,7 +154,10 @@ class _SourceUndo:
             yield key, result
 
     def _write(self, writes: list[Replacement], results: dict[bytes, UndoResult], by_field: bool) -> list[JournalRow]:
-        """Returns the outcomes. Raises ToolFailed if they are unknown."""
+        """Logs and sends the writes, and returns their outcomes. Raises ToolFailed if those are unknown.
+
+        With `by_field`, an update requires only the fields that it reverts to be unchanged, and not the whole row.
+        """
         whole = [one for one in writes if not (by_field and one.old and one.new)]
         digests = {one.key: version_digest(one.new) for one in whole}
         sent = [
@@ -174,6 +182,7 @@ class _SourceUndo:
         return self._writer.table.get(r.expr(key_from_bytes(write.key))).replace(replaced, **self._writer.options)
 
     def _run_once(self, query: Any) -> list[Any]:
+        """Runs a write without the session's retries, which could apply it twice. Raises ToolFailed."""
         try:
             results: list[Any] = query.run(self._session.connection, **RAW_FORMATS)
         except ReqlError as error:
@@ -210,7 +219,10 @@ class _SourceUndo:
 
 
 def _doubtful_counters(row: RecognizedRow, delta: Collection[str]) -> Iterator[FieldConflict]:
-    """Any other field either has its old value by now, or conflicts anyway."""
+    """Yields a conflict for each counter that an interrupted undo may already have corrected.
+
+    Other fields need no such care: each either has its old value by now, or conflicts anyway.
+    """
     history = row.builder.history
     for path in (tuple(name.split(".")) for name in delta):
         if any(path[: len(one)] == one for one in row.doubtful):
@@ -228,7 +240,10 @@ def _value_at(row: bytes | None, path: Path) -> Any:
 
 
 def _patch(present: Any, old: Any, new: Any, path: Path, delta: Collection[str]) -> tuple[Any, Any]:
-    """Returns the condition under which the term `present` may change as `old` does, and the argument of `merge`."""
+    """Expresses the change from `old` to `new` in ReQL, for the value that the term `present` stands for.
+
+    Returns the condition under which the change may be applied, and the argument for `merge` that applies it.
+    """
     if is_plain_object(old) and is_plain_object(new):
         holds, patch = [present.type_of().eq("OBJECT")], {}
         for name in {**old, **new}:
