@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 import orjson
-from twisted.internet.defer import Deferred, ensureDeferred, maybeDeferred
+from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
@@ -169,7 +169,7 @@ class Lifecycle:
         await server.node.stop()
         if server.node.failed is None:
             server.deleted_log.finish(server.machine.applied_index)
-        await maybeDeferred(server.cluster_service.stop)
+        server.cluster_service.stop()
 
     def abandon(self, error: BaseException, grace_s: float) -> Deferred[None]:
         """Shuts down after a fatal error: fails waiting queries and closes all connections, without flushing."""
@@ -183,7 +183,7 @@ class Lifecycle:
         if server.web is not None:
             await server.web.stop()
         await self._drain_connections(grace_s)
-        await maybeDeferred(server.cluster_service.stop)
+        server.cluster_service.stop()
 
     def close(self) -> None:
         """Closes all files. Called after the reactor has stopped."""

@@ -26,15 +26,19 @@ PASSWORD: Final = "benchmark"
 PERMISSIONS: Final = {"read": True, "write": True, "config": True}
 
 
+def create(admin: Any) -> None:
+    r.db("rethinkdb").table("users").insert({"id": USER, "password": PASSWORD}).run(admin)
+    r.grant(USER, PERMISSIONS).run(admin)
+    r.db("rethinkdb").grant(USER, PERMISSIONS).run(admin)  # the system database inherits no permissions
+
+
 def connect(port: int, **options: Any) -> Any:
     """Connects with the official driver, creating the user if it does not exist."""
     try:
         return r.connect(port=port, user=USER, password=PASSWORD, **options)
     except ReqlAuthError:
         with r.connect(port=port) as admin:
-            r.db("rethinkdb").table("users").insert({"id": USER, "password": PASSWORD}).run(admin)
-            r.grant(USER, PERMISSIONS).run(admin)
-            r.db("rethinkdb").grant(USER, PERMISSIONS).run(admin)  # the system database inherits no permissions
+            create(admin)
         return r.connect(port=port, user=USER, password=PASSWORD, **options)
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 import click
 from rethinkdb import r
@@ -20,47 +20,19 @@ from benchmarks import app_user
 from benchmarks.load.dataset import BATCH, TABLE, Dataset, encode_each
 from benchmarks.load.generator import STAMP, Result, expecting, frames, generate
 from benchmarks.scale.serving import RETHINKDB, REWINDDB, Endpoint, in_turns, print_comparison, print_header, products
+from benchmarks.three_servers import CACHE_MB, Servers, members_of, replicas
 from integration.kit.clusters import Cluster
-from integration.kit.rethinkdb_process import RethinkDB
-from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
-CACHE_MB: Final = 512
 SINGLE_INSERTS: Final = 300
 Load = Callable[[Endpoint], Result]
-
-
-class Servers(NamedTuple):
-    """Three servers, the one that executes writes first, and the options with which they create a table."""
-
-    endpoints: Sequence[Endpoint]
-    table_options: dict[str, object]
-
-    def cpu_s(self) -> float:
-        return sum(endpoint.cpu_s() for endpoint in self.endpoints)
 
 
 @contextmanager
 def _members(directory: Path, command: Sequence[str]) -> Iterator[Servers]:
     flags = "--cache-bytes", str(CACHE_MB << 20)
     with closing(Cluster(directory, *flags, is_proxied=False, commands=[command])) as cluster:
-        members = cluster.grow(3).leader(), *cluster.followers()
-        yield Servers([Endpoint(member.driver_port, member.process.pid) for member in members], {})
-
-
-@contextmanager
-def _replicas(directory: Path) -> Iterator[Servers]:
-    with ExitStack() as stack:
-        servers: list[RethinkDB] = []
-        for name in "abc":
-            servers.append(RethinkDB(directory / name, join=next(iter(servers), None), cache_mb=CACHE_MB))
-            stack.callback(servers[-1].kill)
-        with servers[0].connect() as conn:
-            config = r.db("rethinkdb").table("server_config")
-            wait_until(lambda: config.count().run(conn) == len(servers), "three servers")
-            config.filter({"name": "a"}).update({"tags": ["first"]}).run(conn)
-        options = {"replicas": {"first": 1, "default": 2}, "primary_replica_tag": "first"}
-        yield Servers([Endpoint(server.port, server.process.pid) for server in servers], options)
+        yield members_of(cluster.grow(3))
 
 
 def _batches(data: Dataset, clients: int, server: Endpoint) -> Result:
@@ -105,7 +77,7 @@ def main(sizes: Sequence[int], rounds: int, baseline: str | None) -> None:
         if baseline:
             clusters["baseline"] = stack.enter_context(_members(Path(scratch, "baseline"), [baseline]))
         if RETHINKDB in products():
-            clusters[RETHINKDB] = stack.enter_context(_replicas(Path(scratch)))
+            clusters[RETHINKDB] = stack.enter_context(replicas(Path(scratch)))
         print_header(("workload",), ("rows per s", "CPU µs"), clusters)
         for label, load in loads.items():
             measures = {name: partial(_measure, load, servers) for name, servers in clusters.items()}

@@ -64,15 +64,18 @@ _FORWARDED_KINDS: Final = frozenset({Kind.PROPOSE, Kind.READ_INDEX, Kind.TRANSFE
 """Message kinds that a follower forwards, so their sender may differ from the connected peer."""
 
 
-class NetworkReactor(Reactor, Protocol):
-    """The subset of the Twisted reactor used by the transport."""
+class Dialer(Protocol):
+    """Receives the outcome of a connection attempt."""
 
-    def connectTCP(self, host: str, port: int, factory: Any, timeout: float) -> Any: ...
-    def connectSSL(self, host: str, port: int, factory: Any, contextFactory: Any, timeout: float) -> Any: ...
-    def listenTCP(self, port: int, factory: Any, backlog: int = 50, interface: str = "") -> Any: ...
-    def listenSSL(
-        self, port: int, factory: Any, contextFactory: Any, backlog: int = 50, interface: str = ""
-    ) -> Any: ...
+    def buildProtocol(self, addr: object) -> TwistedProtocol | None: ...
+    def on_connect_failed(self, problem: str) -> None: ...
+
+
+class NetworkReactor(Reactor, Protocol):
+    """The timers and the network that the links use."""
+
+    def connect(self, host: str, port: int, dialer: Dialer, tls: Any, timeout_s: float) -> Any:
+        """Starts a connection attempt, and returns an object whose `cancel` ends it."""
 
 
 class MessageReceiver(Protocol):
@@ -144,11 +147,17 @@ def is_tls(data: bytes) -> bool:
     return len(data) >= 2 and 20 <= data[0] <= 23 and data[1] == 3
 
 
+def tls_reasons(error: BaseException | None) -> list[str]:
+    """The reasons that OpenSSL gives in an error of pyOpenSSL."""
+    details = error.args[0] if error is not None and error.args else []
+    return [reason for *_, reason in details] if isinstance(details, list) else [str(error)]
+
+
 def describe_tls_error(error: BaseException | None) -> str:
     """Describes the TLS error that ended a connection. Returns an empty string for other errors."""
     if not type(error).__module__.startswith("OpenSSL"):
         return ""
-    reasons = [reason for *_, reason in error.args[0]] if error is not None and error.args else []
+    reasons = tls_reasons(error)
     return (
         PEER_TLS_MISSING if _NOT_TLS.intersection(reasons) else f"TLS failed: {', '.join(reasons) or 'no reason given'}"
     )
@@ -196,7 +205,6 @@ class PeerConnection(TwistedProtocol):
     def connectionMade(self) -> None:
         """Starts the handshake and its timeout."""
         self._socket = self.transport
-        self._socket.setTcpNoDelay(True)
         self._socket.registerProducer(self, True)
         self._timer = self._reactor.callLater(self._limits.handshake_timeout_s, self._on_handshake_timeout)
         self._write(self._handshake.begin())

@@ -19,7 +19,6 @@ from functools import partial
 from typing import Any, Final
 
 from twisted.internet.protocol import Factory
-from twisted.python.failure import Failure
 
 from rewinddb.consensus.catch_up_limiter import CatchUpLimiter
 from rewinddb.consensus.connections import (
@@ -77,14 +76,23 @@ class PeerLink:
         """Throttled catch-up messages, and later appends that must stay behind them."""
         self._release_call: Any = None
         self._backoff = Backoff(links.limits.retry_first_s, links.limits.retry_max_s)
-        self._connector: Any = None
+        self._attempt: Any = None
+        self._dialed: OutgoingConnection | None = None  # becomes `connection` after the handshake
         self._retry: Any = None
         self._is_open = True
 
     def connect(self) -> None:
         """Starts a connection attempt."""
         self._retry = None
-        self._connector = self.links.connect(self)
+        self._attempt = self.links.connect(self)
+
+    def buildProtocol(self, addr: object) -> OutgoingConnection | None:
+        """Called when the attempt has reached the member's port."""
+        self._dialed = OutgoingConnection(self) if self._is_open else None
+        return self._dialed
+
+    def on_connect_failed(self, problem: str) -> None:
+        self.on_disconnected(problem)
 
     def on_connected(self, connection: OutgoingConnection) -> None:
         """Called when the handshake has completed."""
@@ -98,6 +106,7 @@ class PeerLink:
 
     def on_disconnected(self, problem: str) -> None:
         """Called when the connection closes or fails. Reconnects with exponential backoff."""
+        self._dialed = None
         if self.connection is not None:
             self.status.sent_bytes += self.connection.sent_bytes
             self.connection = None
@@ -125,10 +134,10 @@ class PeerLink:
         self.snapshot_sender.close()
         if self._retry is not None and self._retry.active():
             self._retry.cancel()
-        if self.connection is not None:
-            self.connection.abort("the link was closed")
-        elif self._connector is not None:
-            self._connector.disconnect()
+        if self._dialed is not None:
+            self._dialed.abort("the link was closed")
+        elif self._attempt is not None:
+            self._attempt.cancel()
 
     def send(self, messages: Sequence[Message]) -> None:
         """Sends messages, routing snapshots to their sender and throttling catch-up."""
@@ -203,28 +212,7 @@ def is_catching_up(message: Message) -> bool:
     return bool(message.entries) and message.entries[-1].index <= message.commit
 
 
-class _OutgoingFactory(Factory):
-    """Client factory for one link, which reports failed connection attempts."""
-
-    noisy = False
-
-    def __init__(self, link: PeerLink) -> None:
-        self._link = link
-
-    def buildProtocol(self, addr: object) -> OutgoingConnection:
-        return OutgoingConnection(self._link)
-
-    def startedConnecting(self, connector: object) -> None:
-        """Part of Twisted's interface."""
-
-    def clientConnectionFailed(self, connector: object, reason: Failure) -> None:
-        self._link.on_disconnected(reason.getErrorMessage())
-
-    def clientConnectionLost(self, connector: object, reason: Failure) -> None:
-        """Does nothing: the protocol handles the loss."""
-
-
-class _IncomingFactory(Factory):
+class IncomingFactory(Factory):
     """Accepts connections of other servers."""
 
     noisy = False
@@ -287,7 +275,6 @@ class PeerLinks:
         self.incoming: dict[int, IncomingConnection] = {}
         self._tls = tls
         self._links: dict[int, PeerLink] = {}
-        self._port: Any = None
         self._is_running = False
         self._unreachable: set[int] = set()
         self._refused: dict[tuple[str, str], int] = {}
@@ -310,15 +297,6 @@ class PeerLinks:
 
     # -- lifecycle
 
-    def listen(self, address: str, port: int) -> int:
-        """Starts listening and returns the bound port, useful if `port` is 0. Raises `CannotListenError`."""
-        factory = _IncomingFactory(self)
-        if self._tls is None:
-            self._port = self.reactor.listenTCP(port, factory, interface=address)
-        else:
-            self._port = self.reactor.listenSSL(port, factory, self._tls, interface=address)
-        return int(self._port.getHost().port)
-
     def start(self) -> None:
         """Connects to the other members."""
         if not self._is_running:
@@ -326,15 +304,14 @@ class PeerLinks:
             for link in self._links.values():
                 link.connect()
 
-    def stop(self) -> Any:
-        """Closes all connections. Returns a Deferred if a listening port is being closed, else None."""
+    def stop(self) -> None:
+        """Closes all connections."""
         self._is_running = False
         for link in list(self._links.values()):
             link.close()
         self._links.clear()
         for connection in [*self.unauthenticated, *self.incoming.values()]:
             connection.abort("this server is stopping")
-        return self._port.stopListening() if self._port is not None else None
 
     def set_members(self, addresses: Mapping[int, tuple[str, int]]) -> None:
         """Sets the members to connect to, as member ID → (host, port). Closes links to and from all others."""
@@ -354,10 +331,7 @@ class PeerLinks:
 
     def connect(self, link: PeerLink) -> Any:
         """Starts a connection attempt for `link`."""
-        caller, timeout = _OutgoingFactory(link), self.limits.handshake_timeout_s
-        if self._tls is None:
-            return self.reactor.connectTCP(link.host, link.port, caller, timeout)
-        return self.reactor.connectSSL(link.host, link.port, caller, self._tls, timeout)
+        return self.reactor.connect(link.host, link.port, link, self._tls, self.limits.handshake_timeout_s)
 
     # -- sending
 

@@ -1,7 +1,7 @@
 """Accepts connections on listening sockets, either through the event loop's server or with explicit `accept` calls.
 
-The event loop uses a quarter less CPU per login. Explicit accepts are needed for TLS and for connections that may be
-passed to another process.
+The event loop uses a quarter less CPU per login. Explicit accepts are needed for connections that may be passed to
+another process.
 
 After an unexpected error, such as running out of memory, the event loop silently stops accepting. A periodic check
 detects this and falls back to explicit accepts.
@@ -33,20 +33,25 @@ class Acceptor:
     """Accepts connections on a set of listening sockets.
 
     Args:
-        protocol_factory: Creates the protocol for a connection accepted by the event loop.
-        serve: Receives an explicitly accepted socket.
+        protocol_factory: Creates the protocol for a connection.
+        hand_off: Is offered each explicitly accepted socket, and returns whether another process has taken it.
+        may_use_reserve: See `DescriptorBudget.refusal`.
     """
 
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
         protocol_factory: Callable[[], Any],
-        serve: Callable[[socket.socket], object],
+        hand_off: Callable[[socket.socket], bool] = lambda connection: False,
+        *,
+        may_use_reserve: bool = False,
     ) -> None:
         self.listening: list[socket.socket] = []
         self._loop = loop
         self._protocol_factory = protocol_factory
-        self._serve = serve
+        self._hand_off = hand_off
+        self._may_use_reserve = may_use_reserve
+        self.adopting: set[asyncio.Task[Any]] = set()  # for the connections whose protocol is not yet connected
         self._servers: dict[socket.socket, asyncio.AbstractServer] = {}  # by listening socket
         self._starting_tasks: set[asyncio.Task[None]] = set()
         self._uses_loop_server = False
@@ -110,7 +115,7 @@ class Acceptor:
     def _build_protocol(self) -> Any:
         self._accepted += 1
         if self._refusal is not None or self._accepted % FD_CHECK_EVERY == 0:
-            self._refusal = DESCRIPTORS.refusal()
+            self._refusal = DESCRIPTORS.refusal(None, self._may_use_reserve)
         return self._protocol_factory() if self._refusal is None else _RejectingProtocol(self._refusal)
 
     def _check_for_stall(self) -> None:
@@ -141,11 +146,25 @@ class Acceptor:
                 self._loop.remove_reader(listening.fileno())
                 self._loop.call_later(ACCEPT_RETRY_S, self._resume_accepting, listening)
                 return
-            refusal = DESCRIPTORS.refusal(connection.fileno())
-            if refusal is None:
-                self._serve(connection)
-            else:
+            refusal = DESCRIPTORS.refusal(connection.fileno(), self._may_use_reserve)
+            if refusal is not None:
                 refuse(connection, refusal)
+            elif self._hand_off(connection):
+                connection.close()
+            else:
+                self.adopt(connection)
+
+    def adopt(self, connection: socket.socket, protocol_factory: Callable[[], Any] | None = None) -> None:
+        """Serves a socket that was accepted explicitly, or by another process."""
+        connection.setblocking(False)
+        connecting = self._loop.connect_accepted_socket(protocol_factory or self._protocol_factory, connection)
+        self.adopting.add(task := self._loop.create_task(connecting))
+        task.add_done_callback(self._adopted)
+
+    def _adopted(self, task: asyncio.Task[Any]) -> None:
+        self.adopting.remove(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            log.info("connection closed before it could be served: %s", error)
 
     def _resume_accepting(self, listening: socket.socket) -> None:
         if listening in self.listening and not self._uses_loop_server:

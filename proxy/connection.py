@@ -1,6 +1,6 @@
 """A driver connection: binds the I/O-free handshake and session state machines to a transport.
 
-It is an asyncio protocol, so the event loop calls it directly; `proxy/listener` adapts it to Twisted transports. It
+It is an asyncio protocol, so the event loop calls it directly, or through a `TlsTransport`. It
 executes the session's actions and pauses reading while it holds input that it cannot process yet.
 """
 

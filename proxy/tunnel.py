@@ -10,20 +10,12 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from rewinddb.open_files import DESCRIPTORS
+from rewinddb.proxy.tls_transport import TlsTransport
 
 HIGH_WATER_BYTES: Final = 1 << 20  # above this many bytes unsent to the other process, reading from the driver pauses
-
-
-class TlsTransport(Protocol):
-    """The driver's side (`listener.TwistedAdapter`)."""
-
-    def write(self, data: bytes, /) -> None: ...
-    def close(self) -> None: ...
-    def pause_reading(self) -> None: ...
-    def resume_reading(self) -> None: ...
 
 
 class Tunnel:

@@ -130,7 +130,7 @@ int main(int argc, char **argv) {
         }
         if (ready_count == subscribers && !started) {
             usleep(200000); /* let the last subscription settle */
-            before = cost_now(server_pid);
+            before = cost_now(&server_pid, 1);
             started = last_response = clock_ns();
         }
         for (; started && sent < updates && sent - acked < depth; sent++) {
@@ -141,7 +141,7 @@ int main(int argc, char **argv) {
     }
     errno = 0;
     if (!started) die("the subscriptions were not answered");
-    Cost after = cost_now(server_pid);
+    Cost after = cost_now(&server_pid, 1);
     uint64_t ended = last_event > last_ack ? last_event : last_ack;
     if (events != want) die("the number of events is wrong");
     print_result(events, 0, ended - started, &delivery, before, after);

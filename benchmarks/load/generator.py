@@ -52,9 +52,11 @@ def _scratch() -> tempfile.TemporaryDirectory[str]:
 
 @cache
 def _compile(name: str) -> str:
-    program, source = f"{_scratch().name}/{name}", Path(__file__).with_name(f"{name}.c")
+    """A name that ends with `-tls` is that of the same program with TLS, which needs OpenSSL's headers."""
+    program, source = f"{_scratch().name}/{name}", Path(__file__).with_name(f"{name.removesuffix('-tls')}.c")
+    tls_flags = ("-DWITH_TLS", "-lssl", "-lcrypto") if name.endswith("-tls") else ()
     try:
-        subprocess.run(["cc", *C_FLAGS, "-o", program, source, "-lm"], check=True)
+        subprocess.run(["cc", *C_FLAGS, "-o", program, source, "-lm", *tls_flags], check=True)
     except (OSError, subprocess.CalledProcessError) as error:
         raise click.ClickException(f"Cannot compile the load generator: {error}") from error
     return program

@@ -16,7 +16,7 @@
 
 #include "wire.h"
 
-enum { MAX_FILES = 8, SCHEDULE = 1 << 20 };
+enum { MAX_FILES = 8, MAX_SERVERS = 8, SCHEDULE = 1 << 20 };
 
 typedef struct {
     uint64_t token, start;
@@ -37,7 +37,7 @@ typedef struct {
 } Source;
 
 /* Options. */
-static int connections = 1, depth = 1, server_pid, connect_only;
+static int connections = 1, depth = 1, server_pids[MAX_SERVERS], pid_count, connect_only;
 static double seconds = 0, rate = 0, grace = 120;
 static uint64_t max_ops = UINT64_MAX, seed;
 static const char *order = "sequential", *row_text;
@@ -49,7 +49,8 @@ static struct {
 } *schedule; /* the picks, made before the clock starts */
 static size_t schedule_len;
 
-static Server server;
+static Server servers[MAX_SERVERS]; /* the connections go to these in turn */
+static int server_count;
 static Client *clients;
 static int epoll_fd;
 static Histogram latency;
@@ -241,7 +242,7 @@ static void run(void) {
 
 static void open_watched(Client *c) {
     c->slots[0].start = clock_ns();
-    if (open_conn(&c->conn, &server)) die("connect");
+    if (open_conn(&c->conn, &servers[sent % (uint64_t)server_count])) die("connect");
     struct epoll_event e = {.events = EPOLLIN, .data.ptr = c};
     epoll_ctl(epoll_fd, EPOLL_CTL_ADD, c->conn.fd, &e);
     sent++;
@@ -260,7 +261,7 @@ static void run_connects(void) {
         }
         for (int j = 0; j < n; j++) {
             Client *c = events[j].data.ptr;
-            int broken = fill_in(&c->conn), state = broken ? -1 : handshake(&c->conn, &server);
+            int broken = fill_in(&c->conn), state = broken ? -1 : handshake(&c->conn, servers);
             if (state == 0) continue;
             last_answer = clock_ns();
             record(&latency, last_answer - c->slots[0].start);
@@ -277,14 +278,14 @@ static void run_connects(void) {
 static void usage(void) {
     fprintf(stderr,
             "usage: replay [options] FRAMES[:WEIGHT[:NAME=VALUE]]...   or   replay --connect-only [options]\n"
-            "  --port P                  the server's port on 127.0.0.1\n"
+            "  --port P[,P]...           the servers' ports on 127.0.0.1\n"
             "  --connections N           (1)\n"
             "  --depth D                 queries in flight per connection (1)\n"
             "  --seconds S, --count K    stop after S seconds or K queries, whichever is first\n"
             "  --order ORDER             sequential, random or zipfian\n"
             "  --rate R                  open loop: R queries a second in all\n"
             "  --rows TEXT               count the occurrences of TEXT in the responses as rows\n"
-            "  --server-pid PID          report what PID and its descendants used\n"
+            "  --server-pid PID[,PID]... report what these and their descendants used\n"
             "  --handshake v1_0|v0_4     (v1_0)    --user U (admin)    --password P (empty)\n"
             "  --grace S                 wait so long for the last answers (120)\n"
             "  --seed N                  of the order and of the stamps (the clock)\n");
@@ -292,7 +293,7 @@ static void usage(void) {
 }
 
 int main(int argc, char **argv) {
-    const char *port = "0", *user = "admin", *password = "", *shake = "v1_0";
+    const char *user = "admin", *password = "", *shake = "v1_0";
     static const struct option options[] = {
         {"port", 1, 0, 'p'},       {"connections", 1, 0, 'c'}, {"depth", 1, 0, 'd'},        {"seconds", 1, 0, 's'},
         {"count", 1, 0, 'k'},      {"order", 1, 0, 'o'},       {"rate", 1, 0, 'r'},         {"rows", 1, 0, 'R'},
@@ -301,7 +302,8 @@ int main(int argc, char **argv) {
     seed = clock_ns() & 0xffffff;
     for (int o; (o = getopt_long(argc, argv, "", options, NULL)) != -1;) switch (o) {
             case 'p':
-                port = optarg;
+                for (char *p = strtok(optarg, ","); p && server_count < MAX_SERVERS; p = strtok(NULL, ","))
+                    servers[server_count++] = local_server(p);
                 break;
             case 'c':
                 connections = atoi(optarg);
@@ -325,7 +327,8 @@ int main(int argc, char **argv) {
                 row_text = optarg;
                 break;
             case 'P':
-                server_pid = atoi(optarg);
+                for (char *p = strtok(optarg, ","); p && pid_count < MAX_SERVERS; p = strtok(NULL, ","))
+                    server_pids[pid_count++] = atoi(p);
                 break;
             case 'H':
                 shake = optarg;
@@ -348,7 +351,7 @@ int main(int argc, char **argv) {
             default:
                 usage();
         }
-    if (connections < 1 || depth < 1 || !strchr("srz", *order)) usage();
+    if (!server_count || connections < 1 || depth < 1 || !strchr("srz", *order)) usage();
     if (seconds <= 0 && max_ops == UINT64_MAX) usage();
     for (; optind < argc && source_count < MAX_FILES; optind++) {
         Source *s = &sources[source_count++];
@@ -367,10 +370,11 @@ int main(int argc, char **argv) {
     struct sigaction action = {.sa_handler = on_signal};
     sigaction(SIGTERM, &action, NULL);
     sigaction(SIGINT, &action, NULL);
-    server = local_server(port);
-    server.v0_4 = !strcmp(shake, "v0_4");
-    server.user = user;
-    server.password = password;
+    for (Server *s = servers; s < servers + server_count; s++) {
+        s->v0_4 = !strcmp(shake, "v0_4");
+        s->user = user;
+        s->password = password;
+    }
     epoll_fd = epoll_create1(EPOLL_CLOEXEC);
     clients = calloc((size_t)connections, sizeof *clients);
     for (int i = 0; i < connections; i++) {
@@ -380,18 +384,18 @@ int main(int argc, char **argv) {
         if (connect_only) continue;
         for (c->idle_count = 0; c->idle_count < depth; c->idle_count++)
             c->idle[c->idle_count] = (uint64_t)(depth - 1 - c->idle_count);
-        open_ready(&c->conn, &server);
+        open_ready(&c->conn, &servers[i % server_count]);
         struct epoll_event e = {.events = EPOLLIN, .data.ptr = c};
         epoll_ctl(epoll_fd, EPOLL_CTL_ADD, c->conn.fd, &e);
     }
 
-    Cost before = cost_now(server_pid);
+    Cost before = cost_now(server_pids, pid_count);
     started = last_answer = clock_ns();
     if (connect_only)
         run_connects();
     else
         run();
-    Cost after = cost_now(server_pid);
+    Cost after = cost_now(server_pids, pid_count);
 
     /* The wall time ends with the last answer, so slow queries count in full. */
     print_result(finished, rows, last_answer - started, &latency, before, after);

@@ -16,12 +16,13 @@ START_S = 60
 
 
 class RethinkDB:
-    """Can be restarted on the same port. `join` is a server whose cluster it joins."""
+    """Can be restarted on the same port. `join` is a server whose cluster it joins. `login` suits `flags`."""
 
-    def __init__(self, folder, join=None, name=None, cache_mb=200, port=None):
+    def __init__(self, folder, join=None, name=None, cache_mb=200, port=None, flags=(), login=None):
         self.folder = folder
         self.port, self.cluster_port = port or free_port(), free_port()
         self._join = join
+        self._flags, self._login = flags, login or {}
         self._cache_mb = cache_mb
         self._name = name or folder.name
         self.start()
@@ -34,7 +35,7 @@ class RethinkDB:
                 BINARY,
                 *("--directory", str(self.folder), "--bind", "127.0.0.1", "--cache-size", str(self._cache_mb)),
                 *("--driver-port", str(self.port), "--cluster-port", str(self.cluster_port)),
-                *("--no-http-admin", "--no-update-check", *new, *joined),
+                *("--no-http-admin", "--no-update-check", *new, *joined, *self._flags),
             ],
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
@@ -48,7 +49,7 @@ class RethinkDB:
         return True
 
     def connect(self, **options):
-        return r.connect(host="127.0.0.1", port=self.port, **options)
+        return r.connect(host="127.0.0.1", port=self.port, **(self._login | options))
 
     def kill(self):
         self.process.kill()

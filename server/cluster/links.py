@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Final
 
 from twisted.internet.ssl import CertificateOptions
 
@@ -12,12 +12,13 @@ from rewinddb.conf.settings import Tls
 from rewinddb.consensus.catch_up_limiter import LatencyTotals
 from rewinddb.consensus.messages import Kind, Message
 from rewinddb.consensus.node import Node
-from rewinddb.consensus.peers import PeerLinks, _IncomingFactory, is_catching_up
+from rewinddb.consensus.peers import IncomingFactory, PeerLinks, is_catching_up
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.listen_address import ListenAddress
 from rewinddb.proxy.forward import Forwarder
-from rewinddb.proxy.sockets import TwistedPort
 from rewinddb.server.cluster.listener import ClusterPortFactory, DiscoveryEndpoint, JoinResponder
+from rewinddb.server.cluster.network import LoopPort
+from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.tls import load_certificate
 from rewinddb.storage.machine import Machine
 
@@ -30,18 +31,26 @@ RATE_WINDOW_S: Final = 1.0
 class ClusterLinks(PeerLinks):
     """`PeerLinks` whose port also accepts joining servers."""
 
+    _port: LoopPort | None = None
+
     def listen_on_cluster_port(
         self,
         addresses: Sequence[ListenAddress],
         port: int,
         answer: JoinResponder,
-        reactor: Any,
+        timers: LoopTimers,
         peers: DiscoveryEndpoint | None,
     ) -> int:
         """Accepts connections of members and of servers that join; returns the port. Raises OSError."""
-        factory = ClusterPortFactory(_IncomingFactory(self), answer, reactor, self.log_refusal, peers)
-        self._port = opened = TwistedPort(reactor, addresses, port, factory, self._tls)
-        return opened.number
+        factory = ClusterPortFactory(IncomingFactory(self), answer, timers, self.log_refusal, peers)
+        self._port = LoopPort(timers.loop, addresses, port, factory, self._tls)
+        return self._port.number
+
+    def stop(self) -> None:
+        """Closes the port and all connections."""
+        super().stop()
+        if self._port is not None:
+            self._port.close()
 
     def is_linked(self, member: int) -> bool:
         """Whether the outgoing connection to a member is up."""

@@ -10,7 +10,6 @@ import logging
 import os
 import random
 from collections.abc import Callable, Iterator
-from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -54,6 +53,7 @@ from rewinddb.server.cluster.listener import DiscoveryEndpoint, JoinHandler
 from rewinddb.server.cluster.member_queries import update_member
 from rewinddb.server.cluster.members import LocalMember
 from rewinddb.server.cluster.members_tables import STARTED_AS, members_table
+from rewinddb.server.cluster.network import LoopNetwork
 from rewinddb.server.cluster.peer_monitors import ForeignPeerMonitor, ScaleDownMonitor
 from rewinddb.server.cluster.remote_tables import RemoteTables
 from rewinddb.server.cluster.slow_leader import SlowLeaderDetector
@@ -209,7 +209,7 @@ class ClusterService:
         self.links: ClusterLinks = ClusterLinks(
             LinkIdentity(identity.cluster_id, identity.member_id, identity.server_id, secret, features=LINK_FEATURES),
             lambda: self._linked_node,
-            reactor=reactor,
+            reactor=LoopNetwork(timers.loop),
             contents=self.snapshots,
             tls=cluster_certificate(settings.cluster.tls),
             admit=lambda member, server: self.cluster.admit(member, server),
@@ -218,7 +218,7 @@ class ClusterService:
             on_other_cluster=self._data_loss_guard.on_foreign_member,
             on_dismissed=self._on_removed_by_peer,
             on_snapshot_rejected=on_snapshot_rejected,
-            soon=partial(timers.callLater, 0),
+            soon=timers.loop.call_soon,
         )
         self.port = 0
         self._is_residence_due = settings.cluster.enabled
@@ -352,7 +352,7 @@ class ClusterService:
             )
         try:
             self.port = self.links.listen_on_cluster_port(
-                cluster.addresses, cluster.port, join_handler.answer, self._reactor, peers
+                cluster.addresses, cluster.port, join_handler.answer, self._timers, peers
             )
         except OSError as error:
             raise cannot_listen("other servers", "cluster", cluster.address, cluster.port, error) from error
@@ -424,12 +424,12 @@ class ClusterService:
             seconds=self._reactor.seconds,
         )
 
-    def stop(self) -> Any:
-        """Closes all links. Returns a Deferred or None."""
+    def stop(self) -> None:
+        """Closes all links."""
         self.cluster.stop()
         for check in self._peer_checks:
             check.stop()
-        return self.links.stop()
+        self.links.stop()
 
     async def wait_for_data_loss_check(self) -> None:
         """Waits until it is safe to found a new cluster here (see `data_loss_guard`). Raises DataMissing."""

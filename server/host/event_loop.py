@@ -22,14 +22,15 @@ GIL_SWITCH_INTERVAL_S: Final = 0.001
 @cache
 def install_reactor() -> asyncio.AbstractEventLoop:
     """Installs Twisted's asyncio reactor on uvloop, once, and returns the loop for code that uses it directly."""
+    from twisted.internet.asyncioreactor import AsyncioSelectorReactor
     from twisted.internet.main import installReactor
 
     from rewinddb.server.host.error_reporting_loop import ErrorReportingLoop
-    from rewinddb.server.host.reactor import Reactor
 
     loop: asyncio.AbstractEventLoop = ErrorReportingLoop()
     install: Any = installReactor
-    install(reactor := Reactor(loop))
+    reactor: Any = AsyncioSelectorReactor(loop)
+    install(reactor)
     reactor.seconds = monotonic_seconds  # by default Twisted's timers use the system clock, which can jump
     log_output.capture_twisted_log()
     return loop

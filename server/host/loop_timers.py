@@ -45,7 +45,7 @@ class LoopTimers:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._soon = loop.call_soon
         self._later = loop.call_later
-        self._loop = loop
+        self.loop = loop
         self.seconds = monotonic_seconds
 
     def callLater(self, delay: float, call: Callable[..., Any], /, *args: Any) -> LoopCall:
@@ -56,4 +56,4 @@ class LoopTimers:
 
     def callFromThread(self, call: Callable[..., Any], /, *args: Any) -> None:
         """Schedules `call` on the loop's thread, from any thread."""
-        self._loop.call_soon_threadsafe(call, *args)
+        self.loop.call_soon_threadsafe(call, *args)

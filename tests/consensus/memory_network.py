@@ -6,12 +6,13 @@ from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
 
-from twisted.internet.error import ConnectionAborted, ConnectionDone, ConnectionRefusedError
+from twisted.internet.error import ConnectionAborted, ConnectionDone
 from twisted.internet.task import Clock
 from twisted.python import failure
 
+from rewinddb.consensus.peers import IncomingFactory, PeerLinks
+
 Failure: Any = failure.Failure
-Refused: Any = ConnectionRefusedError
 
 
 class Pipe:
@@ -43,9 +44,6 @@ class Pipe:
             self._wires.callLater(0, self._pass_on)
         elif self.is_open and self.producer is not None:
             self.producer.resumeProducing()
-
-    def setTcpNoDelay(self, _enabled: bool) -> None:
-        pass
 
     def registerProducer(self, producer: Any, _streaming: bool) -> None:
         self.producer = producer
@@ -83,19 +81,16 @@ class MemoryNetwork(Clock):
         self.buffer_bytes = 1 << 16
         self.is_stuck = False
 
-    def listenTCP(self, port: int, factory: Any, backlog: int = 50, interface: str = "") -> SimpleNamespace:
-        self.ports[port] = factory
-        return SimpleNamespace(
-            getHost=lambda: SimpleNamespace(port=port), stopListening=lambda: self.ports.pop(port, None)
-        )
+    def listen(self, port: int, links: PeerLinks) -> None:
+        self.ports[port] = IncomingFactory(links)
 
-    def connectTCP(self, host: str, port: int, factory: Any, timeout: float) -> SimpleNamespace:
-        self.callLater(0, self._connect, port, factory)
-        return SimpleNamespace(disconnect=lambda: None)
+    def connect(self, host: str, port: int, dialer: Any, tls: Any, timeout_s: float) -> SimpleNamespace:
+        call = self.callLater(0, self._connect, port, dialer)
+        return SimpleNamespace(cancel=lambda: call.active() and call.cancel())
 
     def _connect(self, port: int, factory: Any) -> None:
         if port not in self.ports:
-            factory.clientConnectionFailed(None, Failure(Refused()))
+            factory.on_connect_failed("Connection refused")
             return
         caller, called = Pipe(self), Pipe(self)
         caller.other, called.other = called, caller

@@ -32,7 +32,7 @@ class Port:
 
     def serve(self, connection):
         connection.sendall(b"one by one")
-        connection.close()
+        return True
 
     def run(self, work):
         return self.loop.run_until_complete(asyncio.wait_for(work, 30))
@@ -122,7 +122,7 @@ def test_connections_are_refused_while_descriptors_are_exhausted(monkeypatch, is
     with Port() as port:
         port.use_loop_server(is_by_loop)
         served = port.call()
-        monkeypatch.setattr(module.DESCRIPTORS, "refusal", lambda number=None: "Too many connections.")
+        monkeypatch.setattr(module.DESCRIPTORS, "refusal", lambda *_: "Too many connections.")
         greetings = {port.call() for _ in range(2 * FD_CHECK_EVERY)}
         assert greetings - {served} == {"ERROR: Too many connections.\n\0"}
         assert port.call() != served

@@ -27,7 +27,7 @@ class SecureCluster(Cluster):
         self.password_file = folder / "password"
         self.password_file.write_text(PASSWORD)
         self.login = {"password": PASSWORD, "ssl": {"ca_certs": str(self.ca_file)}}
-        self._tls = {"certificate_file": str(certificate), "key_file": str(key)}
+        self.tls = {"certificate_file": str(certificate), "key_file": str(key)}
         self.proxies.server_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.proxies.client_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         for context in (self.proxies.server_tls, self.proxies.client_tls):
@@ -38,8 +38,8 @@ class SecureCluster(Cluster):
         settings = super().default_settings(member)
         return settings | {
             "admin": {"initial_password_file": str(self.password_file)},
-            "cluster": settings.get("cluster", {}) | {"tls": self._tls | {"ca_file": str(self.ca_file)}},
-            "driver": {"tls": self._tls},
+            "cluster": settings.get("cluster", {}) | {"tls": self.tls | {"ca_file": str(self.ca_file)}},
+            "driver": {"tls": self.tls},
         }
 
 

@@ -33,7 +33,7 @@ PRELOADED = (
     "rewinddb.backup.service.metrics",
     "rewinddb.proxy.web.http",
     "rewinddb.server.host.error_reporting_loop",
-    "rewinddb.server.host.reactor",
+    "twisted.internet.asyncioreactor",
     "caio",
     "multiprocessing.popen_forkserver",
     "yaml",
