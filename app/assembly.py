@@ -22,7 +22,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from twisted.internet.defer import Deferred
-from twisted.internet.task import LoopingCall
 
 from rewinddb.app.feature_gate import FeatureGate
 from rewinddb.app.inherited import NOTHING_INHERITED, Inherited
@@ -652,7 +651,7 @@ class Assembly:
         yield from self.cluster_service.issues()
         yield from self._feature_gate.leader_issues(self.node.leader_id)
 
-    def _create_periodic_tasks(self) -> LoopingCall:
+    def _create_periodic_tasks(self) -> PeriodicTasks:
         return PeriodicTasks(
             self.log_time.tick,
             self.checkpoints.tick,
@@ -684,7 +683,7 @@ class Assembly:
             self._expiry.tick,
             *([] if self.inherited.is_branch else [self._audit.tick]),
             *([] if self.readers is None else [self.readers.tick]),
-        ).calls(self.reactor)
+        )
 
     # -- listeners
 

@@ -70,7 +70,7 @@ class Lifecycle:
         server.index_builds.wake()
         server.space.begin(server.node, server.replica)
         server.backups.begin()
-        server.periodic_tasks.start(1.0, now=False)
+        server.periodic_tasks.start(server.timers)
         has_written = server.replica.writers.__contains__
         server.drivers.guard_queries(server.memory, server.on_long_step, has_written)
         check_password(server.settings, server.clients.login.needs_password())
@@ -231,8 +231,7 @@ class Lifecycle:
         server.replication.stop()
         server.backups.stop()
         server.checkpoints.stop()
-        if server.periodic_tasks.running:
-            server.periodic_tasks.stop()
+        server.periodic_tasks.stop()
 
     async def _start_web(self, web: Any) -> None:
         server = self._server

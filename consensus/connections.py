@@ -60,6 +60,9 @@ PEER_TLS_MISSING: Final = "this server uses TLS and the peer does not: set `clus
 _NOT_TLS: Final = frozenset({"wrong version number", "record layer failure", "packet length too long"})
 """OpenSSL's error reasons for non-TLS input."""
 
+RAFT_CHANNEL: Final = Channel.RAFT  # a lookup on an enum costs as much as a call
+QUERY_CHANNEL: Final = Channel.QUERIES
+
 _FORWARDED_KINDS: Final = frozenset({Kind.PROPOSE, Kind.READ_INDEX, Kind.TRANSFER})
 """Message kinds that a follower forwards, so their sender may differ from the connected peer."""
 
@@ -73,6 +76,9 @@ class Dialer(Protocol):
 
 class NetworkReactor(Reactor, Protocol):
     """The timers and the network that the links use."""
+
+    def repeat(self, interval_s: float, call: Callable[[], object]) -> Any:
+        """Like `callLater`, but again and again."""
 
     def connect(self, host: str, port: int, dialer: Dialer, tls: Any, timeout_s: float) -> Any:
         """Starts a connection attempt, and returns an object whose `cancel` ends it."""
@@ -214,7 +220,18 @@ class PeerConnection(TwistedProtocol):
 
     def dataReceived(self, data: bytes) -> None:
         self._last_received_s = self._reactor.seconds()
-        was_unidentified = self.peer is None
+        if self._handshake.peer is None:
+            self._receive_handshake(data)
+            return
+        try:
+            for channel, payload in self._handshake.incoming.feed(data):
+                self._receive(channel, payload)
+        except (LinkBroken, BadMessage) as error:
+            self.abort(error.message)
+
+    def _receive_handshake(self, data: bytes) -> None:
+        """Also handles the frames that arrive together with the end of the handshake."""
+        was_unidentified = True
         if not self._has_received and is_tls(data):
             self.problem = LOCAL_TLS_MISSING
             self._socket.write(NO_TLS_BANNER)
@@ -239,11 +256,10 @@ class PeerConnection(TwistedProtocol):
     def _finish_handshake(self) -> None:
         if self._timer.active():
             self._timer.cancel()
-        self._timer = self._reactor.callLater(self._limits.ping_interval_s, self._ping)
+        self._timer = self._reactor.repeat(self._limits.ping_interval_s, self._ping)
         self.on_authenticated()
 
     def _ping(self) -> None:
-        self._timer = self._reactor.callLater(self._limits.ping_interval_s, self._ping)
         if self._reactor.seconds() - self._last_received_s > self._limits.ping_timeout_s:
             self.abort("the peer stopped responding")
         else:
@@ -403,7 +419,9 @@ class IncomingConnection(PeerConnection):
     def on_authenticated(self) -> None:
         links = self._links
         links.unauthenticated.discard(self)
-        peer = self._peer()
+        peer = self.peer
+        assert peer is not None
+        self._member_id, self._on_message = peer.member_id, links.member.on_message
         self._receiver = SnapshotReceiver(
             links.contents, self._send_transfer_reply, links.member.on_message, links.limits.snapshot_bytes
         )
@@ -424,10 +442,6 @@ class IncomingConnection(PeerConnection):
         is_other = mine is not None and process_of(mine) != process_of(hello)
         return is_other and self._reactor.seconds() - self._last_received_s < 2 * self._limits.ping_interval_s
 
-    def _peer(self) -> Peer:
-        assert self.peer is not None
-        return self.peer
-
     def _send_transfer_reply(self, data: bytes) -> None:
         if self.connected:
             self.send(Channel.SNAPSHOT, data)
@@ -436,12 +450,12 @@ class IncomingConnection(PeerConnection):
         """Does nothing: only the dialer pings."""
 
     def _receive(self, channel: Channel, payload: bytes) -> None:
-        if channel is Channel.RAFT:
-            self._links.member.on_message(self._check_sender(decode_message(payload)))
+        if channel is RAFT_CHANNEL:
+            self._on_message(self._check_sender(decode_message(payload)))
+        elif channel is QUERY_CHANNEL:
+            self._links.on_query(self._member_id, payload)
         elif channel is Channel.PING:
             self.send(Channel.PONG, payload)
-        elif channel is Channel.QUERIES:
-            self._links.on_query(self._peer().member_id, payload)
         elif channel is Channel.SNAPSHOT:
             transfer_message = decode_transfer_message(payload)
             message = getattr(transfer_message, "message", None)
@@ -452,7 +466,7 @@ class IncomingConnection(PeerConnection):
 
     def _check_sender(self, message: Message) -> Message:
         """Returns `message` if this peer may send it to this server. Raises `LinkBroken` otherwise."""
-        own, peer = self._links.identity.member_id, self._peer().member_id
+        own, peer = self._links.identity.member_id, self._member_id
         is_own = message.sender == peer or (message.kind in _FORWARDED_KINDS and message.sender != STORAGE)
         if message.to != own or not is_own or message.kind in LOCAL_KINDS:
             raise LinkBroken(f"Member {peer} may not send a {message.kind.name} from {message.sender} to {message.to}.")

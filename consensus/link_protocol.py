@@ -46,6 +46,7 @@ POLY1305_KEY_BYTES: Final = 32
 LARGE_FRAME_BYTES: Final = 16 << 10
 """Payloads of this size or more use Poly1305. It takes 0.25 ms per MiB (blake2b: 2.4 ms), but at least 6 µs."""
 _HEADER: Final = Struct(f"<IB{MAC_BYTES}s")
+_HEADER_BYTES: Final = _HEADER.size
 _SEQUENCE: Final = Struct("<QB")
 
 
@@ -238,8 +239,8 @@ class FrameCodec:
         if len(payload) >= LARGE_FRAME_BYTES:
             return Poly1305.generate_tag(self._one_time_key(channel), payload)
         code = self._keyed.copy()
-        code.update(self._next_sequence(channel))
-        code.update(payload)
+        code.update(_SEQUENCE.pack(self._count, channel) + payload)
+        self._count += 1
         return code.digest()
 
     def _next_sequence(self, channel: int) -> bytes:
@@ -253,13 +254,14 @@ class FrameCodec:
 
     def pack(self, channel: Channel, payload: bytes) -> bytes:
         """Encodes a frame. Raises `LinkBroken` if it exceeds the size limit."""
-        self._check(len(payload))
-        return _HEADER.pack(len(payload), channel, self._mac(channel, payload)) + payload
+        if (size := len(payload)) > self.max_bytes:
+            raise self._too_large(size)
+        return _HEADER.pack(size, channel, self._mac(channel, payload)) + payload
 
     def begin(self, channel: Channel, payload: bytes) -> SlicedFrame:
         """Starts a sliced frame, which must be sent before any later frame. Raises `LinkBroken` like `pack`."""
-        size = len(payload)
-        self._check(size)
+        if (size := len(payload)) > self.max_bytes:
+            raise self._too_large(size)
         if size >= LARGE_FRAME_BYTES:
             large = Poly1305(self._one_time_key(channel))
             return SlicedFrame(channel, payload, large.update, large.finalize)
@@ -267,23 +269,21 @@ class FrameCodec:
         code.update(self._next_sequence(channel))
         return SlicedFrame(channel, payload, code.update, code.digest)
 
-    def _check(self, size: int) -> None:
-        if size > self.max_bytes:
-            raise LinkBroken(f"A frame of {size} bytes exceeds the limit of {self.max_bytes}.")
+    def _too_large(self, size: int) -> LinkBroken:
+        return LinkBroken(f"A frame of {size} bytes exceeds the limit of {self.max_bytes}.")
 
     def feed(self, data: bytes) -> Iterator[tuple[Channel, bytes]]:
         """Yields the frames completed by `data`. Raises `LinkBroken`, after which the link must not be used."""
         buffer = self._buffer
         buffer += data
-        while len(buffer) >= _HEADER.size:
+        while len(buffer) >= _HEADER_BYTES:
             length, channel, mac = _HEADER.unpack_from(buffer)
             if length > self.max_bytes:
                 raise LinkBroken(f"Received a frame of {length} bytes; the limit is {self.max_bytes}.")
-            end = _HEADER.size + length
+            end = _HEADER_BYTES + length
             if len(buffer) < end:
                 return
-            with memoryview(buffer) as view:
-                payload = bytes(view[_HEADER.size : end])
+            payload = memoryview(buffer)[_HEADER_BYTES:end].tobytes()
             del buffer[:end]
             if not hmac.compare_digest(mac, self._mac(channel, payload)):
                 raise LinkBroken("A frame failed authentication: it was modified, replayed or dropped in transit.")
@@ -319,7 +319,7 @@ class LinkHandshake:
         """
         self.peer: Peer | None = None
         self.outgoing = FrameCodec()
-        self._incoming = FrameCodec()
+        self.incoming = FrameCodec()
         self._identity = identity
         self._secret = SharedKey(identity.secret)
         self._dialed_member = dialed_member
@@ -358,7 +358,7 @@ class LinkHandshake:
 
         Raises `LinkRefused` if either side refuses the link (the peer has the reason by then), or `LinkBroken`.
         """
-        for channel, payload in self._incoming.feed(data):
+        for channel, payload in self.incoming.feed(data):
             if self.peer is not None:
                 yield channel, payload
                 continue
@@ -443,7 +443,7 @@ class LinkHandshake:
         from_dialer, from_listener = self._derive(b"key of the dialer"), self._derive(b"key of the listener")
         own_key, their_key = (from_dialer, from_listener) if self._dialed_member else (from_listener, from_dialer)
         self.outgoing.use_key(own_key, self._max_bytes)
-        self._incoming.use_key(their_key, self._max_bytes)
+        self.incoming.use_key(their_key, self._max_bytes)
         self.peer = Peer(other.member_id, other.server_id, self._version)
 
 

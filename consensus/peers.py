@@ -22,6 +22,8 @@ from twisted.internet.protocol import Factory
 
 from rewinddb.consensus.catch_up_limiter import CatchUpLimiter
 from rewinddb.consensus.connections import (
+    QUERY_CHANNEL,
+    RAFT_CHANNEL,
     IncomingConnection,
     LinkStatus,
     MessageReceiver,
@@ -36,6 +38,9 @@ from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import BadSetting
 
 _log = logging.getLogger("rewinddb.consensus")
+
+_APPEND: Final = Kind.APPEND
+_SNAPSHOT: Final = Kind.SNAPSHOT
 
 MAX_REFUSALS: Final = 1000
 """Maximum number of distinct (address, reason) pairs counted for refused connections."""
@@ -139,21 +144,19 @@ class PeerLink:
         elif self._attempt is not None:
             self._attempt.cancel()
 
-    def send(self, messages: Sequence[Message]) -> None:
-        """Sends messages, routing snapshots to their sender and throttling catch-up."""
-        connection = self.connection
-        for message in messages:
-            if message.kind is Kind.SNAPSHOT:
-                self.snapshot_sender.start(message, self.links.reactor.seconds())
-            elif message.kind is Kind.APPEND and connection is not None and (self._held or is_catching_up(message)):
-                self._held.append(message)
-                self._release()
-            else:
-                self._send(message)
+    def send(self, message: Message) -> None:
+        """Sends a message, routing snapshots to their sender and throttling catch-up."""
+        if message.kind is _SNAPSHOT:
+            self.snapshot_sender.start(message, self.links.reactor.seconds())
+        elif message.kind is _APPEND and self.connection is not None and (self._held or is_catching_up(message)):
+            self._held.append(message)
+            self._release()
+        else:
+            self._send(message)
 
     def _send(self, message: Message) -> None:
         connection = self.connection
-        if connection is None or not connection.send(Channel.RAFT, encode_message(message)):
+        if connection is None or not connection.send(RAFT_CHANNEL, encode_message(message)):
             self.status.dropped += 1
             if message.kind is Kind.APPEND and message.entries:
                 self.links.unreachable(self.member_id)
@@ -341,7 +344,7 @@ class PeerLinks:
         for message in messages:
             link = links.get(message.to)
             if link is not None:
-                link.send((message,))
+                link.send(message)
             elif message.kind is Kind.SNAPSHOT:
                 self.reactor.callLater(0, self.member.report_snapshot, message.to, False)
 
@@ -354,7 +357,7 @@ class PeerLinks:
     def send_query(self, member_id: int, payload: bytes) -> bool:
         """Sends a forwarded-query payload. Returns False if the member is currently unreachable."""
         link = self._links.get(member_id)
-        return link is not None and link.connection is not None and link.connection.send(Channel.QUERIES, payload)
+        return link is not None and link.connection is not None and link.connection.send(QUERY_CHANNEL, payload)
 
     def is_connected_from(self, hello: Hello) -> bool:
         """Whether another process is connected as the same member, which implies a copied data directory."""

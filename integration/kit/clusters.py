@@ -13,6 +13,7 @@ import resource
 import secrets
 import signal
 import socket
+import ssl
 import struct
 import threading
 from contextlib import suppress
@@ -55,6 +56,12 @@ class LinkProxies:
         self._servers = []
         self._thread = threading.Thread(target=self._loop.run_forever, name="wires", daemon=True)
         self._thread.start()
+
+    def use_tls(self, certificate, key, ca_file):
+        self.server_tls, self.client_tls = map(ssl.SSLContext, (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT))
+        for context in (self.server_tls, self.client_tls):
+            context.load_cert_chain(certificate, key)
+            context.load_verify_locations(ca_file)
 
     def add(self, port):
         """Starts a proxy for a cluster port on loopback, and returns its port."""

@@ -7,7 +7,7 @@
     peer_monitors                               mismatches between `cluster.peers` and the members
     data_loss_guard, quorum_recovery            guards against founding by mistake; recovery after quorum loss
     new_log                                     the log of a cluster that starts from copied data
-    listener, links, startup_ports              the cluster port and connections to the other members
+    listener, links, network, startup_ports     the cluster port and connections to the other members
     member_status, shared_status, health        status reports
     snapshots, snapshot_files                   Raft snapshots
     slow_leader                                 makes a slow leader step down

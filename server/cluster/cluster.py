@@ -14,7 +14,6 @@ from typing import Any, Final, Protocol
 
 import orjson
 from twisted.internet.defer import Deferred
-from twisted.internet.task import LoopingCall
 
 from rewinddb.consensus.messages import ConfChange, ConfState
 from rewinddb.consensus.node import Node
@@ -61,7 +60,6 @@ from rewinddb.server.host.periodic_tasks import PeriodicTasks
 
 log = logging.getLogger("rewinddb.server")
 
-TICK_INTERVAL_S: Final = 1.0
 SHUTDOWN_TRANSFER_TIMEOUT_S: Final = 3.0
 POLL_INTERVAL_S: Final = 0.02
 OLD_LEADER_TIMEOUT_S: Final = 2.0  # after a leader change, the old leader's unresolved writes fail after this time
@@ -197,8 +195,7 @@ class Cluster:
             self._check_fitness,
             self.reconcile,
         )
-        self._every_second_call = LoopingCall(self.every_second)
-        self._every_second_call.clock = reactor
+        self._timers = timers
         self._members: dict[int, Member] = {}
         self._member_documents: dict[int, Member] = {}
         self._members_revision = -1  # catalog revision of the cached members
@@ -379,7 +376,7 @@ class Cluster:
         """Starts the periodic work."""
         self.connect()
         self.stalls.start()
-        self._every_second_call.start(TICK_INTERVAL_S, now=False)
+        self.every_second.start(self._timers)
 
     def announce_stop(self) -> None:
         """Reports to the other members that this one is about to exit."""
@@ -388,8 +385,7 @@ class Cluster:
 
     def stop(self) -> None:
         self.stalls.stop()
-        if self._every_second_call.running:
-            self._every_second_call.stop()
+        self.every_second.stop()
 
     def connect(self) -> None:
         """Connects the links to all known members."""

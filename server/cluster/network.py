@@ -77,7 +77,8 @@ class ProtocolAdapter(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         protocol, self._protocol, self._producer, self._is_open = self._protocol, None, None, False
         if protocol is not None:
-            protocol.connectionLost(Failure(exc) if isinstance(exc, SSL.Error) else connectionDone)
+            reason = Failure(exc) if isinstance(exc, SSL.Error) else connectionDone  # type: ignore[no-untyped-call]
+            protocol.connectionLost(reason)
 
     # -- Twisted's side
 
@@ -113,8 +114,15 @@ class ProtocolAdapter(asyncio.Protocol):
         return self._peer
 
 
-class LoopNetwork(LoopTimers):
+class LoopNetwork:
     """Implements `NetworkReactor`."""
+
+    def __init__(self, timers: LoopTimers) -> None:
+        self.loop = timers.loop
+        self.seconds = timers.seconds
+        self.callLater = timers.callLater
+        self.callFromThread = timers.callFromThread
+        self.repeat = timers.repeat
 
     def connect(
         self, host: str, port: int, dialer: Dialer, tls: Certificate | None, timeout_s: float

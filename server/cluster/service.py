@@ -75,6 +75,7 @@ from rewinddb.wal.async_sync import Loop, open_aio_syncer
 log = logging.getLogger("rewinddb.server")
 
 ELECTION_TICKS: Final = 10  # per election timeout
+HEARTBEAT_TICKS: Final = 2  # heartbeats are the largest cost of an idle cluster; three still fit into a lease
 LEASE_FRACTION: Final = 0.75  # of the election timeout; the rest allows for clock drift
 MAX_MESSAGE_BYTES: Final = 256 << 10
 MAX_INFLIGHT_BYTES: Final = 1 << 20
@@ -141,6 +142,7 @@ def raft_config(settings: Settings, member_id: int) -> tuple[RaftConfig, float]:
     config = RaftConfig(
         member_id=member_id,
         election_ticks=ELECTION_TICKS,
+        heartbeat_ticks=HEARTBEAT_TICKS,
         max_message_bytes=MAX_MESSAGE_BYTES,
         max_inflight_bytes=MAX_INFLIGHT_BYTES,
         max_uncommitted_bytes=settings.log.uncommitted_bytes,
@@ -209,7 +211,7 @@ class ClusterService:
         self.links: ClusterLinks = ClusterLinks(
             LinkIdentity(identity.cluster_id, identity.member_id, identity.server_id, secret, features=LINK_FEATURES),
             lambda: self._linked_node,
-            reactor=LoopNetwork(timers.loop),
+            reactor=LoopNetwork(timers),
             contents=self.snapshots,
             tls=cluster_certificate(settings.cluster.tls),
             admit=lambda member, server: self.cluster.admit(member, server),

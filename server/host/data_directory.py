@@ -30,6 +30,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
@@ -181,7 +182,7 @@ class DataDirectory:
             outgoing.rmdir()
             sync_path(self.path)
 
-    @property
+    @cached_property
     def log(self) -> Path:
         return self.path / "log"
 

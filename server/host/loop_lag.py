@@ -62,7 +62,8 @@ class LoopLag:
     def _measure(self) -> None:
         now = self._reactor.seconds()
         second, late = int(now), max(0.0, now - self._due)
-        cpu_time_s, self._last_cpu_time_s = self._cpu_time_s() - self._last_cpu_time_s, self._cpu_time_s()
+        cpu_time_s = self._cpu_time_s() - self._last_cpu_time_s
+        self._last_cpu_time_s += cpu_time_s
         if self._interval_s == IDLE_INTERVAL_S and late > BUSY_INTERVAL_S:
             late = max(late, min(cpu_time_s, late + IDLE_INTERVAL_S))
         if late > LONG_STALL_S:

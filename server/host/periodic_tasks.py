@@ -1,21 +1,21 @@
 """Runs a server's periodic tasks.
 
-A task that raises is logged and retried on the next run, and does not affect the others. A plain `LoopingCall` would
-stop silently at the first exception.
+A task that raises is logged and retried on the next run, and does not affect the others.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import Any
-
-from twisted.internet.task import LoopingCall
+from typing import Final
 
 from rewinddb.model.errors import StorageDamaged
+from rewinddb.server.host.loop_timers import LoopTimers, RepeatedCall
 from rewinddb.wal.files import NO_SPACE
 
 log = logging.getLogger("rewinddb.server")
+
+INTERVAL_S: Final = 1.0
 
 
 class PeriodicTasks:
@@ -24,12 +24,15 @@ class PeriodicTasks:
     def __init__(self, *tasks: Callable[[], object]) -> None:
         self._tasks = tasks
         self._failures: dict[int, str] = {}  # the last failure of each task
+        self._repeated: RepeatedCall | None = None
 
-    def calls(self, reactor: Any) -> LoopingCall:
-        """Returns a `LoopingCall` for the tasks, which the caller starts."""
-        calls = LoopingCall(self)
-        calls.clock = reactor
-        return calls
+    def start(self, timers: LoopTimers) -> None:
+        """Runs the tasks once a second, until `stop`."""
+        self._repeated = timers.repeat(INTERVAL_S, self)
+
+    def stop(self) -> None:
+        if self._repeated is not None:
+            self._repeated.cancel()
 
     def __call__(self) -> None:
         for number, task in enumerate(self._tasks):

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from twisted.internet.error import ConnectionAborted, ConnectionDone
-from twisted.internet.task import Clock
+from twisted.internet.task import Clock, LoopingCall
 from twisted.python import failure
 
 from rewinddb.consensus.peers import IncomingFactory, PeerLinks
@@ -80,6 +80,12 @@ class MemoryNetwork(Clock):
         self.part_bytes = 1 << 16
         self.buffer_bytes = 1 << 16
         self.is_stuck = False
+
+    def repeat(self, interval_s: float, call: Callable[[], object]) -> SimpleNamespace:
+        calls = LoopingCall(call)
+        calls.clock = self
+        calls.start(interval_s, now=False)
+        return SimpleNamespace(active=lambda: calls.running, cancel=calls.stop)
 
     def listen(self, port: int, links: PeerLinks) -> None:
         self.ports[port] = IncomingFactory(links)

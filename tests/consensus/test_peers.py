@@ -428,7 +428,7 @@ def test_forged_sender_closes_connection(message: Message) -> None:
     servers = Servers()
     servers.open()
     link = servers.links[1]._links[2]
-    link.send([message])
+    link.send(message)
     servers.wires.let_pass()
     assert not servers.ears[2].messages
     assert not servers.status(1, 2)[0]

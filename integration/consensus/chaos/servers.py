@@ -1,4 +1,7 @@
-"""The three servers of a run. A driver port has TLS or not, so servers change that setting when they restart."""
+"""The three servers of a run. A driver port has TLS or not, so servers change that setting when they restart.
+
+The cluster ports have TLS in three of four seeds.
+"""
 
 import yaml
 from rethinkdb import r
@@ -66,6 +69,14 @@ class Servers(Cluster):
         self.timeout_s = 2 * history.patience_s  # `History.join` reports a login that hangs
         self.records = Records()
         self._history = history
+        self._has_secure_links = history.seed % 4 != 3
+        if self._has_secure_links:
+            self.proxies.use_tls(*self.certificate, self.certificate[0])
+
+    def default_settings(self, member):
+        certificate, key = map(str, self.certificate)
+        tls = {"certificate_file": certificate, "key_file": key, "ca_file": certificate}
+        return {"cluster": {"tls": tls}} if self._has_secure_links else {}
 
     def found(self, create_tables):
         """Starts the servers. One has TLS, and one a reader process."""

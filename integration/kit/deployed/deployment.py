@@ -1,6 +1,5 @@
 """Clusters with the protections of the deployment guide."""
 
-import ssl
 from collections import defaultdict
 
 import yaml
@@ -28,11 +27,7 @@ class SecureCluster(Cluster):
         self.password_file.write_text(PASSWORD)
         self.login = {"password": PASSWORD, "ssl": {"ca_certs": str(self.ca_file)}}
         self.tls = {"certificate_file": str(certificate), "key_file": str(key)}
-        self.proxies.server_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self.proxies.client_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        for context in (self.proxies.server_tls, self.proxies.client_tls):
-            context.load_cert_chain(certificate, key)
-            context.load_verify_locations(self.ca_file)
+        self.proxies.use_tls(certificate, key, self.ca_file)
 
     def default_settings(self, member):
         settings = super().default_settings(member)

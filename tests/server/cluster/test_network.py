@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import uvloop
@@ -11,10 +12,10 @@ from rewinddb.consensus.link_protocol import LinkIdentity, LinkLimits
 from rewinddb.model.listen_address import ListenAddress
 from rewinddb.server.cluster.links import ClusterLinks
 from rewinddb.server.cluster.network import LoopNetwork
+from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.tls import FileCertificate
 from tests import pem
 from tests.consensus.test_peers import Ear
-from tests.whole_server import in_thread
 
 
 class Pair:
@@ -24,13 +25,13 @@ class Pair:
         self.loop, self.folder, self.links, self.received = uvloop.new_event_loop(), folder, [], []
 
     def open(self, *names, host="127.0.0.1"):
-        network, ear = LoopNetwork(self.loop), Ear()
+        timers, ear = LoopTimers(self.loop), Ear()
         files = {name: list(map(str, pem.make(self.folder, name))) for name in set(names) if name}
         self.dialer, self.listener = self.links = [
             ClusterLinks(
                 LinkIdentity("town", number, f"server-{number}", b"secret"),
                 lambda: ear,
-                reactor=network,
+                reactor=LoopNetwork(timers),
                 tls=name and FileCertificate(*files[name], files[name][0]),
                 admit=lambda *_: "",
                 on_query=lambda _, payload: self.received.append(payload),
@@ -38,7 +39,7 @@ class Pair:
             )
             for number, name in enumerate(names, 1)
         ]
-        port = self.listener.listen_on_cluster_port([ListenAddress("127.0.0.1")], 0, None, network, None)
+        port = self.listener.listen_on_cluster_port([ListenAddress("127.0.0.1")], 0, None, timers, None)
         self.dialer.set_members({2: (host, port)})
         self.dialer.start()
         (self.status,) = self.dialer.status()
@@ -49,7 +50,8 @@ class Pair:
             while not condition():
                 await asyncio.sleep(0.001)
 
-        in_thread(self.loop.run_until_complete)(asyncio.wait_for(wait(), 30))
+        with ThreadPoolExecutor(1) as thread:  # the reactor's loop may be running in this one
+            thread.submit(self.loop.run_until_complete, asyncio.wait_for(wait(), 30)).result()
 
     def wires(self):
         return self.dialer._links[2].connection.transport._wire, self.listener.incoming[1].transport._wire

@@ -16,8 +16,8 @@ class Loop:
     def call_soon(self, call):
         return self.call_later(0, call)
 
-    def call_later(self, delay, call):
-        handle = asyncio.Handle(call, (), self)
+    def call_later(self, delay, call, *args):
+        handle = asyncio.Handle(call, args, self)
         self.coming.append((delay, len(self.coming), handle))
         return handle
 
@@ -68,3 +68,20 @@ def test_call_is_inactive_while_it_runs(loop):
     calls.append(timers.callLater(0, lambda: was_active.append(calls[0].active())))
     loop.run()
     assert was_active == [False]
+
+
+def test_repeated_calls_share_one_timer_which_ends_with_the_last_of_them(loop):
+    timers, came = LoopTimers(loop), []
+
+    def count():
+        came.append("first")
+        if came.count("first") == 2:
+            second.cancel()  # although it is already due
+        elif came.count("first") == 3:
+            first.cancel()
+
+    first, second = timers.repeat(1, count), timers.repeat(1, lambda: came.append("second"))
+    assert len(loop.coming) == 1
+    loop.run()
+    assert came == ["first", "second", "first", "first"]
+    assert not first.active()
