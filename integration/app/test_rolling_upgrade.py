@@ -12,6 +12,7 @@ from rethinkdb import r
 
 from integration.kit.cluster_clients import prepare, run_clients
 from integration.kit.clusters import Cluster, Member
+from integration.kit.deployed.deployment import SecureCluster
 from integration.kit.releases import OTHER_BUILD, RELEASES, Release
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
@@ -50,7 +51,8 @@ def has_alerts(conn):
 
 def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous, request):
     is_early = request.node.callspec.params["previous"] in RELEASES[: RELEASES.index("96a89f8f")]
-    with closing(Cluster(tmp_path, is_proxied=False, commands=[previous])) as cluster:
+    kind = Cluster if is_early else SecureCluster
+    with closing(kind(tmp_path, is_proxied=False, commands=[previous])) as cluster:
         cluster.grow(3)
         with cluster.leader().connect() as conn:
             prepare(conn)
