@@ -283,7 +283,12 @@ class Assembly:
             self.store, settings.log.retain_bytes, self.space.log_limit, lambda: self.integrity.required_from()
         )
         lagging = CatchUpRetention(self.log_retention, settings.log.catch_up_bytes, lambda: self.node.slowest_match)
-        self.log_retention.needs += [self.cluster_service.snapshots.keep_from, lagging.first_index]
+        streams = CatchUpRetention(
+            self.log_retention,
+            settings.log.catch_up_bytes,
+            lambda: self.feeds.streams.slowest(self.log_retention.discard_before),
+        )
+        self.log_retention.needs += [self.cluster_service.snapshots.keep_from, lagging.first_index, streams.first_index]
         self.node: Node = self._create_node()
         identity, limits = self.directory.identity, settings.limits
         self._feature_gate = FeatureGate(settings.features, machine.catalog, identity.cluster_id, identity.member_id)
@@ -611,6 +616,7 @@ class Assembly:
         self.backups.undos.conflicts.forget_all()
 
     def _unlink_copies(self) -> None:
+        self.feeds.streams.end_before(self.log_retention.discard_before)
         self.integrity.files_replaced()
         self._close_snapshots()
         if self.readers is not None:

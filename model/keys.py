@@ -17,6 +17,8 @@ from __future__ import annotations
 import struct
 from typing import Any, Final
 
+import orjson
+
 from rewinddb.model.datum_types import (
     BINARY,
     GEOMETRY,
@@ -310,6 +312,14 @@ def _decode(raw: bytes, at: int) -> tuple[Datum, int]:
             items.append(item)
         return items, end
     return (MINVAL if letter == b"@" else MAXVAL), end
+
+
+def key_json(raw: bytes) -> bytes:
+    """The JSON text of a primary key, for immediate use: it has spare capacity."""
+    letter = raw[:1]
+    if letter == b"S" and 1 not in raw:
+        return orjson.dumps(raw[1:-1].decode())
+    return orjson.dumps(double_from_key(raw[1:]) if letter == b"N" else key_from_bytes(raw))
 
 
 def key_from_bytes(raw: bytes) -> Datum:

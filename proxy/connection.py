@@ -30,7 +30,7 @@ from rewinddb.proxy.handshake import (
     HandshakeEvent,
     HandshakeFailed,
 )
-from rewinddb.proxy.query_analysis import CHANGES_MARKER
+from rewinddb.proxy.query_analysis import CHANGES_MARKER, STREAM_MARKER
 from rewinddb.proxy.session import CONTINUE_BYTES, Action, Query, Session
 from rewinddb.proxy.session_runner import SessionRunner
 
@@ -405,7 +405,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         if self._is_processing:
             return False
         if clients.feed_target is not None and CHANGES_MARKER in body and len(body) <= _MAX_HANDOFF_QUERY_BYTES:
-            send = clients.feed_target()
+            send = None if STREAM_MARKER in body else clients.feed_target()  # a reader would forward a change stream
             if send is not None and self.move(send, frame(token, body)):
                 return True
         if not clients.scheduler.is_busy:

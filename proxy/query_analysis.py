@@ -26,6 +26,7 @@ from rewinddb.reql.terms import has_trait
 from rewinddb.reql.terms.live import is_live
 
 CHANGES_MARKER: Final = b"[%d," % Term.CHANGES  # occurs in the text of every query that opens a changefeed
+STREAM_MARKER: Final = b"[%d,[[%d," % (Term.CHANGES, Term.DB)  # and this one if it is the change stream of a database
 _MAY_WRITE: Final = WRITES_ROWS | ADMINISTERS | NEEDS_LEADER
 BEYOND_READS: Final = _MAY_WRITE | NEEDS_MAIN_PROCESS  # traits of terms that do more than read rows
 _SYSTEM_DB_TERM: Final = [int(Term.DB), [SYSTEM_DB]]
@@ -59,7 +60,7 @@ def is_table_read(raw: Any, optargs: dict[str, Any]) -> bool:
             return False
         if term[0] == Term.CHANGES and is_live(_options(term[1:])):
             return False
-        has_table |= term[0] == Term.TABLE
+        has_table |= term[0] in (Term.TABLE, Term.CHANGES)
     return has_table
 
 

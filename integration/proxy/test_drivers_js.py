@@ -34,6 +34,10 @@ def test_program(program, port, programs):  # noqa: F811
     output_of(["node", f"{program}.js", str(port)], programs)
 
 
+def test_change_stream(start, programs):  # noqa: F811
+    output_of(["node", "change_stream.js", str(start().port)], programs)
+
+
 def test_examples_of_the_manual_compile_and_print_what_their_comments_say(start, programs, tmp_path):  # noqa: F811
     server = start()
 

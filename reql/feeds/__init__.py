@@ -8,6 +8,7 @@
     ranking    the steps of order_by.limit feeds
     cache_budget  limits what feeds cache for each other
     resume     replay of missed changes, from `table_log` and `old_rows`
+    change_stream  the changes of a whole database, read from the log
 
 Apart from sending it, the cost of a change grows neither with the number of identical feeds nor with the number of
 feeds of other keys.

@@ -117,6 +117,8 @@ class FeedCursor:
         items, self._left = self._left, []
         size = sum(map(len, items))
         while len(items) < max_rows and size < max_bytes:
+            if len(env.feeds) == 1:
+                env.feeds[0].limit_chunk(max_rows - len(items), max_bytes - size)
             texts = self._stream.texts(env)
             if texts is None:
                 last = Response(SEQUENCE, items, self._notes())

@@ -30,6 +30,7 @@ from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.stretches import StretchList
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import IsBusy
+from rewinddb.reql.feeds.change_stream.registry import StreamRegistry
 from rewinddb.reql.feeds.channel import ChangeLink, FeedChannel, FeedGroup, Subscription
 from rewinddb.reql.feeds.routing import KeySpace, Route, Router, distribute
 from rewinddb.reql.feeds.shared_change import RowChange, SharedChange
@@ -44,6 +45,7 @@ MAX_PAUSE_S: Final = 0.004
 MAX_EVALUATION_SLICES: Final = 50  # for which a round waits until one feed has evaluated changes for its group
 APPLY_POLL_S: Final = 0.002
 NO_ROW: Final = b""  # a selector that only makes the state machine watch the table
+NO_TABLE: Final = -1  # a change stream subscribes to it: it gets no changes, but ends whenever all table feeds do
 
 Selector = bytes | Route | None
 """The rows whose changes a feed receives: the row with this key, the rows of a route, or all rows."""
@@ -147,6 +149,7 @@ class FeedHub:
         self.is_shared = is_shared
         self.live: LiveRegistry | None = None  # a reader process has none
         self.stretches = StretchList(Catalog(), "", lambda: False)  # replaced once the server has opened its catalog
+        self.streams = StreamRegistry(lambda: progress()[0], later, seconds)
         self.write_batch: AbstractContextManager[None] = nullcontext()  # may hold back responses until it ends
         self._polled = FeedChannel()
         self.open_count = 0  # of subscriptions
@@ -173,6 +176,12 @@ class FeedHub:
     def applied_index(self) -> int:
         """The log entry up to which reads see all writes, and feeds have all changes."""
         return self._progress()[0]
+
+    @property
+    def is_applying(self) -> bool:
+        """Whether later entries than `applied_index` are partly applied."""
+        applied, begun = self._progress()
+        return applied < begun
 
     def subscribe_from_applied(
         self, table_id: int, limit: int, selector: Selector, pause: Callable[[float], None]

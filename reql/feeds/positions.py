@@ -72,7 +72,7 @@ class Position(NamedTuple):
 
 def refusal(reason: str, error_type: type[ReqlError] = ReqlOpFailedError) -> ReqlError:
     """The error for a position from which no complete feed is possible."""
-    return error_type(f"{REFUSED}: {reason}.  Read the table again, for example with `include_initial`.")
+    return error_type(f"{REFUSED}: {reason}.  Read the rows again, for example with `include_initial`.")
 
 
 def position_text(cluster_id: str, parts: Iterable[tuple[Progress, FeedSource]], stretch_id: str) -> str:

@@ -5,7 +5,7 @@ Invariant: the replay is complete, or it fails. An old row that was erased or ca
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 from typing import Final, NamedTuple
 
@@ -48,17 +48,34 @@ class ErasedChange(KeyOnlyChange):
 
 def check_position(env: Env, table: Table, position: Position, part: Part | None, until: int) -> Progress:
     """Returns where a feed resumes. Raises ReqlOpFailedError unless it can be replayed up to the entry `until`."""
-    stretches, cluster_id = hub_of(env).stretches, env.world.cluster_id
-    is_listed = bool(position.stretch_id) and stretches.contains(position.stretch_id, position.log_index)
-    if position.cluster_id != cluster_id and not is_listed:
+    check_cluster(env, position)
+    if part is None:
+        raise _replaced(table)
+    progress = part.progress
+    if check_replayable(env, position, progress, until, needs_old_rows=True):
+        check_erased_keys(env, {table.table_id: table.name}, progress, until)
+    if part.source is None and got_its_name(env, table.table_id, progress.next_entry, until):
+        raise _replaced(table)
+    return progress
+
+
+def _is_listed(env: Env, position: Position) -> bool:
+    return bool(position.stretch_id) and hub_of(env).stretches.contains(position.stretch_id, position.log_index)
+
+
+def check_cluster(env: Env, position: Position) -> None:
+    """Raises ReqlQueryLogicError unless a position is of this cluster or of a predecessor."""
+    cluster_id = env.world.cluster_id
+    if position.cluster_id != cluster_id and not _is_listed(env, position):
         raise refusal(
             f"the position belongs to the history {position.cluster_id}, but this server's is {cluster_id}: it was "
             "restored, or is another cluster",
             ReqlQueryLogicError,
         )
-    if part is None:
-        raise _replaced(table)
-    progress = part.progress
+
+
+def check_replayable(env: Env, position: Position, progress: Progress, until: int, needs_old_rows: bool) -> bool:
+    """Makes the log after `progress` readable, or raises. Returns whether a predecessor wrote its beginning."""
     if progress == INITIALIZING:
         raise refusal("the position is from before the end of the initial values")
     if progress.log_index > until:
@@ -66,19 +83,17 @@ def check_position(env: Env, table: Table, position: Position, part: Part | None
             f"the position is at log entry {progress.log_index}, which this server has not reached yet "
             f"(it is at {until})"
         )
-    is_inherited = is_listed and stretches.is_inherited(progress.log_index)
-    env.data.retained.prepare_replay(progress.next_entry, is_inherited)
+    is_listed = _is_listed(env, position)
+    is_inherited = is_listed and hub_of(env).stretches.is_inherited(progress.log_index)
+    if needs_old_rows or progress.next_entry < env.data.retained.log_first_index():
+        env.data.retained.prepare_replay(progress.next_entry, is_inherited)
     check_retained(env, progress.next_entry)
     if position.stretch_id and not is_listed:
         raise refusal(
             f"log entry {position.log_index} of the position is not part of this server's history, which may have been "
             "rolled back"
         )
-    if is_inherited and has_erasures(env, table, progress):
-        _check_erased_keys_are_known(env, table, progress.next_entry, until)
-    if part.source is None and got_its_name(env, table.table_id, progress.next_entry, until):
-        raise _replaced(table)
-    return progress
+    return is_inherited
 
 
 def _replaced(table: Table) -> ReqlError:
@@ -88,21 +103,29 @@ def _replaced(table: Table) -> ReqlError:
     )
 
 
-def _check_erased_keys_are_known(env: Env, table: Table, first: int, until: int) -> None:
+def check_erased_keys(env: Env, names: Mapping[int, str], after: Progress, until: int) -> None:
+    """Raises ReqlOpFailedError if a predecessor's log may hide a deletion in one of the tables, given by ID."""
+    erased = erasure_list(env)()
+    for table_id, name in names.items():
+        if erased.affects(table_id, after.next_entry - 1):
+            _check_erased_keys_are_known(env, table_id, name, after.next_entry, until)
+
+
+def _check_erased_keys_are_known(env: Env, table_id: int, name: str, first: int, until: int) -> None:
     """Entries from a vault hide even the keys of erased rows. An erasure's own entry names only those that it found."""
     erasures = [
         one
         for one in ERASURE_LIST.all(env.data.catalog).values()
-        if one.log_index >= first and table.table_id in dict(one.tables)
+        if one.log_index >= first and table_id in dict(one.tables)
     ]
     unnamed = {digest for one in erasures for digest in one.keys.digests}
     has_hidden_writes = False
-    for log_index, writes in row_writes(env, table.table_id, first, until):
+    for log_index, writes in row_writes(env, table_id, first, until):
         has_hidden_writes = has_hidden_writes or any(write.key == HIDDEN_KEY for write in writes)
         for secret in {one.keys.secret for one in erasures if one.log_index == log_index}:
             unnamed -= {keyed_digest(secret, write.key) for write in writes}
     if has_hidden_writes and unnamed:
-        raise refusal(f"a row of table `{table.name}` may have been deleted since, and its key has been erased")
+        raise refusal(f"a row of table `{name}` may have been deleted since, and its key has been erased")
 
 
 def past_changes(
@@ -112,7 +135,7 @@ def past_changes(
 
     Of a row that was erased since, only deletions are reported.
     """
-    table_id, erased = table.table_id, _erasure_list(env)
+    table_id, erased = table.table_id, erasure_list(env)
     old_rows = OldRows(env, table_id, after.next_entry)
 
     def is_due(log_index: int, ordinal: int) -> bool:
@@ -137,7 +160,7 @@ def past_changes(
 
 def has_erasures(env: Env, table: Table, after: Progress) -> bool:
     """Whether a replay may report an erased row."""
-    return _erasure_list(env)().affects(table.table_id, after.next_entry - 1)
+    return erasure_list(env)().affects(table.table_id, after.next_entry - 1)
 
 
 def _batches(
@@ -157,7 +180,7 @@ def _batches(
         yield batch
 
 
-def _erasure_list(env: Env) -> Callable[[], ErasureList]:
+def erasure_list(env: Env) -> Callable[[], ErasureList]:
     """Returns a function that returns the current list, which may grow while a slow client reads."""
     catalog = env.data.catalog
     of_length = lru_cache(maxsize=1)(lambda length: ErasureList(ERASURE_LIST.all(catalog).values()))

@@ -98,6 +98,9 @@ class FeedStream(Stream):
     def start_sharing(self) -> None:
         """Called once all operations are added, before the first batch."""
 
+    def limit_chunk(self, max_rows: int, max_bytes: int) -> None:
+        """Called before each chunk of a query's only feed, with the room that is left in the batch."""
+
     @property
     def is_ready(self) -> bool:
         """Whether the next chunk may have elements."""

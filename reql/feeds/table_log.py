@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from typing import Final, NamedTuple
 
 from rewinddb.model.effect import Effect, decode_for_tables, row_changes
@@ -32,7 +32,7 @@ def check_retained(env: Env, log_index: int) -> None:
 
 def row_writes(env: Env, table_id: int, low: int, high: int) -> Iterator[tuple[int, list[RowWrite]]]:
     """Yields (log index, writes) for the entries from `low` to `high` that write to the table."""
-    for log_index, effects in _entries(env, table_id, low, high):
+    for log_index, effects in entry_effects(env, (table_id,), low, high):
         writes = [
             RowWrite(key, row, query.new == len(query.effects))
             for query in OriginReader().read(log_index, effects)
@@ -47,18 +47,19 @@ def got_its_name(env: Env, table_id: int, low: int, high: int) -> bool:
     return any(
         isinstance(effect, CreateTable)
         or (isinstance(effect, AlterTable) and effect.changes.keys() & {"name", "database"})
-        for _, effects in _entries(env, table_id, low, high)
+        for _, effects in entry_effects(env, (table_id,), low, high)
         for effect in TableEffect.among(effects)
         if effect.table_id == table_id
     )
 
 
-def _entries(env: Env, table_id: int, low: int, high: int) -> Iterator[tuple[int, list[Effect]]]:
+def entry_effects(env: Env, table_ids: Container[int], low: int, high: int) -> Iterator[tuple[int, list[Effect]]]:
+    """Yields (log index, effects) for the entries from `low` to `high`, without the packed rows of other tables."""
     while low <= high:
         check_retained(env, low)  # the log may be trimmed while a slow client reads
         entries = env.data.retained.read_log(low, min(high, low + CHUNK_ENTRIES - 1), CHUNK_BYTES)
         for log_index, payload in entries:
             if payload:
-                yield log_index, decode_for_tables(payload, (table_id,)).effects
+                yield log_index, decode_for_tables(payload, table_ids).effects
         low = entries[-1][0] + 1
         env.maybe_yield()

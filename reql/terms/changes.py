@@ -10,15 +10,20 @@ from typing import Any
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
+from rewinddb.model.catalog import Database
 from rewinddb.model.errors import Path, ReqlCompileError, ReqlOpFailedError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.succession import succession_of
 from rewinddb.model.users import HISTORY
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.compilation.index_functions import shared_index_function
 from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import SYSTEM_DB
 from rewinddb.reql.context.prefetch import prefetch_rows
 from rewinddb.reql.context.responses import ATOM_FEED, SEQUENCE_FEED
+from rewinddb.reql.feeds.change_stream.stream import ChangeStream
+from rewinddb.reql.feeds.change_stream.tables import StreamPosition
 from rewinddb.reql.feeds.channel import Subscription
 from rewinddb.reql.feeds.hub import Selector, hub_of
 from rewinddb.reql.feeds.limit import MAX_STEPS, LimitFeed
@@ -28,6 +33,7 @@ from rewinddb.reql.feeds.resumable import ResumablePointFeed, ResumableRangeFeed
 from rewinddb.reql.feeds.row_feeds import PointFeed, RangeFeed
 from rewinddb.reql.feeds.sharing import SharedPart
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, PolledFeed, apply_to_row
+from rewinddb.reql.runtime.stored_values import Db
 from rewinddb.reql.runtime.values import SingleSelection, as_bool, as_datum, as_integer, as_number, as_string
 from rewinddb.reql.streams.row_sources import Stream, as_stream, slice_stream
 from rewinddb.reql.syntax.ids import Term
@@ -76,7 +82,9 @@ CHANGES_OPTARGS: dict[str, Any] = {
 
 
 def changes(env: Env, value: Any, *, path: Path, **optargs: Any) -> Any:
-    """An endless stream of {old_val, new_val} for the rows that `value` selects."""
+    """An endless stream of {old_val, new_val} for the rows that `value` selects, or the change stream of a database."""
+    if value.__class__ is Db:
+        return _with_path(_change_stream(env, value, optargs), path)
     options = _options(env, optargs, env.shared_parts.get(path) if env.shared_parts else None)
     if isinstance(value, SingleSelection):
         return _with_path(_row_feed(env, value, options), (*path, 0))
@@ -89,6 +97,19 @@ def changes(env: Env, value: Any, *, path: Path, **optargs: Any) -> Any:
         ]
         return FeedUnion(feeds, path)
     return _with_path(_stream_feed(env, stream, options, path), path)
+
+
+def _change_stream(env: Env, database: Db, optargs: dict[str, Any]) -> FeedStream:
+    for name in sorted(optargs.keys() - {"include_initial", "resume_after"} - env.options.keys()):
+        fail(f"The change stream of a database has no option `{name}`, only `include_initial` and `resume_after`.")
+    if database.name == SYSTEM_DB or is_scratch(Database(database.uuid, database.name)):
+        fail(f"Database `{database.name}` is special; it has no change stream.")
+    options = _options(env, {"include_initial": optargs.get("include_initial", False)})
+    position = None if (text := _resume_after(optargs)) is None else StreamPosition.parse(text, database)
+    _ignore_outdated_mode(env)
+    env.prepare_read()
+    _require_current_cluster(env)
+    return ChangeStream(env, database, options, position)
 
 
 def _live_changes(read: LiveRead, env: Env, *, path: Path, **optargs: Any) -> FeedStream:
@@ -157,13 +178,9 @@ def _options(env: Env, optargs: dict[str, Any], shared: SharedPart | None = None
     queue_size = optargs.get("changefeed_queue_size", DEFAULT_QUEUE_SIZE)
     if queue_size < 1:
         fail(f"Illegal changefeed queue size `{queue_size}`.  (Must be >= 1.)")
-    resume_after = None
-    if "resume_after" in optargs:
-        if optargs.get("include_initial"):
-            fail("Cannot use both `resume_after` and `include_initial`.", "resume_after")
-        resume_after = parse_position(optargs["resume_after"])
-        if squash_s is not None:
-            _refuse_earlier_position(resume_after, "`squash`")
+    resume_after = None if (text := _resume_after(optargs)) is None else parse_position(text)
+    if squash_s is not None:
+        _refuse_earlier_position(resume_after, "`squash`")
     heartbeat_s = optargs.get("heartbeat")
     if heartbeat_s is not None and not MIN_HEARTBEAT_S <= heartbeat_s <= MAX_HEARTBEAT_S:
         fail(f"`heartbeat` must be between {MIN_HEARTBEAT_S} and {MAX_HEARTBEAT_S} seconds.", "heartbeat")
@@ -180,6 +197,12 @@ def _options(env: Env, optargs: dict[str, Any], shared: SharedPart | None = None
         query=None if shared is None else shared.key(env),
         shared_depth=0 if shared is None else shared.depth,
     )
+
+
+def _resume_after(optargs: dict[str, Any]) -> str | None:
+    if "resume_after" in optargs and optargs.get("include_initial"):
+        fail("Cannot use both `resume_after` and `include_initial`.", "resume_after")
+    return optargs.get("resume_after")
 
 
 def _refuse_earlier_position(position: Position | None, feature: str) -> None:
@@ -343,10 +366,15 @@ def _limit_feed(env: Env, stream: Any, operations: list[Any], count: int, option
 
 
 def _prepare(env: Env, source: StoredTable) -> None:
-    """Prepares the read for a feed of a stored table. As in RethinkDB, it is current even in "outdated" mode."""
+    """Prepares the read for a feed of a stored table."""
+    _ignore_outdated_mode(env)
+    source.prepare_read(env)
+
+
+def _ignore_outdated_mode(env: Env) -> None:
+    """As in RethinkDB, a feed is current even in "outdated" mode."""
     if env.read_mode == "outdated":
         env.read_mode, env.read_prepared = "single", False
-    source.prepare_read(env)
 
 
 def _subscribe(env: Env, source: StoredTable, options: FeedOptions, selector: Selector) -> Subscription:

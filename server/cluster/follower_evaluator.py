@@ -14,7 +14,7 @@ from typing import Any, Final, NoReturn
 from rewinddb.consensus.follower_reads import FollowerReads
 from rewinddb.model.errors import NotLeader, ReqlOpFailedError
 from rewinddb.model.features import ATOMIC_QUERIES
-from rewinddb.proxy.query_analysis import BEYOND_READS, is_table_read, root_has_trait
+from rewinddb.proxy.query_analysis import BEYOND_READS, STREAM_MARKER, is_table_read, root_has_trait
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.atomic import split_atomic_option
 from rewinddb.reql.context.deferred_reads import read_after
@@ -28,7 +28,7 @@ from rewinddb.reql.execution.evaluator import (
 )
 from rewinddb.reql.syntax.nodes import constant_node
 from rewinddb.reql.syntax.query_parser import parse_query
-from rewinddb.server.cluster.follower_feeds import FollowerFeeds
+from rewinddb.server.cluster.follower_feeds import STREAMS_FEATURE, FollowerFeeds
 from rewinddb.server.data.ports import FiberWaiter, LiveRows
 from rewinddb.server.data.read_only_data import ReadOnlyData
 from rewinddb.storage.replaced_rows import NO_ENTRY
@@ -133,6 +133,8 @@ class FollowerEvaluator(ReqlEvaluator):
         if shape is _FOR_THE_LEADER:
             raise _leader_required()
         if shape.may_wait_forever:
+            if STREAM_MARKER in body and self._feeds.leader_lacks(STREAMS_FEATURE):
+                raise _leader_required()  # so that all members give the same answer
             return self._open_feed(shape, parameters, context)
         fibers.wait_for(self._reads.confirm)
         return self._run(shape, parameters, context, None)

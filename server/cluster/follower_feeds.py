@@ -29,6 +29,7 @@ from rewinddb.server.cluster.member_status import CONTROL_PREFIX, KIND_BYTES
 from rewinddb.server.data.live.registry import Watched
 
 LINK_FEATURE: Final = "follower feeds"
+STREAMS_FEATURE: Final = "change streams"
 WATCH: Final = CONTROL_PREFIX + b"W"  # followed by (version, table IDs)
 WATCHED: Final = CONTROL_PREFIX + b"X"  # followed by that version
 MIN_ATTEMPTS: Final = 5  # to get a confirmation, however slowly a crowd of subscribers retries
@@ -114,8 +115,11 @@ class FollowerFeeds:
 
     @property
     def _has_older_leader(self) -> bool:
+        return self.leader_lacks(LINK_FEATURE)
+
+    def leader_lacks(self, feature: str) -> bool:
         leader = self._node.leader_id or 0
-        return self._links.is_linked(leader) and not self._links.has_feature(leader, LINK_FEATURE)
+        return self._links.is_linked(leader) and not self._links.has_feature(leader, feature)
 
     # -- announcements
 

@@ -94,6 +94,7 @@ LINK_FEATURES: Final = (
     CHECKS_STORAGE,
     departure.LINK_FEATURE,
     follower_feeds.LINK_FEATURE,
+    follower_feeds.STREAMS_FEATURE,
     view_routing.LINK_FEATURE,
 )
 MAX_RENAME_ATTEMPTS: Final = 20  # attempts, one per second; there may be no leader yet

@@ -52,9 +52,9 @@ class LogRetention:
 
 
 class CatchUpRetention:
-    """Retains up to `size` bytes of log for lagging members. One that lags further gets a snapshot.
+    """Retains up to `size` bytes of log for lagging members, or for change streams.
 
-    `slowest` returns the last entry that all other members have, or None if this server is alone or not the leader.
+    `slowest` returns the last entry that all of them have, or None if there is none to retain log for.
     """
 
     def __init__(self, retention: LogRetention, size: int, slowest: Callable[[], int | None]) -> None:
