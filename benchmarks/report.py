@@ -111,8 +111,10 @@ def _machine() -> str:
 
 
 def _measure(command: str, commit: str) -> str:
-    """Returns a benchmark's output, followed by how it was measured."""
-    method = f"Measured at commit {commit} on {_machine()} with Python {platform.python_version()}"
+    """Returns a benchmark's output, followed by how it was measured. The manual names its usual machine only once."""
+    machine = f"{_machine()} with Python {platform.python_version()}"
+    is_usual = f"it was measured on {machine}." in " ".join((ROOT / QUERIES).read_text(encoding="utf-8").split())
+    method = f"Measured at commit {commit}" + ("" if is_usual else f" on {machine}")
     output, arguments = "", [sys.executable, "-m", *shlex.split(f"benchmarks.{command}")]
     environment = os.environ | {"REWINDDB_PREVIOUS": ""}  # the manual has no comparisons with earlier releases
     with subprocess.Popen(arguments, stdout=subprocess.PIPE, encoding="utf-8", cwd=ROOT, env=environment) as process:
@@ -123,7 +125,7 @@ def _measure(command: str, commit: str) -> str:
     if process.returncode or not output:
         raise click.ClickException(f"`python -m benchmarks.{command}` failed, so its figures were not written.")
     if BINARY and RETHINKDB in output:
-        method += f" and {RETHINKDB} {subprocess.check_output([BINARY, '--version'], text=True).split()[1]}"
+        method += f" beside {RETHINKDB} {subprocess.check_output([BINARY, '--version'], text=True).split()[1]}"
     click.echo(f"\n{method}.")
     return f"{output.strip()}\n\n{method}:\n`python -m benchmarks.{command}`."
 

@@ -123,6 +123,8 @@ def chat(counts: Sequence[int], seconds: float, writes: float, reconnections: fl
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
     gc.disable()  # its pauses would count as the servers' delay
     names, load = products(), Load(seconds, writes, reconnections)
+    columns = [f"a run of {seconds:g} s"]
+    rows: dict[str, list[str | float]] = {}
     for users in counts:
         results = {}
         for name in names:
@@ -130,8 +132,11 @@ def chat(counts: Sequence[int], seconds: float, writes: float, reconnections: fl
             with tempfile.TemporaryDirectory() as directory, running_cluster(name, Path(directory)) as members:
                 results[name] = uvloop.run(_measure(name, members, users, load))
             gc.collect()
-        print_columns(f"{users:,} users for {seconds:g} s", *names, "ratio")
+        columns += [f"{users:,} users: {names[0]}", *names[1:], "ratio"]
         for label, ours in results[REWINDDB].items():
             theirs = results.get(RETHINKDB, {}).get(label)
-            print_row(label, *(results[name][label] for name in names), f"{ours / theirs:.2f}" if theirs else "")
-        click.echo()
+            ratio = f"{ours / theirs:.2f}" if theirs else ""
+            rows.setdefault(label, []).extend([*(results[name][label] for name in names), ratio])
+    print_columns(*columns)
+    for label, cells in rows.items():
+        print_row(label, *cells)
