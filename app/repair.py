@@ -6,7 +6,6 @@ passed the full check at an entry from which the log continues. The next start a
 
 from __future__ import annotations
 
-import shlex
 import shutil
 import time
 from collections.abc import Callable, Collection, Generator, Iterator
@@ -16,7 +15,8 @@ from functools import partial
 from itertools import takewhile
 from pathlib import Path
 
-from rewinddb.app.salvage import REPLACEMENT_DIR, UnreadableTables, can_start, create_replacement, salvage
+from rewinddb.app.repair_advice import RepairAdvice
+from rewinddb.app.salvage import UnreadableTables, can_start, create_replacement, salvage
 from rewinddb.app.storage_startup import restart_log, salvage_log
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.checkpoints import EMPTY_STATE, Checkpoint
@@ -37,9 +37,11 @@ from rewinddb.consensus.messages import decode_conf_state
 from rewinddb.model.errors import BadSetting, Corrupt, DiskFull, RewindError, StorageDamaged, ToolFailed
 from rewinddb.model.formatting import format_size
 from rewinddb.model.storage_findings import DIVERGENT, MISCOUNTED, UNREADABLE, Finding
+from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.os_calls import monotonic_seconds, sync_path
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the terms of index functions)
 from rewinddb.reql.compilation.index_functions import index_function
+from rewinddb.server.cluster.discovery_state import read_discovery_state
 from rewinddb.server.cluster.snapshot_files import installed_snapshot
 from rewinddb.server.data.disk_space import spare_bytes
 from rewinddb.server.host.data_directory import REPAIRING, DataDirectory
@@ -108,6 +110,14 @@ def _repair_log(directory: DataDirectory) -> str:
     return f"The log had lost its end, and now continues after the rows' entry {applied_index}. Later writes are lost."
 
 
+def _has_peers(directory: DataDirectory) -> bool:
+    """Whether the server is known to have run with `cluster.peers`. A damaged record must not stop its repair."""
+    try:
+        return bool(read_discovery_state(directory).listed)
+    except (OSError, *UNDECODABLE):
+        return False
+
+
 class _Repair:
     def __init__(self, directory: DataDirectory, progress: Progress, warn: Callable[[str], None]) -> None:
         self._directory = directory
@@ -135,7 +145,14 @@ class _Repair:
         self._committed = max(state.first_index - 1, 0 if state.hard_state is None else state.hard_state.log_index)
         conf = decode_conf_state(state.conf_states[-1].payload) if state.conf_states else None
         self._is_alone = conf is not None and {*conf.voters, *conf.voters_outgoing} == {directory.identity.member_id}
-        self._replacement = directory.path / REPLACEMENT_DIR
+        self._advice = RepairAdvice(
+            data_dir=directory.path,
+            is_alone=self._is_alone,
+            has_peers=_has_peers(directory),
+            last_index=state.last_index,
+            last_term=state.last_term,
+        )
+        self._replacement = self._advice.replacement
 
     def run(self, vault: VaultAccess | None, is_log_changed: bool) -> Repaired | None:
         directory = self._directory
@@ -247,49 +264,27 @@ class _Repair:
 
     def _continue_without(self, lost: UnreadableTables, rows: Path) -> str:
         """Returns the steps to a server with the other tables, and saves them if this one cannot start."""
-        if can_start(self._directory.rows, self._entries_after, self._state):
-            return (
-                f"Dropping {lost.names} permits the repair: start the server, save what is readable, drop, and repair "
-                "again."
-            )
-        if advice := self._advice_without_replacement():
-            return advice
+        if self._can_start():
+            return self._advice.drop_tables(lost.names)
+        if self._has_replacement():
+            return self._advice.use_earlier_copy()
         for notice in create_replacement(
             rows, lost.table_ids, self._entries_after, self._state, self._progress, self._replacement
         ):
             self._warn(notice)
-        return (
-            f"This server cannot start. Its users and all tables except {lost.names} were copied into a new data "
-            f"directory, complete up to entry {self._state.last_index}, the log's last. To continue without "
-            f"{lost.names}, {self._serve_step}. That is a new cluster: add its vaults, and enable its schedules and "
-            "alert targets."
-        )
+        return self._advice.use_new_copy(lost.names)
 
     def _advice_without_tables(self) -> str:
-        if advice := self._advice_without_replacement():
-            return advice
-        problem = "No table could be proved complete, so none was copied."
-        if can_start(self._directory.rows, self._entries_after, self._state):
-            problem += " This server still starts, so first save what is readable with `rewinddb dump`."
-        return (
-            f"{problem} To continue with an empty server, {self._serve_step}. Then set the password of admin, create "
-            "the users, and load any dump with `rewinddb restore FILE`."
-        )
+        if self._has_replacement():
+            return self._advice.use_earlier_copy()
+        return self._advice.start_empty(self._can_start())
 
-    def _advice_without_replacement(self) -> str:
-        """Returns the next step if a new data directory is not the right one."""
-        if not self._is_alone:
-            return "If the cluster has a sound member, start this one, and it takes that member's rows."
-        if (self._replacement / "identity.json").exists():  # a server may have written to it
-            return (
-                f"The data directory {self._replacement} already exists, and was left as it is. To use it, "
-                f"{self._serve_step}. To start over, move it elsewhere and repair again."
-            )
-        return ""
+    def _can_start(self) -> bool:
+        return can_start(self._directory.rows, self._entries_after, self._state)
 
-    @property
-    def _serve_step(self) -> str:
-        return f"run `rewinddb serve --data-dir {shlex.quote(str(self._replacement))}` with the server's other settings"
+    def _has_replacement(self) -> bool:
+        """Whether a new data directory exists already. It is never overwritten, since a server may have used it."""
+        return (self._replacement / "identity.json").exists()
 
     # -- sources
 
