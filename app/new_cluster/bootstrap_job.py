@@ -12,7 +12,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -21,12 +21,13 @@ import msgspec
 
 from rewinddb.app.new_cluster.bootstrap import BootstrapRequest, bootstrap_vault_access
 from rewinddb.app.new_cluster.separation import successor_effects
+from rewinddb.app.new_cluster.stale_vault import check_not_stale
 from rewinddb.app.new_cluster.successor_vault import adopt_vault
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, retry_with_older_image
 from rewinddb.backup.recovery.restore.latest_state import cluster_to_recover, plan_latest
 from rewinddb.backup.recovery.restore.restore_directory import NewCluster, restore_to_directory
 from rewinddb.backup.vaults.archiving.archive_job import MARK_INTERVAL_S
-from rewinddb.backup.vaults.format.access import VaultAccess, open_vault
+from rewinddb.backup.vaults.format.access import VaultAccess, open_vault, parse_access
 from rewinddb.backup.vaults.format.vault import LABEL, Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import IMAGES, list_segments
 from rewinddb.backup.vaults.planning.lineage import ClusterArchive
@@ -53,11 +54,11 @@ def restore_newest(
     now_s: WallClock = wall_seconds,
     sleep: Callable[[float], None] = time.sleep,
     if_empty: str = "the cluster starts without data",
-    declares_vaults: bool = False,
+    declared: Sequence[VaultAccess] = (),
 ) -> NewCluster | None:
     """Restores into `staging` a successor of the vault's cluster. Returns None if the vault is empty.
 
-    For `cluster`, see `Lineage.current`. Raises RewindError.
+    For `cluster`, see `Lineage.current`. `declared` are the vaults of `backup.vaults`. Raises RewindError.
     """
 
     def now_ms() -> int:
@@ -66,10 +67,12 @@ def restore_newest(
     open_at = open_vault(access).at
     lineage = read_lineage(access.url, open_at)
     archive = cluster_to_recover(lineage, access.url, cluster)
+    if not cluster:
+        check_not_stale(access.url, archive, declared, say)
     if archive is None:
         _check_empty(open_at(base_url(access.url)))
         say(f"The vault {access.url} is empty, so {if_empty}")
-        if not declares_vaults:
+        if not declared:
             say(f"Warning: nothing is backed up until you run `rewinddb vault add NAME {shlex.quote(access.url)}`")
         return None
     if not archive.is_restorable:
@@ -162,10 +165,11 @@ def receive_request() -> BootstrapRequest:
 
 def main() -> int:
     request, say = receive_request(), partial(print, flush=True)
-    bootstrap, declares_vaults = request.settings.bootstrap, bool(request.settings.backup.vaults)
+    bootstrap = request.settings.bootstrap
     try:
         access = bootstrap_vault_access(bootstrap)
-        restore_newest(access, bootstrap.cluster, Path(request.staging), say, declares_vaults=declares_vaults)
+        declared = list(map(parse_access, request.settings.backup.vaults))
+        restore_newest(access, bootstrap.cluster, Path(request.staging), say, declared=declared)
     except RewindError as error:
         say(" ".join(str(error).split()))
         return 1

@@ -53,9 +53,13 @@ def paste(command, server):
 
 def test_file_creates_rows_and_never_changes_them(serve, main, tmp_path):
     main["key_file"] = str(tmp_path / "key")
+    (mount_point := tmp_path / "nas").mkdir()
+    main["url"] = (mount_point / "vault").as_uri()
     server, conn = serve("data", main)
     [issue] = wait_until(lambda: issues(conn, "backup_not_set_up"))
-    assert issue["critical"] and main["key_file"] in issue["description"]
+    assert issue["critical"] and "Mount its volume" in issue["description"] and not any(mount_point.iterdir())
+    (mount_point / "lost+found").mkdir()
+    wait_until(lambda: main["key_file"] in issues(conn, "backup_not_set_up")[0]["description"])
     run_cli("vault", "key", main["key_file"])
     wait_for_one_backup(conn)
     assert issues(conn, "backup_not_set_up") == issues(conn, "backup_settings_differ") == []

@@ -6,6 +6,7 @@ import json
 import shlex
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from rewinddb.backup.service.documents import (
@@ -23,6 +24,7 @@ from rewinddb.conf.settings import Backup
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row
 from rewinddb.model.errors import BadSetting, ReqlError
+from rewinddb.model.suggestions import did_you_mean
 
 DeclaredT = TypeVar("DeclaredT", VaultDocument, ScheduleDocument)
 
@@ -66,7 +68,7 @@ class Declarations(NamedTuple):
 
 
 def parse_declarations(settings: Backup) -> Declarations:
-    """Raises BadSetting with the mistake of each entry. The tables and vaults of a schedule need not exist yet."""
+    """Raises BadSetting with the mistake of each entry. The tables of a schedule need not exist yet."""
     errors: list[str] = []
 
     def parse_all(
@@ -83,7 +85,8 @@ def parse_declarations(settings: Backup) -> Declarations:
         return entries
 
     vaults = parse_all("backup.vaults", settings.vaults, _vault_entry)
-    schedules = parse_all("backup.schedules", settings.schedules, _schedule_entry)
+    vault_names = [str(row.get("name")) for row in settings.vaults]
+    schedules = parse_all("backup.schedules", settings.schedules, partial(_schedule_entry, vault_names))
     if len({entry.document.url.rstrip("/") for entry in vaults}) < len(vaults):
         errors.append("backup.vaults: Each entry needs a `url` of its own.")
     if errors:
@@ -117,8 +120,13 @@ def _vault_entry(row: Row) -> Entry[VaultDocument]:
     return Entry(VAULTS.name, row, parse_vault(row.get("id", ""), row, 0), VAULT_FIELDS)
 
 
-def _schedule_entry(row: Row) -> Entry[ScheduleDocument]:
-    return Entry(SCHEDULES.name, row, parse_schedule(row.get("id", ""), row, None, 0), SCHEDULE_FIELDS)
+def _schedule_entry(vault_names: Collection[str], row: Row) -> Entry[ScheduleDocument]:
+    schedule = parse_schedule(row.get("id", ""), row, None, 0)
+    for name in (*schedule.vaults, *filter(None, [schedule.to])):
+        if name not in vault_names:
+            hint = did_you_mean(name, vault_names) or "Declare it there, even if the cluster has it already."
+            raise BadSetting(f"Vault `{name}` is not in backup.vaults. {hint}")
+    return Entry(SCHEDULES.name, row, schedule, SCHEDULE_FIELDS)
 
 
 def _query_command(table: str, write: str) -> str:

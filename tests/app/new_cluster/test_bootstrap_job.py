@@ -26,8 +26,8 @@ def said():
 
 @pytest.fixture
 def bootstrap(tmp_path, said):
-    def run(access, meanwhile=lambda seconds: None):
-        return restore_newest(access, "", tmp_path / "staging", said.append, sleep=meanwhile)
+    def run(access, meanwhile=lambda seconds: None, cluster="", declared=()):
+        return restore_newest(access, cluster, tmp_path / "staging", said.append, sleep=meanwhile, declared=declared)
 
     return run
 
@@ -133,3 +133,24 @@ def test_incomplete_copy_is_not_an_empty_vault(world, bootstrap, tmp_path):
     shutil.copytree(tmp_path / "main/log", tmp_path / "copy/log")
     with pytest.raises(RewindError, match="parts of a vault"):
         bootstrap(access_for_url(world.url("copy")))
+
+
+def test_vault_that_is_behind_the_declared_one_is_restored_only_on_request(world, bootstrap, tmp_path):
+    declared = [fill(world)]
+    shutil.copytree(tmp_path / "main", tmp_path / "former")
+    (tmp_path / "empty").mkdir()
+    world.ask(r.table("t").insert({"id": 2}))
+    world.shipped()
+    for name in ("empty", "former"):
+        with pytest.raises(RewindError, match="which has later data") as refusal:
+            bootstrap(access := access_for_url(world.url(name)), declared=declared)
+    assert bootstrap(access, cluster=refusal.value.hint.split()[-1].rstrip("."), declared=declared).rebuilt.rows == 1
+
+
+def test_copy_is_restored_if_no_declared_vault_is_known_to_be_ahead(world, bootstrap, said, tmp_path):
+    main = fill(world)
+    world.stop_children()
+    shutil.copytree(tmp_path / "main", tmp_path / "copy")
+    declared = [main, access_for_url(world.url("lost")), replace(main, options_file=str(tmp_path / "missing"))]
+    assert bootstrap(access_for_url(world.url("copy")), declared=declared).rebuilt.rows == 1
+    assert ["cannot be read" in line for line in said if "backup.vaults declares" in line] == [False, False, True]

@@ -5,6 +5,8 @@ from click.testing import CliRunner
 
 from rewinddb.cli.serve import serve
 
+MAIN = "vaults: [{name: main, url: 'file://HERE/v'}]\n  "
+
 
 @pytest.mark.parametrize(
     ("section", "expected"),
@@ -13,6 +15,9 @@ from rewinddb.cli.serve import serve
         ("schedules: [{name: a, cron: daily at three}]", "backup.schedules[0]"),
         ("schedules: [{name: a, cron: '0 3 * * *'}, {name: a, cron: '0 4 * * *'}]", "backup.schedules[1]"),
         ("schedules: [{name: 2026-01-01}]", "quotes"),
+        ("schedules: [{name: a, cron: '0 3 * * *', vaults: [main]}]", "`main` is not in backup.vaults"),
+        (MAIN + "schedules: [{name: a, cron: '0 3 * * *', vault: main}]", ": valid."),
+        (MAIN + "schedules: [{name: a, cron: '0 3 * * *', action: sync, vault: main, to: far}]", "`far` is not in"),
         ("vaults: [main]", "a section"),
         ("vaults: [{url: 'file://HERE/v'}]", "`name`"),
         ("vaults: [{name: a, url: 'file://HERE/v', keyfile: k}]", "`keyfile`"),
