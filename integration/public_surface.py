@@ -17,6 +17,7 @@ import time
 import typing
 import urllib.error
 import urllib.request
+from contextlib import contextmanager
 from importlib import import_module
 from importlib.metadata import entry_points
 from pathlib import Path
@@ -30,6 +31,7 @@ DOCS = Path(__file__).parents[1] / "docs"
 SYSTEM = r.db("rethinkdb")
 DEADLINE_S = 300
 MAX_DEPTH = 4
+RARE_FIELDS = ("images.held", "log.missing", "also_on")  # absent from the rows of an ordinary server
 ROUTES = (
     "GET /", "GET /explorer", "GET /explorer/terms.json", "GET /session", "GET /metrics", "GET /health/live",
     "GET /health/ready", "POST /ajax/reql/open-new-connection", "POST /ajax/reql/close-connection?conn_id=x",
@@ -97,7 +99,8 @@ def fields(value, prefix="", depth=0):
         for name, inner in value.items():
             if name.isidentifier():
                 yield prefix + name
-                yield from fields(inner, f"{prefix}{name}.", depth + 1)
+                if name != "scrubbed":  # a time that is null until the first scrub has ended
+                    yield from fields(inner, f"{prefix}{name}.", depth + 1)
 
 
 def run_command(main, line, extra, **values):
@@ -156,19 +159,12 @@ def wait_until(condition):
     return found
 
 
-def of_a_server(main, folder):
-    log = folder / "log"
+@contextmanager
+def _serving(data_dir, *flags):
+    """Yields a connection to a new server, and its HTTP port."""
+    log = data_dir.with_suffix(".log")
     ports = ("--driver-port=0", "--cluster-port=0", "--http-port=0")
-    command = [
-        sys.executable,
-        "-m",
-        "rewinddb",
-        "serve",
-        f"--data-dir={folder}/data",
-        "--name=a",
-        "--readers=0",
-        *ports,
-    ]
+    command = [sys.executable, "-m", "rewinddb", "serve", f"--data-dir={data_dir}", "--readers=0", *ports, *flags]
     with log.open("wb") as output, subprocess.Popen(command, stdout=output, stderr=output) as server:
         try:
             wait_until(lambda: "Server ready" in log.read_text() or server.poll() is not None)
@@ -176,9 +172,16 @@ def of_a_server(main, folder):
                 re.search(rf"{what} connections on port (\d+)", log.read_text())[1] for what in ("driver", "HTTP")
             )
             with r.connect("127.0.0.1", int(port)) as conn:
-                yield from _of_a_running_server(main, folder, conn, http_port)
+                yield conn, http_port
         finally:
             server.terminate()
+
+
+def of_a_server(main, folder):
+    with _serving(folder / "data", "--name=a") as (conn, http_port):
+        port = conn.port
+        yield from _of_a_running_server(main, folder, conn, http_port)
+        yield from (entry for entry in _of_rare_states(main, folder, conn) if entry.endswith(RARE_FIELDS))
     for line in LOCAL_COMMANDS:
         yield from run_command(main, line, (), folder=folder, port=port)
 
@@ -209,6 +212,24 @@ def _of_a_running_server(main, folder, conn, http_port):
         yield from run_command(main, line, on, folder=folder, first=backup["log_index"])
     yield from system_tables(conn)
     yield from web(http_port)
+
+
+def _of_rare_states(main, folder, conn):
+    """Holds a backup, makes a gap in the archived log, and gives two members a branch of the same name."""
+    on = ("--json", "-c", f"127.0.0.1:{conn.port}")
+    SYSTEM.table("vaults").update({"pause": True}).run(conn)  # or the archiver would fill the gap
+    wait_until(lambda: SYSTEM.table("vaults").nth(0)["state"].ne("ok").run(conn))
+    for segment in sorted(folder.glob("vault/log/*"))[:-1]:
+        segment.unlink(missing_ok=True)
+    image = SYSTEM.table("backups").nth(0)["images"][0]["image"]
+    SYSTEM.table("backup_tasks").insert({"task": "hold", "image": image, "wait": True}).run(conn)
+    for line in ("backups", "vault list"):
+        yield from run_command(main, line, on)
+    token = json.loads(CliRunner().invoke(main, ["member", "invite", *on]).stdout)["token"]
+    with _serving(folder / "second", "--name=b", f"--join={token}") as (other, _):
+        for member in (conn, other):
+            yield from run_command(main, "branch create twice", ("-c", f"127.0.0.1:{member.port}"))
+        yield from system_tables(conn)
 
 
 def surface():
