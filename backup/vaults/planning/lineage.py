@@ -287,7 +287,8 @@ class Lineage:
         """Returns the URL that must lead to a cluster: the base URL, unless it is a copy or descends from one."""
         line, first = [*self.predecessors(archive), archive], self.at(self.url)
         is_of_first = first is None or line[0].ancestry is None or line[0].family == first.family
-        return self.url if first in line or (line[0].predecessor and is_of_first) else line[0].url
+        is_from_base = (first or self._without_first_cluster()) in line
+        return self.url if is_from_base or (line[0].predecessor and is_of_first) else line[0].url
 
     def misdirection(self, archive: ClusterArchive) -> str:
         """Checks that a recovery would find this running cluster. Returns why it would not, or ""."""
@@ -499,7 +500,10 @@ class Lineage:
         return next(filter(None, map(self.named, ids)), None)
 
     def _without_first_cluster(self) -> ClusterArchive | None:
-        """Returns where the base URL begins if the first cluster's files were deleted."""
+        """Returns where the base URL begins if the first cluster's files were deleted, or synced below it."""
+        if not self._orphans:
+            firsts = [one for one in self.archives if not one.predecessor and self.direct_successors(one)]
+            return firsts[0] if len(firsts) == 1 else None
         claimed = [one for one in self._orphans if self.is_claimed(one)]
         if claimed and len({one.family for one in self._orphans}) == 1:
             return claimed[0]
