@@ -15,7 +15,7 @@ from msgspec import UNSET
 
 from rewinddb.backup.images.capture import capture as capture_image
 from rewinddb.backup.images.consolidation import consolidate as consolidate_chains
-from rewinddb.backup.images.expire import delete_image
+from rewinddb.backup.images.expire import delete_failed_image
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.images.named_deletion import delete_images
 from rewinddb.backup.images.retirement import check_retirable, expire_history
@@ -54,9 +54,9 @@ from rewinddb.backup.vaults.format.access import open_vault
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
 from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.format.manifest import ImageSummary, image_name, summarize_image
-from rewinddb.backup.vaults.format.sealing import digest
-from rewinddb.backup.vaults.format.vault import Label, Vault, VaultUnavailable
-from rewinddb.backup.vaults.format.vault_contents import finished_name, list_contents, manifest_name
+from rewinddb.backup.vaults.format.sealing import UnknownKey, digest
+from rewinddb.backup.vaults.format.vault import Label, NotInVault, ObjectArchived, Vault, VaultUnavailable
+from rewinddb.backup.vaults.format.vault_contents import finished_name, list_contents, manifest_name, read_manifest
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.inheritance.history_copy import copy_history
 from rewinddb.backup.vaults.inheritance.predecessors import Predecessors, find_predecessors
@@ -122,7 +122,7 @@ def _finish_image(vault: WritableVault, image: str, is_held: bool) -> None:
             holds.hold(vault, image)
         except RewindError as error:
             try:
-                delete_image(vault, image)  # a backup that is reported as failed must not be listed
+                delete_failed_image(vault, image)  # a backup that is reported as failed must not be listed
             except RewindError as second:
                 raise RewindError(
                     f"The base backup {image} is stored, but could be neither held nor deleted. {error} {second}"
@@ -152,7 +152,13 @@ def look(request: ListVault, pipe: SimplePipe) -> VaultListing:
 
 
 def find_deleted(request: FindDeleted, pipe: SimplePipe) -> list[str]:
-    return deleted_images(request.vault.open(), request.images)
+    vault = request.vault.open()
+    found = deleted_images(vault, (one for one in request.images if one not in request.inherited))
+    for url in sorted(set(request.inherited.values())):
+        location, images = vault.at(url), [one for one, at in request.inherited.items() if at == url]
+        found += deleted_images(location, images)
+        found += [one for one in images if one not in found and _lacks_key(location, one)]
+    return found
 
 
 def expire(request: ExpireImages, pipe: SimplePipe) -> DeletionReport:
@@ -235,6 +241,15 @@ def sync(request: SyncVault, pipe: SimplePipe) -> SyncReport:
         source = request.writer.attach(request.vault.open())
         copied = copy_history(source, target, progress_reporter(pipe), request.running_since_ms)
     return SyncReport(copied.images, copied.objects, copied.bytes, list(copied.problems))
+
+
+def _lacks_key(vault: Vault, image: str) -> bool:
+    """Whether a base backup exists, but is encrypted with a key that the vault no longer has."""
+    try:
+        read_manifest(vault, image)
+    except (NotInVault, ObjectArchived, UnfitArchive) as error:
+        return isinstance(error, UnknownKey)
+    return False
 
 
 def _check_erasure_list(vault: Vault, image: str) -> None:

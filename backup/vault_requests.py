@@ -339,9 +339,13 @@ class ProbeVault(VaultRequest[None], tag="probe", frozen=True, kw_only=True):
 
 
 class FindDeleted(VaultRequest[list[str]], tag="find_deleted", frozen=True, kw_only=True):
-    """Returns those of the base backups that were deleted on purpose."""
+    """Returns those of the base backups that were deleted on purpose.
+
+    `inherited` has the location of those that belong to a predecessor. They also count if their key was retired.
+    """
 
     images: list[str]
+    inherited: dict[str, str] = {}
 
 
 class ConfirmImage(WriteRequest[CapturedImage | None], tag="confirm_image", frozen=True, kw_only=True):

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from rewinddb.backup.images.capture_changes import ChangeSet, capture_changes
 from rewinddb.backup.images.capture_tables import Progress, capture_tables
-from rewinddb.backup.images.expire import delete_image
+from rewinddb.backup.images.expire import delete_failed_image
 from rewinddb.backup.images.index_entries import capture_entries
 from rewinddb.backup.images.rate_limit import RateLimit
 from rewinddb.backup.vaults.format.manifest import FORMAT, INCREMENTAL_FORMAT, CaptureRequest, ImageManifest, encode
@@ -114,7 +114,7 @@ def deleting_on_failure(vault: WritableVault, image: str) -> Iterator[None]:
         yield
     except RewindError:
         with suppress(RewindError):  # keep the original error
-            delete_image(vault, image)
+            delete_failed_image(vault, image)
         raise
 
 

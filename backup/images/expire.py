@@ -20,7 +20,7 @@ from rewinddb.backup.images.integrity import CHECKS, Progress, find_damaged
 from rewinddb.backup.vaults.format.access import VaultMissing
 from rewinddb.backup.vaults.format.chains import dependants
 from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
-from rewinddb.backup.vaults.format.vault import NotInVault, Vault, is_object_name
+from rewinddb.backup.vaults.format.vault import NotInVault, Vault, VaultUnavailable, is_object_name
 from rewinddb.backup.vaults.format.vault_contents import (
     HOLDS,
     IMAGES,
@@ -45,7 +45,7 @@ from rewinddb.backup.vaults.lifecycle.retention import (
     plan_expiry,
     qualifying_images,
 )
-from rewinddb.backup.vaults.lifecycle.tombstones import recording_deletion, trim_tombstones
+from rewinddb.backup.vaults.lifecycle.tombstones import TOMBSTONES, recording_deletion, trim_tombstones
 from rewinddb.backup.vaults.planning.history_choice import select_history
 from rewinddb.backup.vaults.planning.restorable import (
     Restorable,
@@ -249,6 +249,14 @@ def retire_images(
         progress("files", done, len(images))
         with recording_deletion(vault, image):
             delete_image(vault, image)
+
+
+def delete_failed_image(vault: WritableVault, image: str) -> None:
+    """Deletes the backup of a failed job. It gets a tombstone if it has a manifest, since a server may have seen it."""
+    with suppress(VaultUnavailable):  # a full vault needs the deletion most
+        if vault.exists(manifest_name(image)):
+            vault.put_marker(f"{TOMBSTONES}/{image}")
+    delete_image(vault, image)
 
 
 def delete_image(vault: WritableVault, image: str) -> None:

@@ -5,6 +5,7 @@ Issues are derived from the current state rather than toggled by events, which c
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
@@ -178,6 +179,9 @@ class BackupIssues:
                 f"Vault {vault.name} has lost history that it should keep: {losses[0].description}{more}. Check for "
                 "lifecycle rules and cleanup jobs. `rewinddb vault sync` copies what another vault still has."
             )
+            if gone := [one.image for one in self._inventory.vanished(vault) if one.image in images and not one.held]:
+                command = shlex.join(["rewinddb", "expire", "--vault", vault.name, "--image", gone[0]])
+                text += f" To accept the loss of a backup, run `{command}`."
             info = {"vault": vault.name, "url": vault.url, "images": images}
             yield Issue("backup_lost", vault.name, bool(images), text, info)
 
@@ -237,7 +241,8 @@ class BackupIssues:
         for vault in self._documents.all(VAULTS).values():
             by_kind: dict[tuple[str, str | None], list[TaskJob]] = {}
             for task in tasks:
-                is_current = task.finished is not None and vault.added_s <= task.finished.epoch_time
+                # One that was requested for a removed vault may fail after another has taken its name.
+                is_current = task.finished is not None and vault.added_s <= task.requested.epoch_time
                 if is_current and vault.name in task.vaults and not task.dry_run:
                     by_kind.setdefault((task.task, task.to), []).append(task)
             for last in (last_finished(similar, now_ms) for similar in by_kind.values()):

@@ -1,7 +1,7 @@
 """Compares a vault's listing with what its retention policy and its holds promise. Does no I/O.
 
 A vault from which whole backups were deleted is consistent in itself. So the policy is applied to what it should have:
-the listed backups, and those that the rows of `backups` record.
+the listed backups, and those that the rows of `backups` or `promised_images` record.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from rewinddb.backup.service.documents import BackupJob, StoredImage
 from rewinddb.backup.vaults.format.manifest import ImageManifest
 from rewinddb.backup.vaults.format.vault_contents import HOLDS, describe_lost_hold
 from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy, protected_images
-from rewinddb.backup.vaults.planning.inventory import VaultListing
+from rewinddb.backup.vaults.planning.inventory import ImageOutline, VaultListing
 
 
 class Loss(NamedTuple):
@@ -24,22 +24,20 @@ class Loss(NamedTuple):
 
 
 def find_losses(
-    listing: VaultListing, lost: Sequence[tuple[BackupJob, StoredImage]], policy: RetentionPolicy, now_ms: int
+    listing: VaultListing, lost: Sequence[ImageOutline], policy: RetentionPolicy, now_ms: int
 ) -> Iterator[Loss]:
     """Yields what the vault lacks of its promise. `lost` are the recorded backups that the listing lacks."""
     held = {one.name.removeprefix(f"{HOLDS}/") for one in listing.damaged if one.name.startswith(f"{HOLDS}/")}
-    held |= {image.image for job, image in lost if job.holds(image)}
+    held |= {one.image for one in lost if one.held}
     yield from (Loss(image, describe_lost_hold(image)) for image in sorted(held))
-    problems = {one.image: f"cannot be restored ({one.damage})" for one in listing.images if one.damage}
-    problems |= {image.image: "is missing" for _, image in lost if image.image not in held}
+    listed = listing.outlines()
+    problems = {one.image: f"cannot be restored ({one.damage})" for one in listed if one.damage}
+    problems |= {one.image: "is missing" for one in lost if one.image not in held}
     if not problems and not listing.log.missing:
         return
-    images = [_outline(one.image, one.log_index, one.time_ms, one.selection, one.depends_on) for one in listing.images]
-    for job, image in lost:
-        time_ms, selection = int(1000 * (job.started or job.requested).epoch_time), [*job.databases, *job.tables]
-        images.append(_outline(image.image, job.log_index or 0, time_ms, selection, image.depends_on))
+    images = list(map(_as_manifest, (*listed, *lost)))
     covered = {} if policy.is_empty else protected_images(images, (), policy, now_ms)
-    reasons = {one.image: "it is held" for one in listing.images if one.held} | covered
+    reasons = {one.image: "it is held" for one in listed if one.held} | covered
     for name in sorted(problems.keys() & reasons.keys()):
         yield Loss(name, f"the base backup {name} {problems[name]}, although {reasons[name]}")
     starts = [one.log_index for one in images if one.is_whole_server and one.image in covered]
@@ -48,6 +46,21 @@ def find_losses(
             yield Loss("", f"the log entries {first} to {last} cannot be restored")
 
 
-def _outline(name: str, log_index: int, time_ms: int, selection: Sequence[str], parent: str | None) -> ImageManifest:
+def job_outline(job: BackupJob, image: StoredImage) -> ImageOutline:
+    """Describes a base backup by its row of `backups`."""
+    return ImageOutline(
+        image=image.image,
+        log_index=job.log_index or 0,
+        time_ms=int(1000 * (job.started or job.requested).epoch_time),
+        selection=[*job.databases, *job.tables],
+        depends_on=image.depends_on,
+        held=job.holds(image),
+    )
+
+
+def _as_manifest(one: ImageOutline) -> ImageManifest:
     """Returns a manifest with only what a policy considers."""
-    return ImageManifest(name, "", log_index, 0, time_ms, 0, 0, "", tuple(selection), (), (), depends_on=parent)
+    selection = tuple(one.selection)
+    return ImageManifest(
+        one.image, "", one.log_index, 0, one.time_ms, 0, 0, "", selection, (), (), depends_on=one.depends_on
+    )

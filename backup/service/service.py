@@ -125,7 +125,7 @@ class BackupService:
         self.replicated: ReplicatedSource | None = None
         self._is_begun = self._is_archiving_stopped = False
         self._image_requests: ImageRequestHandler | None = None
-        self._listed: dict[str, tuple[float, str]] = {}  # vault ID -> (time of the last listing, state then)
+        self._listed: dict[str, tuple[float, object]] = {}  # vault ID -> (time of the last listing, state then)
 
         self.history = HistoryReader(
             documents=documents,
@@ -326,8 +326,10 @@ class BackupService:
         try:
             return await work(job)
         finally:  # apply retention to the vaults that succeeded, or they would fill up while another keeps failing
+            locations = {(vault.name, vault.url) for vault in self.documents.all(VAULTS).values()}
             for image in job.row.images:
-                self.tasks.after_new_image(image.vault)
+                if (image.vault, image.url) in locations:  # unless it was removed or moved meanwhile
+                    self.tasks.after_new_image(image.vault)
 
     def _update_key_filters(self) -> None:
         oldest, segments = self._checkpoints.oldest, self._log_store.segments
@@ -338,15 +340,16 @@ class BackupService:
                 self.key_filters.start(extent, self.history.current_log())
 
     def _list_vaults_if_due(self) -> None:
-        """Lists each vault periodically, and immediately when its state changes."""
+        """Lists each vault periodically, and immediately when its state changes or it gets a policy."""
         now_s = self.launcher.seconds()
         for status in self.archiver.statuses.values():
             vault = status.document
             if not vault.claimed or status.display_state == STARTING:
                 continue
             listed_s, state = self._listed.get(vault.id, (0.0, ""))
-            if state != status.state or now_s - listed_s >= self._listing_interval_s(status):
-                self._listed[vault.id] = (now_s, status.state)
+            current = (status.state, bool(vault.retention))
+            if state != current or now_s - listed_s >= self._listing_interval_s(status):
+                self._listed[vault.id] = (now_s, current)
                 self.tasks.list_in_background(vault)
 
     def _listing_interval_s(self, status: ArchiveStatus) -> float:

@@ -27,6 +27,7 @@ from rewinddb.backup.service.documents import (
     parse_vault,
 )
 from rewinddb.backup.service.history_tables import history_tables
+from rewinddb.backup.service.promised_images import record_images
 from rewinddb.backup.service.recovery_window import restorable_table
 from rewinddb.backup.service.restore.request import restores_table
 from rewinddb.backup.service.service import BackupService
@@ -120,7 +121,7 @@ def _write_vault(service: BackupService, change: RowChange) -> Row | None:
     if change.new is None:
         if old is not None:
             service.backup_issues.note_removal(change.key)
-            change.effects.append(VAULTS.delete(change.key))
+            change.effects.extend([VAULTS.delete(change.key), *record_images(old, (), (), change.catalog)])
         return None
     given = dict(change.new)
     must_be_creatable = old is None and given.pop(CHECK_PLACE, False) is True

@@ -5,18 +5,21 @@ A backup counts only while a vault has it; a successful job does not prove that 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from msgspec import Struct, structs
 
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, VaultDocument
-from rewinddb.backup.service.promises import Loss, find_losses
+from rewinddb.backup.service.promised_images import PromisedImage, promised_images, record_images
+from rewinddb.backup.service.promises import Loss, find_losses, job_outline
 from rewinddb.backup.vaults.format.vault_contents import limit_advice
 from rewinddb.backup.vaults.lifecycle.retention import parse_policy
-from rewinddb.backup.vaults.planning.inventory import VaultListing
+from rewinddb.backup.vaults.planning.inventory import ImageOutline, VaultListing
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row
+from rewinddb.model.effect import Effect
 from rewinddb.server.host.disks import disks_of
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
 
@@ -134,12 +137,39 @@ class VaultInventory:
             if finished_s < began_ms / 1000 and image.image not in listed
         ]
 
+    def vanished(self, vault: VaultDocument) -> list[ImageOutline]:
+        """Like `lost`, but includes the backups that no row of `backups` describes."""
+        if (listing := self.listing(vault)) is None or self.is_missing(vault):
+            return []
+        found = {image.image: job_outline(job, image) for job, image in self.lost(vault)}
+        found |= {one.outline.image: one.outline for one in self.unlisted(vault, listing) if one.is_lost}
+        return list(found.values())
+
+    def unlisted(self, vault: VaultDocument, listing: VaultListing) -> list[PromisedImage]:
+        """Returns the backups that an earlier listing has shown, and that this one lacks."""
+        listed = {one.image for one in (*listing.images, *(listing.inherited or ()))}
+        return [one for one in promised_images(vault, self._documents.catalog()) if one.outline.image not in listed]
+
+    def promise_effects(
+        self, vault_id: str, listing: VaultListing, checked: Collection[str], catalog: Catalog
+    ) -> list[Effect]:
+        """Returns the effects that record a listing's backups, if it is still the latest.
+
+        `checked` names the `unlisted` backups whose records would be gone by now had they been deleted on purpose.
+        """
+        if (vault := VAULTS.get(catalog, vault_id)) is None or self.listing(vault) is not listing:
+            return []
+        present, lost = listing.outlines(), list[ImageOutline]()
+        for one in self.unlisted(vault, listing):
+            (lost if one.is_lost or one.outline.image in checked else present).append(one.outline)
+        covered = {one.image for one in self._find_losses(vault, listing, lost)}
+        return record_images(vault, present, (one for one in lost if one.image in covered), catalog)
+
     def losses(self, vault: VaultDocument) -> list[Loss]:
         """Returns what a vault cannot restore although its policy or a hold covers it."""
         if (listing := self.listing(vault)) is None:
             return []
-        policy = parse_policy(vault.retention or {})
-        losses = find_losses(listing, self.lost(vault), policy, self._documents.now_ms())
+        losses = self._find_losses(vault, listing, self.vanished(vault))
         return [Loss(one.image, limit_advice(one.description, vault.name)) for one in losses]
 
     def has_lost_all(self, vault: VaultDocument) -> bool:
@@ -153,6 +183,9 @@ class VaultInventory:
         for row in rows:
             images = [{**one, "lost": True} if (one["vault"], one["image"]) in lost else one for one in row["images"]]
             yield {**row, "images": images}
+
+    def _find_losses(self, vault: VaultDocument, listing: VaultListing, lost: list[ImageOutline]) -> Iterator[Loss]:
+        return find_losses(listing, lost, parse_policy(vault.retention or {}), self._documents.now_ms())
 
     def _current(self, vault: VaultDocument) -> _Entry | None:
         entry = self._entries.get(vault.id)

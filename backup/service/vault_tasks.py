@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import secrets
 import shutil
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, Never
@@ -19,6 +19,7 @@ from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.documents import (
     BACKUPS,
     TASKS,
+    VAULTS,
     BackupJob,
     StoredImage,
     TaskJob,
@@ -27,6 +28,7 @@ from rewinddb.backup.service.documents import (
     find_vault,
     new_task,
 )
+from rewinddb.backup.service.promised_images import change_holds, forget_images
 from rewinddb.backup.service.vault_inventory import VaultInventory
 from rewinddb.backup.service.vault_probe import kill_if_vault_hangs
 from rewinddb.backup.vault_requests import (
@@ -110,21 +112,23 @@ class VaultTaskRunner:
         results: dict[str, TaskResult] = {}
         failures: list[str] = []
         for name in job.row.vaults:
+            where = f"from vault {name} to vault {job.row.to}" if job.row.task == "sync" else f"in vault {name}"
             try:
                 vault = self._vault(name)
                 deleted = await job.wait_for(self._already_deleted(job.row, vault)) if is_repeated else []
                 result = await self._run_on_vault(job, vault, deleted)
             except RewindError as error:
                 job.check_cancelled()
-                failures.append(f"in vault {name}: {error}")
+                failures.append(f"{where}: {error}")
                 continue
             results[name], problems = result, _problems(result)
             problems[:] = [limit_advice(problem, name) for problem in problems]
             job.row = replace(job.row, result=to_datum(results))
             if problems:
-                failures.append(f"in vault {name}: {len(problems)} problems, the first: {problems[0]}")
+                count = f"{len(problems)} problems, the first" if problems[1:] else "1 problem"
+                failures.append(f"{where}: {count}: {problems[0]}")
             elif problem := self._broken_promise(job.row, vault):
-                failures.append(f"in vault {name}: {problem}")
+                failures.append(f"{where}: {problem}")
         if failures:
             raise RewindError("; ".join(failures))
         reports = [result for result in results.values() if isinstance(result, DeletionReport | HoldReport)]
@@ -162,7 +166,7 @@ class VaultTaskRunner:
     def _broken_promise(self, task: TaskJob, vault: VaultDocument) -> str:
         """Returns why a check fails although the vault is consistent in itself, or "". That has an issue already."""
         if task.task == "verify":
-            lost = {image.image for _, image in self._inventory.lost(vault)}
+            lost = {one.image for one in self._inventory.vanished(vault)}
             return next((one.description for one in self._inventory.losses(vault) if one.image in lost), "")
         return vault.place_problem if task.task == "drill" else ""
 
@@ -181,7 +185,7 @@ class VaultTaskRunner:
             and (image.image in task.images if task.images else not image.expired)
         ]
         if not task.images:
-            return await self._find_deleted(vault, written)
+            return await self.run(FindDeleted(vault=self._owned_ref(vault), images=written))
         listing = await self.run(ListVault(vault=self._owned_ref(vault)))
         stored = {manifest_name(image.image) for image in listing.images} | {one.name for one in listing.damaged}
         return [image for image in written if manifest_name(image) not in stored]
@@ -200,8 +204,7 @@ class VaultTaskRunner:
         self._context.work_dir.mkdir(parents=True, exist_ok=True)
         remaining = [image for image in job.row.images if image not in deleted]
         request = self._request(replace(job.row, images=remaining), vault, scratch)
-        lost = [image.image for _, image in self._inventory.lost(vault) if image.image in remaining]
-        if lost and job.row.task == "release":  # their holds may be lost too, and only recorded here
+        if lost := self._given_up(job.row, vault):
             request = structs.replace(request, skip_missing=True)
         worker = self._context.launcher.start(request, on_progress=on_progress)
         job.on_cancel = worker.kill
@@ -210,9 +213,10 @@ class VaultTaskRunner:
         finally:
             job.on_cancel = None
             await self._context.in_thread(shutil.rmtree, scratch, True)
-        if isinstance(result, DeletionReport) and not result.dry_run:
-            result = structs.replace(result, images=list(dict.fromkeys([*deleted, *result.images])))
-            await self._mark_expired(vault, result.images)
+        if isinstance(result, DeletionReport):
+            result = structs.replace(result, images=list(dict.fromkeys([*deleted, *result.images, *lost])))
+            if not result.dry_run:
+                await self._mark_expired(vault, result.images)
         if isinstance(result, HoldReport):
             result = result if result.held else HoldReport(list(dict.fromkeys([*result.images, *lost])), False)
             await self._record_holds(vault, dict.fromkeys(result.images, result.held))
@@ -223,6 +227,11 @@ class VaultTaskRunner:
         elif isinstance(result, VerifySummary) or not _problems(result):  # a verification marks damaged backups
             await job.wait_for(self.refresh_listing(vault), keeps_running=True)
         return result
+
+    def _given_up(self, task: TaskJob, vault: VaultDocument) -> list[str]:
+        """Returns the lost backups that a task releases or deletes. The vault may have no trace of them."""
+        named = (one for one in self._inventory.vanished(vault) if one.image in task.images)
+        return [one.image for one in named if task.task == "release" or (task.task == "delete" and not one.held)]
 
     async def _wait_for_archivers(self, job: Job[TaskJob], source: VaultDocument, target: VaultDocument) -> None:
         """Delays a copy into a vault that was just added, for as long as the archivers are working towards it.
@@ -306,25 +315,36 @@ class VaultTaskRunner:
 
     async def _record_listing(self, vault: VaultDocument, listing: VaultListing, began_ms: int) -> None:
         """Records a listing, after the deliberate deletions in it, so that those never appear as losses."""
-        if absent := [image.image for _, image in self._inventory.absent(vault, listing, began_ms)]:
-            await self._mark_expired(vault, await self._find_deleted(vault, absent))
+        recorded = self._inventory.unlisted(vault, listing) if self._context.succession.is_current else ()
+        unlisted = [one.outline for one in recorded if not one.is_lost]
+        absent = {one.image for one in unlisted}
+        absent |= {image.image for _, image in self._inventory.absent(vault, listing, began_ms)}
+        if absent:
+            inherited = {one.image: one.url for one in unlisted if one.url}
+            request = FindDeleted(vault=self._owned_ref(vault), images=sorted(absent), inherited=inherited)
+            await self._mark_expired(vault, await self.run(request))
         self._inventory.record(vault, listing, began_ms)
         if self._inventory.listing(vault) is listing and self._context.succession.is_current:
             await self._record_holds(vault, {one.image: one.held for one in listing.images})
+            await self._change_if_current(partial(self._inventory.promise_effects, vault.id, listing, absent))
+
+    async def _change_if_current(self, effects: Callable[[Catalog], Iterable[Effect]]) -> None:
+        """Commits the effects, if there are any. The log of a demoted cluster must end with its demotion."""
+        if any(effects(self._documents.catalog())):
+            await self._documents.change(
+                lambda catalog: effects(catalog) if self._context.succession.is_current else ()
+            )
 
     async def _record_holds(self, vault: VaultDocument, held: Mapping[str, bool]) -> None:
-        """Records holds in the rows of `backups`, since whatever deletes a backup may delete its hold too."""
+        """Records holds in the catalog, since whatever deletes a backup may delete its hold too."""
 
         def change(job: BackupJob, image: StoredImage) -> StoredImage:
             is_held = held.get(image.image, job.holds(image))
             return replace(image, held=UNSET if is_held == job.hold else is_held) if job.finished else image
 
-        effects = partial(change_images, vault.name, change)
-        if any(effects(self._documents.catalog())):
-            await self._documents.change(effects)
-
-    async def _find_deleted(self, vault: VaultDocument, images: list[str]) -> list[str]:
-        return await self.run(FindDeleted(vault=self._owned_ref(vault), images=images))
+        await self._change_if_current(
+            lambda catalog: [*change_images(vault.name, change, catalog), *change_holds(vault, held, catalog)]
+        )
 
     async def _mark_expired(self, vault: VaultDocument, images: list[str]) -> None:
         if images:
@@ -346,8 +366,11 @@ def _problems(result: TaskResult) -> list[str]:
 
 
 def mark_expired(vault_name: str, deleted: list[str], catalog: Catalog) -> Iterator[Effect]:
-    """Yields the effects that mark deleted base backups as expired in the rows of `backups`."""
-    return change_images(
+    """Yields the effects that mark deleted base backups as expired in the rows of `backups`, and forget them."""
+    for vault in VAULTS.all(catalog).values():
+        if vault.name == vault_name:
+            yield from forget_images(vault, deleted, catalog)
+    yield from change_images(
         vault_name, lambda _, one: replace(one, expired=True) if one.image in deleted else one, catalog
     )
 

@@ -97,3 +97,22 @@ def test_lost_backups_are_reported_until_nothing_covers_them(start, tmp_path):
     assert issues(conn, "backup_lost")[0]["info"]["images"] == [recent]
     done(conn)
     wait_until(lambda: not issues(conn, "backup_lost"))
+
+
+def test_predecessors_backup_is_lost_only_if_nobody_deleted_it(successor, tmp_path):
+    conn = successor.connect()
+    command(successor, "promote")
+    command(successor, "vault", "sync", "main", "nas")
+    SYSTEM.table("vaults").update({"retention": {"keep_images": 5}}).run(conn)
+    command(successor, "verify")
+    run_cli("expire", "--vault", (tmp_path / "nas").as_uri(), "--keep-images", 1)
+    command(successor, "verify")
+    assert "inherited" not in vault(conn, "nas")["inventory"] and not issues(conn, "backup_lost")
+
+    [directory] = (tmp_path / "main/images").iterdir()
+    shutil.rmtree(directory)
+    command(successor, "verify", expect=1)
+    [issue] = issues(conn, "backup_lost")
+    assert (issue["info"]["vault"], issue["info"]["images"]) == ("main", [directory.name])
+    command(successor, *re.search(r"`rewinddb (expire .*?)`", issue["description"])[1].split())
+    assert not issues(conn, "backup_lost")

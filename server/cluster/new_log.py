@@ -27,6 +27,7 @@ from rewinddb.storage.machine import BARRIER_COLLECTION
 # The packages that own most of these collections are above this one. A test checks that the names agree.
 CLUSTER_LOCAL_COLLECTIONS: Final = (
     "purges",
+    "promised_images",
     SERVERS.name,
     "sources",
     "followed_tables",

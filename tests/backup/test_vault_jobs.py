@@ -38,6 +38,7 @@ from rewinddb.backup.vaults.format.vault_contents import list_contents, mark_nam
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.lifecycle.holds import hold, release
 from rewinddb.backup.vaults.lifecycle.retention import DAY_MS, RetentionPolicy, StillRequired
+from rewinddb.backup.vaults.lifecycle.tombstones import deleted_images
 from rewinddb.model.erasure import Erasure, KeyDigests
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.server.jobs.pipe import NullPipe
@@ -130,8 +131,7 @@ def test_backup_that_cannot_be_held_is_deleted(directory, label, write, monkeypa
         patched.setattr(vault_jobs.holds, "hold", fail)
         vault_jobs.capture(capture_request(directory, label), Pipe(write))
     assert image_names(directory) == []
-    vault_jobs.capture(capture_request(directory, label), Pipe(write))
-    assert image_names(directory) == ["one"]
+    assert deleted_images(OfflineVault(f"file://{directory}"), ["one"]) == ["one"]  # so it never counts as lost
 
 
 def test_backup_that_can_be_neither_held_nor_deleted_is_named(directory, label, write, monkeypatch):
@@ -139,7 +139,7 @@ def test_backup_that_can_be_neither_held_nor_deleted_is_named(directory, label, 
         raise VaultUnavailable("gone")
 
     monkeypatch.setattr(vault_jobs.holds, "hold", fail)
-    monkeypatch.setattr(vault_jobs, "delete_image", fail)
+    monkeypatch.setattr(vault_jobs, "delete_failed_image", fail)
     with pytest.raises(RewindError, match="one is stored, but could be neither held nor deleted"):
         vault_jobs.capture(capture_request(directory, label), Pipe(write))
     assert image_names(directory) == ["one"]

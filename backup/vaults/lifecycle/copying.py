@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from rewinddb.backup.vaults.format.access import check_still_mounted
 from rewinddb.backup.vaults.format.erasure_list import add_erasures, read_erasures
 from rewinddb.backup.vaults.format.manifest import ImageBlock, ImageManifest, SliceName, decode, encode
-from rewinddb.backup.vaults.format.sealing import MIN_OBJECT_BYTES, digest, key_for, reseal, seal, unseal
+from rewinddb.backup.vaults.format.sealing import MIN_OBJECT_BYTES, UnknownKey, digest, key_for, reseal, seal, unseal
 from rewinddb.backup.vaults.format.segment_ranges import covered_segments
 from rewinddb.backup.vaults.format.vault import LABEL, NotInVault, ObjectArchived, Vault
 from rewinddb.backup.vaults.format.vault_contents import (
@@ -217,7 +217,13 @@ class _Copier:
         target = self._target
         if not target.accepts(stored):
             stored = reseal(name, stored, target.keyring).stored
-        key_for(name, stored, target.keyring)  # it must be readable with the target's keys
+        try:
+            key_for(name, stored, target.keyring)
+        except UnknownKey as error:
+            raise UnknownKey(
+                f"The destination {target.url} lacks the key with which the source has encrypted {name}.",
+                "A copy is never decrypted, so give the destination a key file or passphrase with the source's keys.",
+            ) from error
         try:
             target.put_stored(name, stored)
         except UnfitArchive:

@@ -5,6 +5,7 @@ System tables and `--json` show these structs, so their field names are public. 
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -12,13 +13,14 @@ from pathlib import Path
 from msgspec import UNSET, Struct, UnsetType, structs
 
 from rewinddb.backup.vaults.format.locations import local_directory
-from rewinddb.backup.vaults.format.manifest import ImageSummary, summarize_image
+from rewinddb.backup.vaults.format.manifest import ImageManifest, ImageSummary, summarize_image
 from rewinddb.backup.vaults.format.plan import IdleMark, RestorableRange, missing_entries
 from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import DamagedLabel, Vault
 from rewinddb.backup.vaults.format.vault_contents import list_contents, lost_holds
 from rewinddb.backup.vaults.planning.forks import with_predecessors
-from rewinddb.backup.vaults.planning.restorable import survey
+from rewinddb.backup.vaults.planning.restorable import Restorable, survey
+from rewinddb.model.documents import Document
 from rewinddb.server.host.disks import disks_of
 
 
@@ -27,6 +29,19 @@ class ListedImage(ImageSummary, frozen=True, kw_only=True):
 
     held: bool = False
     damage: str | None = None
+
+
+class ImageOutline(Document, frozen=True, kw_only=True):
+    """What a retention policy considers of a base backup. `url` is set if it is at a predecessor's location."""
+
+    image: str
+    log_index: int
+    time_ms: int
+    selection: list[str] = []
+    depends_on: str | None = None
+    held: bool = False
+    damage: str | None = None
+    url: str | None = None
 
 
 class ListedHistory(Struct, frozen=True):
@@ -75,6 +90,11 @@ class VaultListing(Struct, frozen=True, kw_only=True):
     stored_bytes: int = 0
     damaged: list[DamagedManifest] = []
     disks: list[str] | None = None  # those of the listing machine that hold the vault
+    inherited: list[ImageOutline] | UnsetType = UNSET  # the predecessors' backups from which its history continues
+
+    def outlines(self) -> list[ImageOutline]:
+        """Returns the base backups of the whole history, oldest first."""
+        return [*(self.inherited or ()), *(_outline(one, one.held, one.damage) for one in self.images)]
 
 
 def list_vault(vault: Vault, known_mark: IdleMark | None = None) -> VaultListing:
@@ -126,4 +146,27 @@ def list_vault(vault: Vault, known_mark: IdleMark | None = None) -> VaultListing
         stored_bytes=log.bytes + sum(image.stored_bytes for image in contents.images),
         damaged=[DamagedManifest(name, reason) for name, reason in damaged],
         disks=[] if directory is None else disks_of(Path(directory)),
+        inherited=list(_inherited_images(joined)) or UNSET,
+    )
+
+
+def _inherited_images(joined: Restorable) -> Iterator[ImageOutline]:
+    for part in joined.contents.inherited:
+        for one in joined.contents.images:
+            if one.cluster_id == part.cluster_id:
+                yield _outline(one, one.image in part.held, joined.contents.damage.get(one.image), part.vault.url)
+
+
+def _outline(
+    image: ImageManifest | ImageSummary, held: bool, damage: str | None, url: str | None = None
+) -> ImageOutline:
+    return ImageOutline(
+        image=image.image,
+        log_index=image.log_index,
+        time_ms=image.time_ms,
+        selection=list(image.selection),
+        depends_on=image.depends_on,
+        held=held,
+        damage=damage,
+        url=url,
     )

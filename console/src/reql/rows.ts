@@ -322,6 +322,17 @@ export interface HookChange {
   after: string | null;
 }
 
+export interface ImageOutline {
+  image: string;
+  log_index: number;
+  time_ms: number;
+  selection: string[];
+  depends_on: string | null;
+  held: boolean;
+  damage: string | null;
+  url: string | null;
+}
+
 export interface IndexAdvice {
   db: string;
   table: string;
@@ -378,6 +389,7 @@ export interface Inventory {
   stored_bytes: number;
   damaged: DamagedManifest[];
   disks: string[] | null;
+  inherited?: ImageOutline[];
   seen: Timestamp;
 }
 

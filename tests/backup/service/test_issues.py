@@ -9,6 +9,7 @@ from rewinddb.backup.images.named_deletion import delete_images
 from rewinddb.backup.service.archiver import BROKEN
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
+from rewinddb.model.documents import replace
 from tests.backup.service.fake_server import SYSTEM
 from tests.backup.vault_kit import OfflineVault
 
@@ -192,3 +193,26 @@ def test_changed_vault_does_not_lag_by_the_uptime_of_its_server(backed):
     world.ask(SYSTEM.table("vaults").update({"level": 5}))
     world.until(lambda: world.vault()["shipped_index"] is None)
     assert world.vault()["gap"] < 5 and alarms(world) == {}
+
+
+def test_failed_expiry_of_a_removed_vault_is_no_issue_of_the_next_one(world):
+    world.add_vault(retention={"keep_images": 1})
+    world.launcher.hanging.add("expire")
+    world.do("backups")
+    [worker] = world.until(lambda: world.launcher.of("expire"))
+    world.ask(SYSTEM.table("vaults").delete())
+    world.turn()
+    world.add_vault(retention={"keep_images": 1})
+    worker.kill("The vault is gone.")
+    world.until(lambda: [one["state"] for one in world.stored("backup_tasks").values()] == ["failed"])
+    assert "backup_retention_failed" not in [one.kind for one in world.service.issues()]
+
+
+def test_backup_queues_no_expiry_for_a_vault_that_was_replaced_meanwhile(world):
+    world.add_vault(retention={"keep_images": 1})
+    world.ask(SYSTEM.table("backups").insert({"id": "b"}))
+    world.until(lambda: world.launcher.of("capture"))
+    [vault] = VAULTS.all(catalog := world.machine.catalog).values()
+    world.propose([VAULTS.put(catalog, vault.id, replace(vault, url=world.url("unmounted")))])
+    world.until(lambda: world.stored("backups")["b"]["state"] == "successful")
+    assert not world.stored("backup_tasks")

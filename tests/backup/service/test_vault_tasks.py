@@ -158,6 +158,7 @@ def test_scratch_directory_is_always_removed(server, end):
 def test_result_of_look_becomes_the_listing(server):
     _, done = server.start("look", "main")
     server.workers[0].done.callback(listing(i=1))
+    server.apply_all()
     assert outcome_of(done).result == {"main": to_datum(listing(i=1))} and len(server.workers) == 1
     assert server.inventory.listing(server.vault()) == listing(i=1)
 

@@ -2,6 +2,7 @@
 
 from rewinddb.backup.service.documents import SCHEDULES, VAULTS
 from rewinddb.backup.service.erasure.member import PURGES
+from rewinddb.backup.service.promised_images import PROMISED_IMAGES
 from rewinddb.backup.vaults.planning.replication_gaps import COPY_STATES
 from rewinddb.migration.replication.documents import (
     ACCOUNTS,
@@ -25,7 +26,7 @@ from rewinddb.server.system_tables.server_info import SERVERS
 def test_collection_names_match_their_owners():
     backup = (VAULTS, PURGES)
     replication = (SOURCES, REPLICATED_TABLES, REPLICATED_USERS, *PER_TABLE, ACCOUNTS, ENDED_REPLICATION, OWNERSHIP)
-    assert set(DROPPED_COLLECTIONS) ^ {comparison.COMPARISONS.name} == {
+    assert set(DROPPED_COLLECTIONS) ^ {comparison.COMPARISONS.name, PROMISED_IMAGES.name} == {
         SERVERS.name,
         COPY_STATES,
         *(one.name for one in (*backup, *replication, ALERTS)),

@@ -91,3 +91,11 @@ def test_holder_makes_its_claim_readable_with_either_key(earlier):
     reseal_claim(opened(*earlier, NEW), "a", "b", claim)
     assert read_claim(opened(NEW), name) == read_claim(opened(*earlier), name) == claim
     assert list_claims(opened()) == [name]
+
+
+@pytest.mark.parametrize("keys", [(), (NEW,)])
+def test_destination_without_the_sources_key_is_named(keys):
+    source, target = new_vault(keyring=Keyring([OLD])), opened(*keys)
+    put_image(source, 2)
+    with pytest.raises(UnknownKey, match=f"destination {target.url} lacks the key"):
+        copy_vault(source, target, no_progress)
