@@ -68,8 +68,6 @@ nav:
       - Scaling out: docs/scaling-out.md
       - Clocks: docs/clocks.md
       - Monitoring: docs/monitoring.md
-      - Alerts: docs/alerts.md
-      - Server log and slow queries: docs/server-log.md
       - Upgrading: docs/upgrading.md
       - Troubleshooting: docs/troubleshooting.md
   - Secure:
@@ -92,6 +90,8 @@ nav:
       - System tables: docs/system-tables.md
       - Fields of system tables: docs/fields.md
       - Undo rules: docs/undo-rules.md
+      - Script rules: docs/script-rules.md
+      - Succession: docs/succession.md
       - Issue types: docs/issues.md
       - Metrics: docs/metrics.md
       - Python API: docs/python-api.md

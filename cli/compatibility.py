@@ -5,7 +5,8 @@ python -m rewinddb.cli.compatibility > docs/compatibility.md
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 import click
@@ -13,7 +14,6 @@ import click
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the terms)
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import ALWAYS, TERMS, TermSpec
-from rewinddb.server.monitoring.listed_tables import listed_system_tables
 
 NOT_TERMS: Final = frozenset({Term.DATUM})  # how literals are written, not something a driver calls
 
@@ -25,6 +25,7 @@ HEADER: Final = """\
 RewindDB speaks RethinkDB's driver protocol (handshakes V1_0, V0_4 and V0_3 with JSON) and identifies itself as
 RethinkDB 2.4.4. It implements {done} of the {all} ReQL terms, with some [differences](differences.md).
 
+Terms have the names and numbers of RethinkDB's protocol, in which a method's receiver is the first argument.
 *Deterministic* terms may be used in index functions and in `update` without `non_atomic`.
 """
 
@@ -39,23 +40,23 @@ def lines() -> Iterator[str]:
         yield ""
         yield "## Not implemented"
         yield ""
-        yield ", ".join(f"`{name}`" for name in sorted(missing))
-    yield ""
-    yield "## Terms"
-    yield ""
-    yield "| term | number | arguments | options | deterministic |"
-    yield "| --- | --- | --- | --- | --- |"
-    yield from sorted(map(_row, done))
-    yield ""
-    yield "## System tables"
-    yield ""
-    yield "In the database `rethinkdb`: " + ", ".join(f"`{name}`" for name in sorted(listed_system_tables())) + "."
+        yield _code_list(missing)
+    yield from _table("Deterministic terms", [spec for spec in done if spec.determinism == ALWAYS])
+    yield from _table("Other terms", [spec for spec in done if spec.determinism != ALWAYS])
 
 
-def _row(spec: TermSpec) -> str:
-    options = ", ".join(f"`{name}`" for name in sorted(spec.optargs))
-    deterministic = "yes" if spec.determinism == ALWAYS else ""
-    return f"| `{spec.id.name.lower()}` | {int(spec.id)} | {_arguments(spec)} | {options} | {deterministic} |"
+def _table(title: str, specs: Iterable[TermSpec]) -> Iterator[str]:
+    """Terms with the same arguments and options share a row."""
+    names = defaultdict(list)
+    for spec in specs:
+        names[_arguments(spec), _code_list(spec.optargs)].append(spec.id.name.lower())
+    yield from ("", f"## {title}", "", "| Terms | Arguments | Options |", "| --- | --- | --- |")
+    for (arguments, options), terms in sorted(names.items()):
+        yield f"| {_code_list(terms)} | {arguments} | {options} |"
+
+
+def _code_list(names: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in sorted(names))
 
 
 def _arguments(spec: TermSpec) -> str:

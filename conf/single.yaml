@@ -59,8 +59,8 @@ cluster:
   peers: []
   secret_file: ""
   # Turns the data directory into a new single-member cluster. Use it for a copy of another server's directory, or for
-  # the last member of a cluster that has permanently lost its quorum. It acts again only after a start without it, so
-  # it can stay in the file. With `peers`, it can be set on all servers and takes effect only if the quorum is lost
+  # the last member of a cluster that has permanently lost its quorum. It is ignored if the previous start had it too,
+  # so it can stay in the file. With `peers`, it can be set on all servers and takes effect only if the quorum is lost
   # (docs/disaster-recovery.md).
   as_new_cluster: false
   # With both `peers` and `as_new_cluster`: how long to wait for unresponsive peers before regarding them as lost.
@@ -149,8 +149,8 @@ limits:
   # The most rows and bytes that an atomic query or an atomic undo may write (docs/atomic-queries.md#limits).
   atomic_rows: 10_000
   atomic_bytes: 16_777_216
-  # How long an attempt of an atomic query may run, and so how long it can delay other writes. Time in which the
-  # server gets no CPU or only waits counts one third.
+  # How long an attempt of an atomic query may run, and so how long it can delay other writes. Only a third of the
+  # time counts while the server waits or gets no CPU.
   atomic_time_ms: 10_000
   # The most rows that a live query may read for one result, and the most bytes in that result
   # (docs/live-queries.md#limits).
@@ -233,7 +233,7 @@ bootstrap:
   # How far a standby stays behind the cluster.
   delay_ms: 0
 
-# When alert targets are notified (docs/alerts.md).
+# When alert targets are notified (docs/monitoring.md#alerts).
 alerts:
   # How long an issue must last before it is sent. A new leader needs a few seconds to learn the state of the cluster.
   begin_after_ms: 30_000

@@ -1,5 +1,5 @@
 # Three RewindDB servers that find each other, with a vault for their backups. docs/deployment.md says how to start them.
-# docs/disaster-recovery.md says how to recover them, and how to change their number.
+# docs/disaster-recovery.md says how to recover them.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,4 +1,4 @@
-"""The runbooks of docs/disaster-recovery.md, executed with the commands of deploy/kubernetes.yaml."""
+"""The manual's runbooks for recovery and scaling, executed with the commands of deploy/kubernetes.yaml."""
 
 import http.client
 
@@ -15,7 +15,8 @@ APPLY, ROLL_OUT = "kubectl apply -f kubernetes.yaml", "kubectl rollout status st
 
 def runbook(heading):
     """The blocks of commands below a heading, each a list of lines."""
-    return [block.code.splitlines() for block in read_blocks("docs/disaster-recovery.md") if block.heading == heading]
+    blocks = [*read_blocks("docs/disaster-recovery.md"), *read_blocks("docs/deployment.md")]
+    return [block.code.splitlines() for block in blocks if block.heading == heading]
 
 
 @pytest.fixture
@@ -53,7 +54,7 @@ def one_cluster(servers, *keys):
 
 
 def wait_for_backup(servers):
-    """See "Backups after a recovery"."""
+    """See "Which cluster a URL means" in docs/succession.md."""
     wait_until(lambda: query(servers, SYSTEM.table("backups")["state"].contains("successful")), "a backup")
 
 

@@ -4,10 +4,10 @@
 system_tables:
   _debug_scratch: Scratch space for tests, as in RethinkDB
   activity: "[Write activity](fields.md#activity) over time. Read with `get`"
-  alert_targets: "[Alert targets](alerts.md#from-a-driver)"
+  alert_targets: "[Alert targets](monitoring.md#alerts)"
   backup_log: The newest 2,000 backup and restore events
   backup_schedules: "[Schedules](backup.md#schedules)"
-  backup_tasks: "[Maintenance jobs](backup.md#maintenance-tasks)"
+  backup_tasks: "[Maintenance jobs](fields.md#backup_tasks)"
   backups: "[Backup jobs](backup.md#from-a-driver)"
   branch_diffs: "[What a branch changed](fields.md#branch_diffs). Read with `get`"
   branches: "The [branches](branches.md#from-a-driver) of all members"
@@ -33,13 +33,13 @@ system_tables:
   restores: "[Restore jobs](point-in-time-recovery.md#from-a-driver)"
   storage_checks: "`get(\"now\")` [checks the storage of all members](storage-damage.md#check-the-storage), and returns the result"
   rewinddb_issues: "RewindDB's `current_issues`, also [through a proxy](proxy-mode.md#queries-that-rewinddb-answers-itself)"
-  role_changes: "[Demotions and promotions](standby.md#from-a-driver) of this cluster"
-  schema_violations: "The [rows that do not match a schema](schemas.md#find-the-rows-that-do-not-match). Read with `get`"
+  role_changes: "[Demotions and promotions](succession.md#from-a-driver) of this cluster"
+  schema_violations: "The [rows that do not match a schema](schemas.md#add-a-schema-to-existing-rows). Read with `get`"
   server_config: Server names and tags
   server_status: Addresses and process details of each server
   sources: "[Live replication](live-replication.md) and its status"
   stats: "Query rates, table sizes and [stalls](monitoring.md#stalls)"
-  succession: "Whether this cluster is [current](standby.md#from-a-driver), and which one it succeeded"
+  succession: "Whether this cluster is [current](succession.md#from-a-driver), and which one it succeeded"
   table_config: Table definitions
   table_status: Table availability
   undo_conflicts: "The complete [conflict list](undo.md#from-a-driver) of an undo. Read with `get`"
@@ -52,7 +52,7 @@ system_tables:
   writes: "The [query history](query-history.md#from-a-driver). Read with `get`"
 
 issues:
-  alerts_undelivered: "An [alert target](alerts.md#delivery) has accepted nothing for five minutes"
+  alerts_undelivered: "An [alert target](monitoring.md#delivery) has accepted nothing for five minutes"
   backup_failed: The last backup failed
   backup_gap: The archive lag of a vault exceeds `backup.alarm_gap_ms`. The vault may be paused
   backup_log_grows: "The log [retained for a vault](vaults.md#when-a-vault-is-unavailable) has reached a quarter of its limit"
@@ -81,22 +81,22 @@ issues:
   branch_port_taken: Another program uses a branch's port
   branches_full: Branches have reached `branches.max_bytes` and refuse writes
   erasure_not_in_vault: "A vault has not received the [erasure list](erasure.md#the-erasure-list). Make it available again"
-  erasure_not_in_predecessor: "Erasures do not apply to the [backups from before a recovery](erasure.md#after-a-recovery-or-a-failover) until `rewinddb promote`"
-  backup_predecessor_expires: "Retention will begin to delete the [backups of an earlier cluster](retention.md#earlier-clusters). Hold those that you need"
+  erasure_not_in_predecessor: "Erasures do not apply to the [backups from before a recovery](succession.md#erasures) until `rewinddb promote`"
+  backup_predecessor_expires: "Retention will begin to delete the [backups of an earlier cluster](succession.md#backups-of-predecessors). Hold those that you need"
   certificate_expires: A certificate expires within two weeks. Critical once it has expired
   certificate_unusable: A reloaded certificate is unusable, so the previous one remains in use
   clock_leap: "The system clock jumped away from [log time](clocks.md)"
-  cluster_has_rival: "Another cluster [competes for this one's vault](standby.md#rivals). Critical while both write, or if the vault's URL does not lead to this cluster"
-  cluster_role_unknown: "A vault has not answered since the server started, so the cluster [may have been replaced](standby.md#the-replaced-cluster). Repair or remove the vault"
-  replication_ended: "This cluster does not [continue its predecessor's live replication](standby.md#live-replication). Run `rewinddb replicate`"
-  cluster_not_current: "This cluster is read-only, because it was [demoted or replaced](standby.md#the-replaced-cluster)"
+  cluster_has_rival: "Another cluster [competes for this one's vault](succession.md#rivals). Critical while both write, or if the vault's URL does not lead to this cluster"
+  cluster_role_unknown: "A vault has not answered since the server started, so the cluster [may have been replaced](succession.md#the-replaced-cluster). Repair or remove the vault"
+  replication_ended: "This cluster does not [continue its predecessor's live replication](succession.md#live-replication). Run `rewinddb replicate`"
+  cluster_not_current: "This cluster is read-only, because it was [demoted or replaced](succession.md#the-replaced-cluster)"
   cluster_unavailable: "There is no leader, so writes fail. See [Failover](cluster.md#failover)"
   constraint_lost: "A table has [lost a unique index, its row expiry or its schema](unique-indexes.md#lost-constraints-and-duplicates)"
   disk_full: "Writes are refused until [space is freed](troubleshooting.md#the-disk-is-full)"
   disk_nearly_full: A server's disk is nearly full
   expiry_paused: "[Row expiry](row-expiry.md#pausing) is paused for some tables, as after a restore"
-  log_write_error: "A server cannot write its [server log](server-log.md#when-the-log-stalls), or drops lines because nothing reads it"
-  member_not_in_peers: "A member is [missing from `--peers`](disaster-recovery.md#from-five-servers-to-three)"
+  log_write_error: "A server cannot write its [server log](monitoring.md#when-the-log-stalls), or drops lines because nothing reads it"
+  member_not_in_peers: "A member is [missing from `--peers`](deployment.md#from-five-servers-to-three)"
   storage_damaged: "A server's [rows are damaged](storage-damage.md), or differ from those of other members"
   older_members: "A member was downgraded to a version that lacks [a feature in use](atomic-queries.md#upgrades-and-cutovers)"
   past_short: "The [recovery window](point-in-time-recovery.md#without-a-vault) is short, for everything or for one table"

@@ -14,6 +14,7 @@ from rethinkdb.ast import DB, Table
 from rewinddb import driver_methods
 from rewinddb.cli.main import main
 from rewinddb.storage.rocks import PROPERTIES
+from tests.manual.command_helps import CommandHelps
 
 ROOT = Path(__file__).parents[2]
 DESCRIPTIONS = yaml.safe_load(Path(__file__).with_name("descriptions.yaml").read_text(encoding="utf-8"))
@@ -61,20 +62,19 @@ def help_texts(context):
 
 def commands():
     root = click.Context(main, info_name="rewinddb", terminal_width=HELP_WIDTH, **main.context_settings)
-    texts = dict(help_texts(root))
-    connection = re.compile(r"^Server to connect to:\n(?:  .*\n)+", re.MULTILINE)
-    common = connection.search(texts["rewinddb backup"])[0]
-
-    def shorten(found):
-        return "Server to connect to: see Connection options.\n" if found[0].split() == common.split() else found[0]
-
+    helps = CommandHelps(dict(help_texts(root)))
     return page(
         "Commands",
         "the commands' help",
-        """This page has the `--help` text of every command. Defaults are in brackets. Ctrl-C cancels a command's job on
-        the server. See also [JSON output](json-output.md) and the [glossary](glossary.md).""",
-        f"## Connection options\n\n```text\n{common}```",
-        *(f"## {name}\n\n```text\n{connection.sub(shorten, text)}\n```" for name, text in texts.items()),
+        """Every command describes itself with `--help`. Defaults are in brackets, and `TARGET` is a
+        [recovery target](point-in-time-recovery.md#recovery-targets). Unless stated otherwise, the exit code is 0 for
+        success, 1 for a failure or a problem that a check has found, and 2 for a usage error. Dumps and imports also
+        exit with 2 if they copied the rows, but not everything else. Ctrl-C cancels a command's job on the server.""",
+        table(["Subject", "Commands"], helps.index()),
+        "## Shared options",
+        "A command takes the connection and [output](json-output.md) options, unless it lists other shared options.",
+        helps.shared_options(),
+        *helps.sections(),
     )
 
 
@@ -87,8 +87,10 @@ def settings():
         parts.append(f"## {name}")
         if above:
             parts.append(linked(re.sub(r"(?m)^# ?", "", above.replace("#   ", "#     ")).strip()))
-        rows = [[f"`{name}`", f"`{value.strip()}`", "See above."]] if value else setting_rows(name, body)
-        parts.append(table(["Setting", "Default", "Description"], rows))
+        if value:
+            parts.append(f"The default of `{name}` is `{value.strip()}`.")
+        else:
+            parts.append(table(["Setting", "Default", "Description"], setting_rows(name, body)))
     return page(
         "Settings",
         "conf/single.yaml",
@@ -127,24 +129,29 @@ def system_tables(tables):
     """`tables` are the SystemTable objects of an assembled server."""
     descriptions = described("system_tables", [one.name for one in tables])
 
-    def rows(is_listed):
-        for one in sorted(tables, key=lambda one: one.name):
-            if one.is_listed == is_listed:
-                access = "`admin` only" if one.admin_only else "any user, filtered" if one.is_open else "default"
-                yield [f"`{one.name}`", f"`{one.key}`", access, descriptions[one.name]]
+    def listing(is_listed, access):
+        found = [one for one in tables if (one.is_listed, access_to(one)) == (is_listed, access)]
+        return table(["Table", "Content"], sorted([f"`{one.name}`", descriptions[one.name]] for one in found))
 
-    header = ["Table", "Primary key", "Access", "Content"]
+    def access_to(one):
+        return "admin" if one.admin_only else "open" if one.is_open else "granted"
+
+    other_keys = ", ".join(sorted(f"`{one.name}` (`{one.key}`)" for one in tables if one.key != "id"))
     return page(
         "System tables",
         "the server's tables and tests/manual/descriptions.yaml",
-        """System tables are in the database `rethinkdb`. By default, `admin` can use a table and grant access to
-        others. In a table that is open to any user, the user's permissions determine what it returns and accepts.""",
+        f"""System tables are in the database `rethinkdb`. By default, `admin` can use a table and grant access to
+        others. The primary key is `id`, except in {other_keys}.""",
         "## RethinkDB's tables",
         "These follow RethinkDB, with a few [differences](differences.md).",
-        table(header, rows(True)),
+        listing(True, "granted"),
         "## Additional tables",
         "`table_list()` omits these, because monitoring tools compare its result with RethinkDB's.",
-        table(header, rows(False)),
+        listing(False, "granted"),
+        "Any user can use the following tables. The user's permissions determine what they return and accept.",
+        listing(False, "open"),
+        "Only `admin` can use the rest.",
+        listing(False, "admin"),
     )
 
 
@@ -176,7 +183,7 @@ def issues():
         "the source and tests/manual/descriptions.yaml",
         """An issue is a row of `rethinkdb.current_issues`, with the fields `id`, `type`, `critical`, `description` and
         `info`. All cluster members report the same issues. `rewinddb status` lists them and exits with 1 if one is
-        critical, and [alerts](alerts.md) send notifications about them.""",
+        critical, and [alerts](monitoring.md#alerts) send notifications about them.""",
         table(["Type", "Severity", "Meaning"], rows),
     )
 
@@ -208,12 +215,12 @@ def metric_declarations(tree):
 
 def metrics():
     declared = [one for _, tree in sources_with("MetricFamily(") for one in metric_declarations(tree)]
-    declared += [(f"storage_{name}", "gauge", [], f"The property `{source}`.") for name, source in PROPERTIES.items()]
+    properties = [[f"`rewinddb_storage_{name}`", f"`{source}`"] for name, source in PROPERTIES.items()]
     rows = [
         [
-            f"`rewinddb_{name.removeprefix('rewinddb_')}{'_total' if kind == 'counter' else ''}`",
+            f"`rewinddb_{name.removeprefix('rewinddb_')}{'_total' if kind == 'counter' else ''}"
+            + ("{" + ", ".join(labels) + "}`" if labels else "`"),
             kind,
-            ", ".join(f"`{label}`" for label in labels),
             text,
         ]
         for name, kind, labels, text in declared
@@ -224,7 +231,8 @@ def metrics():
         """`/metrics` serves these metrics for [Prometheus](monitoring.md#prometheus-and-grafana), together with the
         standard `process_*` metrics, such as `process_resident_memory_bytes`, `process_cpu_seconds_total` and
         `process_open_fds`. Only the leader reports `rewinddb_source_*`.""",
-        table(["Metric", "Type", "Labels", "Description"], sorted(rows)),
+        table(["Metric and labels", "Type", "Description"], sorted(rows)),
+        table(["Gauge", "Property of RocksDB"], sorted(properties)),
     )
 
 

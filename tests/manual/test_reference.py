@@ -8,8 +8,10 @@ import re
 import subprocess
 import sys
 
+import click
 import pytest
 
+from rewinddb.cli.main import main
 from rewinddb.server.system_tables import SystemTables
 from tests.manual import reference
 from tests.manual.reference import ROOT
@@ -79,6 +81,19 @@ def test_page_covers_the_recorded_public_surface(name, entry):
     text = (DOCS / name).read_text(encoding="utf-8")
     assert recorded
     assert [one for one in recorded if not re.search(rf"(`|## ){re.escape(one)}\b", text)] == []
+
+
+def test_commands_page_names_each_option_under_its_command():
+    sections = dict(part.split("\n", 1) for part in (DOCS / "commands.md").read_text("utf-8").split("\n## "))
+    _, *helps = reference.help_texts(click.Context(main, info_name="rewinddb", **main.context_settings))
+    missing = [
+        (name, flag)
+        for name, text in helps
+        for flag in re.findall(r"^  (?:-\w, )?(--[\w-]+)", text, re.MULTILINE)
+        if name != "rewinddb member add" and flag not in sections.get(name, "") + sections["Shared options"]
+    ]
+    assert len(helps) > 50
+    assert missing == []
 
 
 def test_tests_named_in_the_guarantees_exist():

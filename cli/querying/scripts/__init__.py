@@ -1,4 +1,4 @@
-"""Runs the Python text of `rewinddb query` and `rewinddb shell`, by the four rules of docs/shell.md.
+"""Runs the Python text of `rewinddb query` and `rewinddb shell`, by the four rules of docs/script-rules.md.
 
 The rules are frozen (docs/decisions/061-frozen-scripts-and-csv.md): a refusal may come earlier or get a better message,
 and no other outcome changes.

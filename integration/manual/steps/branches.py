@@ -1,8 +1,5 @@
 """Test steps for docs/branches.md."""
 
-# %% Branches: after block 1
-guide.ten_minutes_pass()
-
 # %% Review a migration: start
 guide.replace("port=28100", f"port={r.db('rethinkdb').table('branches').get('staging')['port'].run(conn)}")
 

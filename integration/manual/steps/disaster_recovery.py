@@ -34,5 +34,5 @@ wait_until(lambda: r.db("rethinkdb").table("members").filter({"role": "voter"}).
 guide.machine("a").server.kill()
 guide.replace("kill PID", "echo")  # the next `serve` stops the server
 
-# %% Members that joined with tokens: after block 1
+# %% The quorum is lost: after block 1
 assert r.table("people").insert({"id": 2}).run(guide.machine("b").connect())["inserted"] == 1

@@ -2,6 +2,3 @@
 
 # %% Upgrading: start
 guide.follow_backup_guide()
-
-# %% Upgrading: after block 2
-guide.main.serve()  # the restart

@@ -1,4 +1,4 @@
-"""Test steps for docs/alerts.md."""
+"""Test steps for docs/monitoring.md."""
 
 # %% Alerts: start
 from integration.kit.clusters import free_port
@@ -8,8 +8,10 @@ web = Web()
 guide.cleanup(web.close)
 Path("webhook.txt").write_text(web.url)
 Path("etc/rewinddb/mail").write_text("secret")
-guide.replace("https://hooks.slack.com/services/...", web.url)
 guide.replace("smtp://db@mail.example.com", f"smtp://db@127.0.0.1:{free_port()}")
 
-# %% From a driver: after block 1
-assert len(web.requests) >= 2
+# %% Alerts: after block 1
+assert web.requests
+
+# %% Slow query log: after block 2
+wait_until(lambda: "slow query" in guide.main.server.output, "the line")
