@@ -14,15 +14,12 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import Any, Final, Protocol
+from typing import Any, Protocol
 
 from OpenSSL import SSL
 
 from rewinddb.consensus.connections import is_tls
-
-HEADER_BYTES: Final = 5  # of a record: its type, the version, and the length of its body
-MAX_PLAIN_BYTES: Final = 1 << 14  # in one record
-MAX_EXPANSION_BYTES: Final = HEADER_BYTES + 2048  # what encryption may add to a record (RFC 5246, section 6.2.3)
+from rewinddb.proxy.tls_records import HEADER_BYTES, MAX_PLAIN_BYTES, records_of
 
 
 class Certificate(Protocol):
@@ -38,11 +35,12 @@ class TlsTransport(asyncio.Protocol):
     `connection_lost` receives the `SSL.Error`.
     """
 
-    __slots__ = ("_early", "_failure", "_is_closing", "_is_open", "_raw", "_tls", "_unread", "protocol")
+    __slots__ = ("_early", "_failure", "_is_closing", "_is_open", "_raw", "_records", "_tls", "_unread", "protocol")
 
     def __init__(self, protocol: Any, certificate: Certificate, *, is_client: bool = False) -> None:
         self.protocol = protocol
         self._tls = SSL.Connection(certificate.getContext())
+        self._records = records_of(self._tls)
         self._raw: Any = None
         self._unread = b""  # the start of a record
         self._early: list[bytes] | None = []  # written during the handshake; None after it
@@ -67,8 +65,7 @@ class TlsTransport(asyncio.Protocol):
         size = len(data) - HEADER_BYTES
         if self._is_open and not self._unread and size > 0 and size == data[3] << 8 | data[4]:
             try:  # exactly one record, which is what a small query or message takes
-                self._tls.bio_write(data)
-                plain = self._tls.recv(size)
+                plain = self._records.decrypt(data)
             except SSL.WantReadError:
                 self._send_output()
             except SSL.Error as error:
@@ -97,21 +94,14 @@ class TlsTransport(asyncio.Protocol):
             if self._early is not None and not self._is_closing:
                 self._early.append(data)
             return
-        tls, size = self._tls, len(data)
         try:
-            done = size and tls.send(data)  # encrypts one record
-            if done == size:
-                if size:
-                    self._raw.write(tls.bio_read(size + MAX_EXPANSION_BYTES))
-                return
-            view, records = memoryview(data), [tls.bio_read(done + MAX_EXPANSION_BYTES)]
-            while done < size:
-                done += tls.send(view[done : done + MAX_PLAIN_BYTES])
-                records.append(tls.bio_read(MAX_PLAIN_BYTES + MAX_EXPANSION_BYTES))
+            if type(data) is bytes and 0 < len(data) <= MAX_PLAIN_BYTES:
+                self._raw.write(self._records.encrypt(data))
+            elif data:
+                parts = (data[at : at + MAX_PLAIN_BYTES] for at in range(0, len(data), MAX_PLAIN_BYTES))
+                self._raw.writelines([self._records.encrypt(bytes(part)) for part in parts])
         except SSL.Error as error:
             self._end(error)
-        else:
-            self._raw.writelines(records)
 
     def close(self) -> None:
         """Closes once everything written is sent. It does not wait for the peer's `close_notify`."""
@@ -151,7 +141,7 @@ class TlsTransport(asyncio.Protocol):
 
     def _receive_records(self, data: bytes) -> None:
         """Passes on the content of all whole records in one piece, even if a later one ends the connection."""
-        view, start, parts, failure = memoryview(data), 0, [], None
+        start, parts, failure = 0, [], None
         try:
             while len(data) - start >= HEADER_BYTES and not self._raw.is_closing():
                 header = data[start : start + HEADER_BYTES]
@@ -159,7 +149,7 @@ class TlsTransport(asyncio.Protocol):
                 end = start + HEADER_BYTES + (header[3] << 8 | header[4]) if is_tls(header) else len(data)
                 if end > len(data):
                     break
-                parts.append(self._decrypt(view[start:end]))
+                parts.append(self._decrypt(data[start:end]))
                 start = end
         except SSL.Error as error:
             failure = error
@@ -169,12 +159,12 @@ class TlsTransport(asyncio.Protocol):
         if failure is not None:
             self._end(failure)
 
-    def _decrypt(self, record: memoryview) -> bytes:
+    def _decrypt(self, record: bytes) -> bytes:
         """Returns the application data in a record, if any. Raises SSL.Error."""
-        self._tls.bio_write(record)
         try:
             if self._early is None:
-                return self._tls.recv(len(record))
+                return self._records.decrypt(record)
+            self._tls.bio_write(record)
             self._tls.do_handshake()
         except SSL.WantReadError:
             self._send_output()

@@ -21,7 +21,8 @@ from rewinddb.consensus.connections import Dialer
 from rewinddb.model.listen_address import ListenAddress
 from rewinddb.proxy.acceptor import Acceptor
 from rewinddb.proxy.sockets import open_sockets
-from rewinddb.proxy.tls_transport import MAX_PLAIN_BYTES, Certificate, TlsTransport
+from rewinddb.proxy.tls_records import MAX_PLAIN_BYTES
+from rewinddb.proxy.tls_transport import Certificate, TlsTransport
 from rewinddb.server.host.loop_timers import LoopTimers
 
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)  # for SO_LINGER
