@@ -1,4 +1,6 @@
-"""Rebuilds the rows of a stopped server from a checkpoint, a vault or what is readable of them, and its own log.
+"""`rewinddb repair`: gives a stopped server with damaged rows a sound copy of them, without losing a write.
+
+It starts from a checkpoint, a vault or what is readable of the rows, and replays the server's own log.
 
 Invariant: a sound log and the identity are only read. The new rows replace the old ones by one rename, after they have
 passed the full check at an entry from which the log continues. The next start applies the rest.
@@ -57,7 +59,10 @@ from rewinddb.wal.inspection import scan
 
 @dataclass(frozen=True, slots=True)
 class Repaired:
-    """The rows are as of `log_index`, the log ends at `last_index`, and the damaged files are in `kept`."""
+    """The report of a successful repair.
+
+    The rows are as of `log_index`, the log ends at `last_index`, and the damaged files are in `kept`.
+    """
 
     finding: Finding
     source: str
@@ -119,6 +124,8 @@ def _has_peers(directory: DataDirectory) -> bool:
 
 
 class _Repair:
+    """One run of the command, which confirms the damage and tries each source until one yields sound rows."""
+
     def __init__(self, directory: DataDirectory, progress: Progress, warn: Callable[[str], None]) -> None:
         self._directory = directory
         self._progress = progress
@@ -155,6 +162,7 @@ class _Repair:
         self._replacement = self._advice.replacement
 
     def run(self, vault: VaultAccess | None, is_log_changed: bool) -> Repaired | None:
+        """Repairs the rows, or returns None if they are sound. Without a source, raises ToolFailed with advice."""
         directory = self._directory
         if not spare_bytes(directory.path):
             self._delete_leftovers()
@@ -210,6 +218,7 @@ class _Repair:
         return None if damage is None else damage.as_finding(self._directory.path)
 
     def _examine(self, *only_files: str) -> Damage | None:
+        """Looks for damage in the named files of the rows, or in all. It waits out a brief I/O error."""
         rows, errors = self._directory.rows, ReadErrors(monotonic_seconds)
         try:
             installed_snapshot(rows)
@@ -248,7 +257,10 @@ class _Repair:
             raise Corrupt(f"{damage}.")
 
     def _replace(self, finding: Finding, rows: Path, log_index: int) -> None:
-        """Swaps the rows. After a crash, the next start or repair completes this or finds the old rows."""
+        """Puts the rebuilt rows in the place of the damaged ones.
+
+        After a crash, the next start or repair completes this or finds the old rows.
+        """
         directory, record = self._directory, self._record
         record.open(finding)
         record.save()

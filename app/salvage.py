@@ -1,4 +1,6 @@
-"""The last source of a repair: the damaged rows themselves, if the damage lies in an index or a dropped table.
+"""Saves the readable tables of damaged rows, for a repair that has neither a sound checkpoint nor a vault.
+
+That loses nothing if the damage lies in an index or a dropped table.
 
 Invariant: no row is skipped. A table is copied whole, or the log drops it, or the rows are not replaced. A server
 that cannot start in order to drop a table gets a separate data directory with the complete ones.
@@ -41,7 +43,7 @@ EntriesAfter = Callable[[int], Iterator[LogEntry]]
 
 
 class UnreadableTables(Corrupt):
-    """Existing tables have lost rows."""
+    """Names the tables that a repair cannot copy, because some of their rows are unreadable."""
 
     def __init__(self, catalog: Catalog, table_ids: set[int]) -> None:
         self.table_ids = table_ids

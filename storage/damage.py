@@ -38,12 +38,16 @@ def is_io_error(error_text: str) -> bool:
 
 
 def named_file(text: str) -> str:
+    """Returns the name of the storage file that an error message mentions, or ""."""
     named = _TABLE_FILE.search(text) or _METADATA_FILE.search(text)
     return named[0] if named else ""
 
 
 class Suspicions:
-    """`listener` receives the name of a suspected file, or "", on the thread that has met the error."""
+    """Passes signs of damage from the code that meets them to the service that checks them.
+
+    `listener` receives the name of a suspected file, or "", on the thread that has met the error.
+    """
 
     def __init__(self) -> None:
         self.listener: Callable[[str], object] = lambda file: None

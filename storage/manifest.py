@@ -1,4 +1,6 @@
-"""Checks and writes a MANIFEST, RocksDB's list of files, where rocksdict has no call for that.
+"""Lets checks and repairs work with a MANIFEST, the file in which RocksDB lists the files of a database.
+
+They need to find damage in it, and to open only some of the files. rocksdict has no calls for that.
 
 It has LevelDB's log format: blocks of 32 KiB, with records of a masked CRC-32C, a length, a type and a payload.
 """

@@ -1,4 +1,6 @@
-"""The full check of rows, checkpoints and log, which scrubs, comparisons, snapshots, standbys and repairs share.
+"""Finds damage by reading a server's rows, checkpoints and log, and verifying their checksums and row counts.
+
+Scrubs, comparisons, snapshots, standbys and repairs all use this check.
 
 Rows that are in use are read through a frozen copy. Damage is reported only if a new reader fails
 on the same file again.
@@ -53,7 +55,10 @@ _BAD_BLOCK: Final = re.compile(r"block checksum mismatch: .* offset (\d+) size \
 
 
 class Position(Event, tag="position", frozen=True):
-    """How far a check has come: the next key of the rows, and then the last checkpoint and segment that it has read."""
+    """How far a check has come, so that it can continue there after a restart.
+
+    It has the next key of the rows, and then the last checkpoint and segment that were read.
+    """
 
     key: bytes = b""
     checkpoint: str = ""
@@ -61,12 +66,15 @@ class Position(Event, tag="position", frozen=True):
 
 
 class Damage(Struct, frozen=True):
+    """A damaged file that a check has found, and what is wrong with it. Once recorded, it is a `Finding`."""
+
     kind: str
     path: Path
     message: str
 
     @classmethod
     def of(cls, error: StorageDamaged, directory: Path, kind: str = UNREADABLE) -> Damage:
+        """Turns an error of the storage engine into a description for the operator."""
         message = " ".join(error.message.removeprefix(ENGINE_FAILED).replace(f"{directory}/", "").split())
         message = _BAD_BLOCK.sub(r"the block at offset \1 does not match its checksum", message)
         message = re.sub(rf"^{re.escape(error.file)} ", "it ", message.replace("Corruption: ", ""))
@@ -81,7 +89,10 @@ class Damage(Struct, frozen=True):
 
 
 class CheckResult(Struct):
-    """A check ends at damaged `rows`. `history` may include checkpoints and segments that were deleted meanwhile."""
+    """What a check has found.
+
+    A check ends at damaged `rows`. `history` may include checkpoints and segments that were deleted meanwhile.
+    """
 
     rows: Damage | None = None
     history: list[Damage] = []
@@ -90,7 +101,7 @@ class CheckResult(Struct):
 
 
 class CheckStorage(WorkerRequest[CheckResult, Position, Never], tag="check_storage", frozen=True, kw_only=True):
-    """What to check.
+    """The request for a check: which files to read, and how fast.
 
     Attributes:
         log_index: The state that `rows` must hold.
@@ -116,7 +127,7 @@ class CheckStorage(WorkerRequest[CheckResult, Position, Never], tag="check_stora
 
 
 class Check:
-    """Runs a request in small steps."""
+    """Carries out a `CheckStorage` in small steps, so that the caller can limit its rate or do other work."""
 
     def __init__(self, request: CheckStorage) -> None:
         self.result = CheckResult()
@@ -133,7 +144,7 @@ class Check:
         return Position(self._keys.position, self._checkpoint, self._segment)
 
     def step(self) -> float | None:
-        """Returns the pause before the next step, or None at the end. Raises RewindError or OSError."""
+        """Reads a little, and returns the seconds to pause, or None at the end. Raises RewindError or OSError."""
         began_s, rate = time.thread_time(), self._rate
         if (size := next(self._steps, None)) is None:
             return None
@@ -141,7 +152,7 @@ class Check:
         return max(size, (time.thread_time() - began_s) * BYTES_PER_CPU_S) / rate if rate else 0.0
 
     def finish(self, report: Callable[[Position], object] = lambda position: None) -> CheckResult:
-        """Blocks until the end."""
+        """Runs all remaining steps, and reports the position now and then. Blocks."""
         owed_s, reported_s = 0.0, time.monotonic()
         while (pause_s := self.step()) is not None:
             if (owed_s := owed_s + pause_s) >= MIN_PAUSE_S:
@@ -202,7 +213,7 @@ class Check:
         self._has_read_rows = True
 
     def _slice(self, rows: Path, steps: Steps) -> Steps:
-        """Takes steps until a paced check should replace its copy of the rows."""
+        """Reads from one frozen copy of the rows, until it is so old that it keeps too many deleted files."""
         request = self._request
         began_s = measured_s = time.monotonic()
         with closing(steps):
@@ -219,7 +230,7 @@ class Check:
                         return
 
     def _find_affected(self, file: Path) -> Generator[int, None, str]:
-        """Says what an unreadable file of the rows puts at stake."""
+        """Names the tables and indexes that have data in an unreadable file."""
         if file.suffix == ".sst":
             with suppress(StorageDamaged), self._stable_rows() as rows:
                 self._rate = 0  # compactions continue until the damage is reported
@@ -251,7 +262,7 @@ class Check:
 
 
 def describe_damage(error: StorageDamaged, rows: Path, scratch: Path) -> Damage:
-    """Adds what is at stake to an error from the rows of a stopped server, as far as a check can tell."""
+    """Describes an error in a stopped server's rows, with the affected tables if a check can name them."""
     with suppress(RewindError, OSError):
         request = CheckStorage(rows=rows, log_index=0, scratch=scratch, is_live=True, only_files=(error.file,))
         if damage := Check(request).finish().rows:
@@ -260,6 +271,7 @@ def describe_damage(error: StorageDamaged, rows: Path, scratch: Path) -> Damage:
 
 
 def check_storage(request: CheckStorage, pipe: WorkerPipe[Position, Never]) -> CheckResult:
+    """Runs a check in a worker process."""
     try:
         return Check(request).finish(pipe.send)
     except OSError as error:
@@ -267,6 +279,7 @@ def check_storage(request: CheckStorage, pipe: WorkerPipe[Position, Never]) -> C
 
 
 def _confirmed(read: Callable[[], Steps]) -> Generator[int, None, StorageDamaged | None]:
+    """Repeats a read until it passes, or fails twice on one file. Returns that error, if any."""
     failed: set[str] = set()
     while len(failed) < MAX_ATTEMPTS:
         try:

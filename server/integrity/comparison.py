@@ -1,4 +1,6 @@
-"""Compares the members' rows as of one log entry: weekly, and for `rewinddb verify --storage`.
+"""Finds wrong rows behind valid checksums, by comparing digests of the members' tables as of one log entry.
+
+It runs weekly, and for `rewinddb verify --storage`.
 
 Invariant: a member is declared damaged only if it differs twice in a row from a majority of all voters, and all of them
 run one version. Any other lasting difference is only reported.
@@ -35,7 +37,9 @@ MAX_NAMED_TABLES: Final = 5
 
 
 class ComparisonDocument(Document, frozen=True, kw_only=True):
-    """The entry that stores a new `id` is the one as of which the members are compared.
+    """The replicated record of the latest comparison.
+
+    The entry that stores a new `id` is the one as of which the members are compared.
 
     Attributes:
         completed_ms: The end of the last comparison in which all members took part.
@@ -53,6 +57,8 @@ COMPARISONS: Final = documents.Collection(BARRIER_COLLECTION, ComparisonDocument
 
 
 class MemberReport(Struct):
+    """What `verify --storage` reports about one member."""
+
     name: str
     read_bytes: int = 0
     problems: list[str] = []
@@ -67,7 +73,10 @@ class StorageReport(Struct):
 
 
 class Difference(NamedTuple):
-    """The members outside the majority if it `is_decided`, or else all. Empty if they agree."""
+    """Which members disagree, and in which tables.
+
+    `members` are those outside the majority if it `is_decided`, or else all. It is empty if they agree.
+    """
 
     members: set[int]
     table_ids: set[int]
@@ -75,6 +84,7 @@ class Difference(NamedTuple):
 
 
 def find_difference(outcomes: Mapping[int, Outcome], voters: Collection[int]) -> Difference:
+    """Compares the members' digests, and decides by a majority of the voters which are wrong."""
     digests = {member: one.digests for member, one in outcomes.items()}
     all_ids = {table_id for one in digests.values() for table_id in one}
     table_ids = {table_id for table_id in all_ids if len({one.get(table_id) for one in digests.values()}) > 1}
@@ -86,6 +96,8 @@ def find_difference(outcomes: Mapping[int, Outcome], voters: Collection[int]) ->
 
 
 class Comparisons:
+    """Starts comparisons on the leader, and acts on their results."""
+
     def __init__(self, server: ServerContext, checks: MemberChecks) -> None:
         self._server = server
         self._checks = checks
@@ -150,7 +162,10 @@ class Comparisons:
         return reports or {cluster.member_id: MemberReport(cluster.name)}
 
     async def _compare(self, reports: dict[int, MemberReport], is_paced: bool) -> int | None:
-        """Adds the differences to the reports, and returns the log index that was compared."""
+        """Compares the members, twice if they differ, and adds the differences to the reports.
+
+        Returns the log index that was compared, or None without two members to compare.
+        """
         outcomes = await self._digests(reports, is_paced)
         difference = first = find_difference(outcomes, self._server.cluster.conf.voters)
         if first.members:
@@ -178,7 +193,7 @@ class Comparisons:
         return log_index
 
     async def _digests(self, reports: dict[int, MemberReport], is_paced: bool) -> dict[int, Outcome]:
-        """Returns the outcomes that have digests."""
+        """Has the sound members compute digests as of one new log entry, and returns the outcomes that have them."""
         if len(members := _sound(reports)) < 2:
             return {}
         request = Request(id=secrets.token_hex(8), task="digest", is_paced=is_paced)
@@ -194,7 +209,7 @@ class Comparisons:
         return outcomes
 
     def _may_write(self) -> bool:
-        """The log of a demoted cluster must end with its demotion."""
+        """Whether a comparison may append to the log. That of a demoted cluster must end with its demotion."""
         return self._server.replica.can_write()
 
     def _store(self, document: ComparisonDocument) -> Deferred[None]:

@@ -1,4 +1,4 @@
-"""Collects all findings about one server's storage.
+"""Decides whether one server's storage is damaged. Every error and every result of a check is reported here.
 
 Invariant: an error is only a suspicion. The rows count as damaged once a check has read the same damage again, or two
 comparisons have found them in a minority. They stay so until they are replaced, or a whole check passes.
@@ -42,7 +42,9 @@ RECOVERY_POLL_S: Final = 15.0  # between two reads of a file whose I/O error has
 
 
 class StorageHealth:
-    """`on_change` is called when the rows become damaged or sound.
+    """Checks suspected files, records confirmed damage as a finding, and withdraws it when it has ended.
+
+    `on_change` is called when the rows become damaged or sound.
 
     Attributes:
         passed_failure: The error that has paused the node, once a check has found the files sound after it.
@@ -92,7 +94,7 @@ class StorageHealth:
     # -- findings
 
     def suspect(self, file: str) -> None:
-        """Checks the storage files of that name, ANY_FILE or ANY_SEGMENT."""
+        """Starts a check of a file that may be damaged. `file` is its name, ANY_FILE or ANY_SEGMENT."""
         if self.damage is None and not self._is_stopped:
             self._suspects.add(file)
             self._confirming.start(self._confirm)
@@ -216,7 +218,7 @@ class StorageHealth:
         self._on_change()
 
     def take_replaced(self, engine: Engine, rows: Path) -> bool:
-        """Called when a snapshot has replaced `rows`. If they are damaged, sets them aside and returns True."""
+        """Sets aside the `rows` that a snapshot has replaced if they are damaged, and returns whether they are."""
         finding, data_dir = self._record.damage_of(rows), self._directory.path
         if finding is None:
             return False

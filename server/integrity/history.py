@@ -25,7 +25,7 @@ Sleep = Callable[[float], Awaitable[None]]
 
 
 class Checkpoints(Protocol):
-    """The required parts of `backup.service.checkpoints.lifecycle.CheckpointManager`."""
+    """What checks and repairs need from the server's checkpoints. `CheckpointManager` implements it."""
 
     is_frozen: bool
     is_expendable: bool
@@ -41,7 +41,10 @@ class Checkpoints(Protocol):
 
 
 class LocalHistory:
-    """`on_retired` closes whatever still reads the retired files."""
+    """Lists a server's checkpoints and log segments for checks, and takes the damaged ones out of use.
+
+    `on_retired` closes whatever still reads the retired files.
+    """
 
     def __init__(self, server: ServerContext, checkpoints: Checkpoints, on_retired: Callable[[], None]) -> None:
         self.checkpoints = checkpoints
@@ -51,19 +54,19 @@ class LocalHistory:
         self._lock = DeferredLock()
 
     def segments(self) -> tuple[tuple[Path, int], ...]:
-        """See `CheckStorage`."""
+        """Returns the log segments to check, in the form of `CheckStorage.segments`."""
         retained = [(path, 0) for path in self.checkpoints.stored_segments()]
         return *retained, *((one.path, one.end) for one in self._unreleased() if one.end)
 
     async def still_present(self, damages: list[Damage]) -> list[Damage]:
-        """Omits the files that the server itself has deleted, moved or recycled during a check."""
+        """Returns the damage that still counts, without files that the server itself has removed during the check."""
         while damages and self.checkpoints.is_deleting:
             await self._sleep(POLL_S)
         present = {path for path, _ in (*self.checkpoints.stored(), *self.segments())}
         return [one for one in damages if one.path in present or one.path.parent in present]
 
     async def set_aside(self, damages: list[Damage]) -> None:
-        """Raises RewindError or OSError."""
+        """Moves damaged checkpoints and log segments to `damaged/`. Raises RewindError or OSError."""
         async with self._lock:
             damages = await self.still_present(damages)
             if paths := {path for one in damages if one.kind == CHECKPOINT for path in (one.path, one.path.parent)}:
@@ -73,12 +76,16 @@ class LocalHistory:
                 await self._discard_log(max(names)[0])
 
     async def retire_sharing(self, finding: Finding) -> None:
+        """Sets aside the checkpoints that share a damaged file with the rows."""
         async with self._lock:
             await self.checkpoints.retire_sharing(finding, self._sleep)
             self._on_retired()
 
     async def _discard_log(self, number: int) -> None:
-        """A new segment repeats the vote and the membership, and a flush covers the entries."""
+        """Gives up the log up to the damaged segment `number`, once nothing depends on it.
+
+        For that, a new segment repeats the vote and the membership, and a flush covers the entries.
+        """
         store, node = self._server.log_store, self._server.node
         while store.segments[-1].number <= number:
             store.roll()

@@ -1,4 +1,4 @@
-"""Runs a scrub or a digest on several members for the leader.
+"""Lets the leader have each member check its own files (a scrub) or hash its tables (a digest).
 
 The leader repeats its request, and each member answers with its progress, so any message may be lost. A member gives
 up once the requests stop.
@@ -35,7 +35,9 @@ MAX_UNFLUSHED_BYTES: Final = 32 << 20  # the checkpoint at the entry flushes the
 
 
 class Request(msgspec.Struct, tag="request", frozen=True, kw_only=True):
-    """`task` is "scrub", "digest" or "verdict".
+    """The leader's request to the members.
+
+    `task` is "scrub", "digest", or "verdict", which notifies a member that its rows differ from the majority's.
 
     Attributes:
         committed_index: For a digest, once its entry is at or before this index.
@@ -51,7 +53,10 @@ class Request(msgspec.Struct, tag="request", frozen=True, kw_only=True):
 
 
 class Outcome(msgspec.Struct, tag="outcome", kw_only=True):
-    """`is_ready` says that the member awaits the entry. `problems` has its findings, or why it could not check."""
+    """A member's answer to a `Request`: its progress, and finally its result.
+
+    `is_ready` says that the member awaits the entry. `problems` has its findings, or why it could not check.
+    """
 
     id: str
     is_ready: bool = False
@@ -68,7 +73,10 @@ _decoder: Final[msgspec.msgpack.Decoder[Request | Outcome]] = msgspec.msgpack.De
 
 
 class MemberChecks:
-    """Both sides of the protocol. `scrub` runs a whole pass at full speed."""
+    """Sends requests for checks as the leader, and carries them out as a member.
+
+    `scrub` checks all of this server's files at full speed.
+    """
 
     def __init__(
         self,
@@ -92,7 +100,7 @@ class MemberChecks:
     # -- the leader
 
     async def gather(self, request: Request, members: Collection[int], until_ready: bool = False) -> dict[int, Outcome]:
-        """Returns the outcome of each member."""
+        """Sends a request until each member has finished or fallen silent, and returns their outcomes."""
         cluster, began_s = self._server.cluster, self._seconds()
         outcomes: dict[int, Outcome] = {}
         while waiting := [member for member in members if member not in outcomes]:
@@ -133,7 +141,10 @@ class MemberChecks:
             self._task.cancel()
 
     def _answer(self, member: int, request: Request) -> Outcome:
-        """A former leader may finish its check, but not interrupt that of its successor."""
+        """Starts the work for a request if it is new, and returns its progress.
+
+        A former leader may finish its check, but not interrupt that of its successor.
+        """
         is_new = request.id != self._request.id
         if is_new and self._task.is_running and member != self._server.cluster.leader_id:
             return Outcome(id=request.id, is_done=True, problems=["not checked: the leader has changed"])
@@ -190,7 +201,10 @@ class MemberChecks:
         outcome.digests = result.digests
 
     def on_entry(self, request_id: str) -> None:
-        """Must be called while the applied state is exactly that after the entry which names a request."""
+        """Takes the checkpoint from which this member computes its digests.
+
+        Must be called while the applied state is exactly that after the entry which names a request.
+        """
         outcome, engine = self._outcome, self._server.machine.engine
         if outcome.id != request_id or not outcome.is_ready or outcome.is_done or outcome.log_index:
             return  # also after a snapshot, which has cancelled the check

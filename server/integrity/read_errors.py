@@ -35,7 +35,10 @@ class Unconfirmed(RewindError):
 
 
 class ReadErrors:
-    """Remembers since when each file has failed, until a check meets no I/O error."""
+    """Distinguishes lasting I/O errors from brief ones.
+
+    Remembers since when each file has failed, until a check meets no I/O error.
+    """
 
     def __init__(self, seconds: MonotonicClock) -> None:
         self._seconds = seconds

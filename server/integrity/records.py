@@ -1,4 +1,4 @@
-"""The files in which a data directory records damage.
+"""Keeps what a server knows about its damage in files beside the rows, where a restart or a repair can read it.
 
 damage.json    the latest finding, and the vaults that a repair can use if the catalog is unreadable
 scrub.json     the position of the scrub, and the end of its last complete pass
@@ -44,7 +44,9 @@ class _Stored(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DamageRecord:
-    """The only owner of damage.json. A change applies at once, even on a full disk, and `save` makes it durable.
+    """Remembers a server's latest finding across restarts, in damage.json, which nothing else writes.
+
+    A change applies at once, even on a full disk, and `save` makes it durable.
 
     A finding about the rows is opened by `open`, and closed once they are replaced or prove sound.
     """
@@ -126,6 +128,8 @@ class DamageRecord:
 
 
 class ScrubRecord(msgspec.Struct, kw_only=True):
+    """Remembers the scrub's progress across restarts, in scrub.json."""
+
     position: Position = Position()
     completed_ms: int = 0
 
@@ -152,7 +156,10 @@ def _read(path: Path, kind: type[T]) -> T:
 
 
 def new_generation(data_dir: Path, kind: str) -> Path:
-    """Returns the empty directory for damaged files of one kind. Call it only while the current rows are sound."""
+    """Prepares an empty directory for damaged files of one kind, by deleting those of the previous finding.
+
+    Call it only while the current rows are sound.
+    """
     path = data_dir / DAMAGED_DIR / kind
     with suppress(FileNotFoundError):
         shutil.rmtree(path)
@@ -163,6 +170,7 @@ def new_generation(data_dir: Path, kind: str) -> Path:
 
 
 def set_rows_aside(data_dir: Path, rows: Path) -> None:
+    """Moves replaced rows to `damaged/`, where the operator can still examine them."""
     if rows.exists():
         sync_path(rows.replace(new_generation(data_dir, "rows")).parent)
 

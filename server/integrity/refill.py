@@ -1,4 +1,4 @@
-"""Both sides of a refill, in which a damaged member takes its rows from a sound one and keeps its log and its votes.
+"""Repairs a damaged member with the rows of a sound one. In such a *refill*, it keeps its log and its votes.
 
 The member stops applying, and repeats its request until a snapshot at or beyond its applied index has arrived. The
 snapshot travels like any other, and `Node` swaps the rows. Without a sound member, or without room for a second
@@ -37,7 +37,10 @@ PROBE_S: Final = 30.0  # between requests for rows that did not fit, since they 
 
 
 class Refills:
-    """`stop_readers` ends the reader processes, which would otherwise serve the damaged rows."""
+    """Requests rows while this member is damaged, and supplies them to others while it is sound.
+
+    `stop_readers` ends the reader processes, which would otherwise serve the damaged rows.
+    """
 
     def __init__(
         self,
@@ -123,7 +126,10 @@ class Refills:
             self._server.cluster.send(source, REQUEST + msgspec.msgpack.encode(self._server.machine.applied_index))
 
     def _restrict(self, finding: Finding, can_refill: bool) -> None:
-        """Pauses or resumes applying. Without a refill, a member serves what is readable, but no wrong rows."""
+        """Limits what a damaged member applies and serves.
+
+        Without a refill, it serves what is readable, but no wrong rows.
+        """
         server, node = self._server, self._server.node
         is_outvoted = finding.kind == DIVERGENT and not server.cluster.is_sole_voter
         if not node.is_leader and (can_refill or is_outvoted):
@@ -141,7 +147,7 @@ class Refills:
     # -- the sound member
 
     def _on_request(self, member: int, message: bytes) -> None:
-        """Serves one member at a time."""
+        """Sends a snapshot to a damaged member that requests one, but only to one member at a time."""
         log_index, now_s = msgspec.msgpack.decode(message[len(REQUEST) :], type=int), self._server.launcher.seconds()
         if self._links.snapshot_progress(member) or self._links.snapshot_progress(self._receiver):
             self._sent_s = now_s

@@ -31,7 +31,10 @@ POLL_S: Final = 0.002
 
 
 async def reopen_rows(server: ServerContext, snapshots: SnapshotManager, open_rows: Callable[[Path], Machine]) -> bool:
-    """Replaces the engine, or returns False for a snapshot. The node stays paused. Raises RewindError or OSError."""
+    """Replaces a stopped storage engine by a working one with the same rows. The node stays paused.
+
+    Returns False if a snapshot is replacing the rows anyway. Raises RewindError or OSError.
+    """
     node, old = server.node, server.directory.rows
     last_index = server.machine.applied_index + server.machine.has_partial_entry  # the files may hold a part of that
     rows = server.directory.new_rows(last_index)

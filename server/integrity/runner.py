@@ -20,6 +20,8 @@ MAX_INLINE_BYTES: Final = 16 << 20
 
 
 class CheckRunner:
+    """Runs a check of the storage without blocking the server's queries."""
+
     def __init__(self, launcher: WorkerLauncher, sleeper: Sleeper, is_disk_slow: Callable[[], bool]) -> None:
         self._launcher = launcher
         self._is_disk_slow = is_disk_slow

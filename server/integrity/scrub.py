@@ -1,4 +1,7 @@
-"""Reads all of a server's files at a limited rate: soon after each start, and then daily."""
+"""Schedules the *scrub*, which reads all of a server's files in order to find damage before a query does.
+
+It runs at a limited rate: soon after each start, and then daily.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,10 @@ RETRY_S: Final = 60.0
 
 
 class ScrubSchedule:
-    """When the next pass is due, and where it starts. Servers and standbys share it. A rate of 0 disables it."""
+    """Decides when the scrub's next pass is due, and where it starts.
+
+    Servers and standbys share it. A rate of 0 disables it.
+    """
 
     def __init__(self, directory: Path, bytes_per_s: int, seconds: MonotonicClock) -> None:
         self.bytes_per_s = bytes_per_s
@@ -35,7 +41,7 @@ class ScrubSchedule:
         return self.bytes_per_s > 0 and self._seconds() >= self._due_s
 
     def begin(self) -> Position:
-        """Returns where the pass starts. Unless it ends, it is due again after RETRY_S."""
+        """Notes the start of a pass, and returns its position. Unless it ends, it is due again after RETRY_S."""
         self._due_s = self._seconds() + RETRY_S
         return self._record.position
 

@@ -70,7 +70,10 @@ def suspect_log() -> None:
 
 
 class IntegrityService:
-    """Does nothing until `start`. A branch never calls that, since it has no source for a repair."""
+    """Looks for damage on a running server and responds to it.
+
+    It does nothing until `start`. A branch never calls that, since it has no source for a repair.
+    """
 
     def __init__(
         self, server: ServerContext, cluster: ClusterService, record: DamageRecord, ports: IntegrityPorts
@@ -95,7 +98,10 @@ class IntegrityService:
         self._is_running = False
 
     def start(self, unreadable: StorageDamaged | None) -> None:
-        """Call before the Raft node starts. `unreadable` is why the server runs on a placeholder, if it does."""
+        """Starts watching for damage, and resumes the response to a recorded finding. Call it before Raft starts.
+
+        `unreadable` is the error that kept the rows from opening, if the server runs on empty storage in their place.
+        """
         server, health = self._server, self._health
         self._is_running = True
         SUSPICIONS.listener = partial(server.reactor.callFromThread, health.suspect)
@@ -171,13 +177,13 @@ class IntegrityService:
                 log.warning("could not record the vaults for a repair: %s", error)
 
     def files_replaced(self) -> None:
-        """Called after a snapshot or a purge. Nothing may hold the old files, or a key from them."""
+        """Restarts the checks after a snapshot or a purge, so that none holds the old files or a key from them."""
         self._checks.cancel()
         self._scrubbing.cancel()
         self._schedule.restart()
 
     def update_compactions(self) -> None:
-        """Allows them unless the rows are damaged: one that met the damage would stop all writes."""
+        """Allows compactions unless the rows are damaged: one that met the damage would stop all writes."""
         self._engine.allow_compactions(self._health.damage is None)
 
     def _health_changed(self) -> None:
@@ -243,6 +249,7 @@ class IntegrityService:
         return 1 if self._refills.source() is None else None
 
     def check_snapshot(self, rows: Path, log_index: int) -> Deferred[None]:
+        """Reads a received snapshot before it is installed, so that damage does not spread. Fails with Corrupt."""
         return Deferred.fromCoroutine(self._check_snapshot(rows, log_index))
 
     def take_replaced(self, engine: Engine, rows: Path) -> bool:
