@@ -23,6 +23,7 @@ from typing import Any, Final
 
 from rewinddb.fast_imports import gc_paused_for_imports
 from rewinddb.model.errors import RewindError
+from rewinddb.server.host.heap import release_free_memory_regularly
 from rewinddb.server.jobs.fork_server import ForkServer
 from rewinddb.server.jobs.messages import Done, Failed, encode_line, from_wire
 from rewinddb.server.jobs.pipe import Handler, run_handler
@@ -194,5 +195,6 @@ if __name__ == "__main__":
     if len(sys.argv) > 1:
         ForkServer(socket.socket(fileno=int(sys.argv[1])), _preload, _run_job_on_stdio).serve()
     else:
+        release_free_memory_regularly()
         code = _run_job_on_stdio()
     os._exit(code)  # the stdin reader thread would block a normal exit

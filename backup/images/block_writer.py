@@ -15,6 +15,7 @@ from rewinddb.backup.vaults.format.manifest import ImageBlock
 from rewinddb.backup.vaults.format.sealing import content_hash, seal
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.control_groups import core_count
+from rewinddb.server.host.memory import workers_that_fit
 
 MAX_CONCURRENT_UPLOADS: Final = 4  # concurrent uploads per process
 MAX_WORKERS: Final = 4
@@ -29,8 +30,8 @@ class StoredBlock(NamedTuple):
 
 
 def spare_worker_count() -> int:
-    """Returns the number of worker processes that leaves half of the cores to the server. May be 0."""
-    return min(core_count() // 2, MAX_WORKERS)
+    """Returns the number of worker processes that fits in memory and leaves half of the cores to the server."""
+    return workers_that_fit(min(core_count() // 2, MAX_WORKERS))
 
 
 class BlockWriter:

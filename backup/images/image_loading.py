@@ -21,6 +21,7 @@ from rewinddb.backup.vaults.format.prefetch import prefetching
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.control_groups import core_count
 from rewinddb.server.host.heap import reuse_large_blocks
+from rewinddb.server.host.memory import workers_that_fit
 from rewinddb.server.jobs.process_pool import ProcessPool
 from rewinddb.storage.bulk_load import BulkLoad, SortedFile, write_sorted
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings
@@ -34,9 +35,9 @@ Progress = Callable[[str, int, int], None]
 
 
 def max_worker_count() -> int:
-    """Returns the number of worker processes to use when no server needs the CPU: one per core."""
+    """Returns the number of worker processes to use when no server needs the CPU: one per core, as memory allows."""
     cores = core_count()
-    return min(cores, MAX_WORKERS) if cores > 1 else 0
+    return workers_that_fit(min(cores, MAX_WORKERS)) if cores > 1 else 0
 
 
 class ImageLoader:

@@ -6,6 +6,7 @@ The settings apply to the whole process and must be made before it starts thread
 from __future__ import annotations
 
 import ctypes
+import threading
 import time
 from collections.abc import Callable
 from typing import Final
@@ -22,6 +23,7 @@ BUSY_INTERVAL_S: Final = 60.0  # minimum interval under load, when released page
 PAUSE_FACTOR: Final = 20  # after a release, pause for N times its duration
 MIN_CPU_BETWEEN_S: Final = 0.2  # CPU time between releases while memory use is unchanged
 MAX_CPU_BETWEEN_S: Final = 60.0
+WORKER_RELEASE_INTERVAL_S: Final = 10.0
 
 M_TRIM_THRESHOLD: Final = -1  # of glibc's malloc.h
 M_MMAP_THRESHOLD: Final = -3
@@ -113,3 +115,15 @@ def release_free_memory() -> None:
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:
         trim(0)
+
+
+def release_free_memory_regularly(interval_s: float = WORKER_RELEASE_INTERVAL_S) -> None:
+    """For a worker that runs permanently, whose heap would otherwise keep TRIM_BYTES after each burst of work."""
+
+    def run() -> None:
+        while True:
+            time.sleep(interval_s)
+            release_free_memory()
+
+    limit_malloc_arenas()  # the free end of any other arena is not released
+    threading.Thread(target=run, name="heap", daemon=True).start()

@@ -1,4 +1,4 @@
-"""Measures available and used memory, and derives the `auto` cache size and memory limit.
+"""Measures available and used memory, and derives the `auto` cache size, the memory limit and the number of workers.
 
 The cache follows RethinkDB's rule for `--cache-size auto`: the memory available at startup, less 1 GiB for the server
 and its queries, halved, and at least 100 MiB. The process limit is seven eighths of the memory available at startup.
@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 import os
 import resource
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -24,9 +25,14 @@ log = logging.getLogger("rewinddb.server")
 GIB: Final = 1 << 30
 MIN_CACHE_BYTES: Final = 100 << 20
 RESERVED_BYTES: Final = 1 * GIB
+WORKER_BYTES: Final = 128 << 20  # the peak of one process of a job's pool
+WORKERS_RESERVE_BYTES: Final = 512 << 20  # left to queries, and to a cache that is still growing
+JOB_SHARE: Final = 4  # a job's pool gets 1/N of the rest, since a backup, a drill and a restore may start together
 SIZE, RESIDENT, DATA = 0, 1, 5  # fields of Linux's /proc/self/statm, in pages
-V2: Final = ("memory.max", "memory.current", "inactive_file")
-V1: Final = ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_inactive_file")
+INACTIVE_FILES: Final = ("inactive_file",)  # counters of a cgroup's page cache
+ALL_FILES: Final = (*INACTIVE_FILES, "active_file")
+V2: Final = ("memory.max", "memory.current", "")
+V1: Final = ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_")
 
 
 def cache_size(setting: int | str) -> int:
@@ -41,13 +47,19 @@ def cache_size(setting: int | str) -> int:
     return size
 
 
-def available_bytes(root: Path = Path("/")) -> int:
+def workers_that_fit(requested: int, root: Path = Path("/")) -> int:
+    """How many of the requested processes a job may start now. With 0, it does their work itself."""
+    spare = available_bytes(root, ALL_FILES) - WORKERS_RESERVE_BYTES  # a server's files soon fill its container
+    return max(0, min(requested, spare // JOB_SHARE // WORKER_BYTES))
+
+
+def available_bytes(root: Path = Path("/"), reclaimable: Sequence[str] = INACTIVE_FILES) -> int:
     """The memory available to this process now, given the machine, its cgroups and its resource limits.
 
-    `root` is the root of the file system.
+    `root` is the root of the file system. `reclaimable` names the page cache that counts as free in a cgroup.
     """
     available: int = psutil.virtual_memory().available
-    return min([available, *_cgroups_headroom(root), *_rlimit_headroom()])
+    return min([available, *_cgroups_headroom(root, reclaimable), *_rlimit_headroom()])
 
 
 class ProcessMemory:
@@ -99,16 +111,17 @@ def _rlimit_headroom() -> list[int]:
     return found
 
 
-def _cgroups_headroom(root: Path) -> list[int]:
+def _cgroups_headroom(root: Path, reclaimable: Sequence[str]) -> list[int]:
     """The headroom in each memory-limited cgroup of this process."""
     left = [
-        _cgroup_headroom(directory, *(V1 if is_v1 else V2)) for directory, is_v1 in cgroup_directories("memory", root)
+        _cgroup_headroom(directory, *(V1 if is_v1 else V2), reclaimable)
+        for directory, is_v1 in cgroup_directories("memory", root)
     ]
     return [bytes for bytes in left if bytes is not None]
 
 
-def _cgroup_headroom(directory: Path, limit: str, used: str, reclaimable: str) -> int | None:
-    """A cgroup's headroom, counting inactive page cache as free. None if it has no limit."""
+def _cgroup_headroom(directory: Path, limit: str, used: str, prefix: str, reclaimable: Sequence[str]) -> int | None:
+    """A cgroup's headroom, or None if it has no limit. `prefix` precedes the names of its counters."""
     try:
         limit_text = (directory / limit).read_text().strip()
         if not limit_text.isdigit():  # "max"
@@ -117,6 +130,5 @@ def _cgroup_headroom(directory: Path, limit: str, used: str, reclaimable: str) -
         words = (directory / "memory.stat").read_text().split()
     except OSError:
         return None
-    if reclaimable in words:
-        taken -= int(words[words.index(reclaimable) + 1])
+    taken -= sum(int(words[words.index(prefix + name) + 1]) for name in reclaimable if prefix + name in words)
     return max(0, int(limit_text) - taken)

@@ -153,7 +153,8 @@ def test_block_that_does_not_read_back_fails(tmp_path):
 
 
 def test_half_of_the_cores_are_left_to_the_server(monkeypatch):
-    for cores, workers in ((1, 0), (2, 1), (4, 2), (64, 4)):
+    for cores, gib, workers in ((1, 16, 0), (2, 16, 1), (4, 16, 2), (64, 16, 4), (64, 2, 3), (64, 0, 0)):
+        monkeypatch.setattr("rewinddb.server.host.memory.available_bytes", lambda *_, gib=gib: gib << 30)
         monkeypatch.setattr("rewinddb.backup.images.block_writer.core_count", lambda cores=cores: cores)
         assert spare_worker_count() == workers
 

@@ -128,7 +128,8 @@ def test_worker_writes_one_file_per_run(tmp_path: Path, monkeypatch: pytest.Monk
 
 
 def test_offline_restore_uses_all_cores(monkeypatch: pytest.MonkeyPatch) -> None:
-    for cores, workers in ((1, 0), (2, 2), (8, 8), (64, 8)):
+    for cores, gib, workers in ((1, 16, 0), (2, 16, 2), (8, 16, 8), (64, 16, 8), (64, 2, 3), (64, 0, 0)):
+        monkeypatch.setattr("rewinddb.server.host.memory.available_bytes", lambda *_, gib=gib: gib << 30)
         monkeypatch.setattr(image_loading, "core_count", lambda cores=cores: cores)
         assert max_worker_count() == workers
 

@@ -13,12 +13,14 @@ from tests.platforms import needs_linux
 MIB = 1 << 20
 
 
-def make_group(folder, names, limit, used, inactive):
-    """Creates a cgroup directory. `names` are those of the limit file, the usage file and the page cache field."""
+def make_group(folder, names, limit, used, inactive, active=0):
+    """Creates a cgroup directory. `names` are those of the limit file, the usage file and the prefix of counters."""
     folder.mkdir(parents=True, exist_ok=True)
     (folder / names[0]).write_text(f"{limit}\n")
     (folder / names[1]).write_text(f"{used}\n")
-    (folder / "memory.stat").write_text(f"anon 5\n{names[2]} {inactive}\nfile 9\n")
+    (folder / "memory.stat").write_text(
+        f"anon 5\n{names[2]}inactive_file {inactive}\n{names[2]}active_file {active}\nfile 9\n"
+    )
 
 
 def with_groups(root, text):
@@ -110,3 +112,10 @@ def test_cgroup_path_outside_the_namespace_terminates(tmp_path):
     """The kernel reports such a path for a process that was moved out of its cgroup namespace."""
     with_groups(tmp_path, "0::/../elsewhere\n")
     assert available_bytes(tmp_path) > 0
+
+
+@pytest.mark.parametrize(("used_mib", "cached_mib", "workers"), [(0, 0, 3), (900, 0, 1), (1500, 0, 0), (2000, 1100, 1)])
+def test_workers_fit_the_container(system, tmp_path, used_mib, cached_mib, workers):
+    with_groups(tmp_path, "0::/\n")
+    make_group(tmp_path / "sys/fs/cgroup", memory.V2, 2 * GIB, used_mib * MIB, 0, cached_mib * MIB)
+    assert memory.workers_that_fit(8, tmp_path) == workers
