@@ -132,6 +132,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("rewinddb.server")
 
+STAGING_POLL_S: Final = 0.01
 CACHE_SHRINK_INTERVAL_S: Final = 0.05  # interval between the steps of shrinking a cache
 
 
@@ -232,11 +233,18 @@ class Assembly:
             return None
         return AuditLog(
             self.settings.logging.audit_file,
-            catalog=lambda: self.machine.catalog,
+            catalog=lambda: self.machine.staged_catalog,
             cluster_id=self.directory.identity.cluster_id,
             server=lambda: self.system_tables.server_info.name,
-            soon=self._loop.call_soon,
+            soon=lambda call: self._loop.call_soon(self._after_staging, call),
         )
+
+    def _after_staging(self, call: Callable[[], object]) -> None:
+        """Postpones a call while a large change of the catalog is being prepared."""
+        if self.machine.staged_catalog is self.machine.catalog:
+            call()
+        else:
+            self._loop.call_later(STAGING_POLL_S, self._after_staging, call)
 
     def _machine_listeners(self) -> MachineListeners:
         """Routes applied changes to changefeeds, including those in reader processes, and to the audit log."""

@@ -11,7 +11,7 @@ from rewinddb.conf.settings import Features
 from rewinddb.migration.replication.ownership import OWNED, ROLLING_BACK, is_in_state
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.features import JOB_FEATURES
+from rewinddb.model.features import GATED_FEATURES, JOB_FEATURES
 from rewinddb.model.features_in_use import features_in_use
 from rewinddb.model.issue import Issue
 from rewinddb.server.cluster.members import current_members
@@ -71,7 +71,11 @@ class FeatureGate:
                 yield Issue("older_members", feature, True, text, {"feature": feature, "servers": [leader.name]})
 
     def _required_features(self) -> list[str]:
-        return [] if self._settings.allow_with_older_members else features_in_use(self._catalog)
+        """The features in use, or none if all members have all of them, which is much cheaper to find out."""
+        members = current_members(self._catalog, self._cluster_id).values()
+        if self._settings.allow_with_older_members or all({*one.features} >= {*GATED_FEATURES} for one in members):
+            return []
+        return features_in_use(self._catalog)
 
     def _members_without(self, feature: str) -> list[str]:
         """Ignores this member, whose document is outdated for a moment after an upgrade."""

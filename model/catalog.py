@@ -8,10 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, TypeVar, cast
 
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.effect_types import named
+
+MAX_REPLAYED_EFFECTS: Final = 512  # after more changes, the next snapshot copies all tables
+
+T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -36,6 +40,13 @@ class Table:
     indexes: dict[str, Index] = field(default_factory=dict)
     write_hook: dict[str, Any] | None = None
 
+    def copy(self) -> Table:
+        """Shares the options, the hook and the definitions of indexes, which are never modified."""
+        indexes = {name: Index(index.index_id, name, index.definition) for name, index in self.indexes.items()}
+        return Table(
+            self.table_id, self.uuid, self.database, self.name, self.primary_key, self.options, indexes, self.write_hook
+        )
+
 
 @dataclass(slots=True)
 class Database:
@@ -52,10 +63,23 @@ class Catalog:
         self.databases_by_uuid: dict[str, Database] = {}
         self.tables: dict[int, Table] = {}
         self.tables_by_uuid: dict[str, Table] = {}
+        self.index_tables: dict[int, int] = {}  # index ID -> table ID
         self.system: dict[str, dict[str, dict[str, Any]]] = {}  # collection -> key -> document
         self.next_id = 1
         self.compiled_hooks: dict[int, Any] = {}  # cache of compiled write hooks by table ID; cleared with the hook
         self.revision = 0  # incremented on every change, to invalidate compiled queries
+        self._snapshot: Catalog | None = None
+        self._since_snapshot: list[Effect] = []
+        self._derived: dict[object, tuple[int, object]] = {}  # function -> (revision, its result)
+
+    def take_over(self, other: Catalog) -> None:
+        """Replaces the contents by those of `other`, which must not be used again. The dicts keep their identity."""
+        for name in ("databases", "databases_by_uuid", "tables", "tables_by_uuid", "index_tables", "system"):
+            getattr(self, name).clear()
+            getattr(self, name).update(getattr(other, name))
+        self.compiled_hooks.clear()
+        self.next_id, self._snapshot = other.next_id, None
+        self.revision += 1
 
     def documents(self, collection: str) -> dict[str, dict[str, Any]]:
         """The system documents of a collection by key; empty if there are none."""
@@ -65,11 +89,60 @@ class Catalog:
         """The table's name, as `database.table`."""
         return f"{self.databases_by_uuid[table.database].name}.{table.name}"
 
+    def index(self, index_id: int) -> tuple[Table, Index]:
+        """An index with its table. Raises KeyError."""
+        table = self.tables[self.index_tables[index_id]]
+        return table, next(index for index in table.indexes.values() if index.index_id == index_id)
+
+    def derived(self, compute: Callable[[Catalog], T]) -> T:
+        """Returns `compute(self)`, calling it once per revision. It must be a module's function that does not yield."""
+        known = self._derived.get(compute)
+        if known is None or known[0] != self.revision:
+            known = self._derived[compute] = self.revision, compute(self)
+        return cast(T, known[1])
+
+    def snapshot(self) -> Catalog:
+        """The present state, which must not be modified. It shares unchanged tables with the previous snapshot."""
+        if self._snapshot is None:
+            self._snapshot = fork = _Fork(self)
+            fork.unshare()
+        elif self._since_snapshot:
+            self._snapshot = _Fork(self._snapshot)
+            for effect in self._since_snapshot:
+                self._snapshot.apply(effect)
+        self._since_snapshot.clear()
+        return self._snapshot
+
+    def fork(self) -> Catalog:
+        """A copy to which other effects may be applied."""
+        return _Fork(self.snapshot())
+
+    def reuse_as_snapshot(self, fork: Catalog) -> None:
+        """Saves the next snapshot its work, given a fork that has had the same effects and will get no others."""
+        assert fork.revision == self.revision
+        self._snapshot = fork
+        self._since_snapshot.clear()
+
     def apply(self, effect: Effect) -> None:
         """Applies one catalog effect. Row effects must not be passed."""
-        change = named(effect)
-        _HANDLERS[change.kind](self, *change.values, *change.extra_items)
+        handler = _HANDLERS.get(effect[0]) or _HANDLERS[named(effect).kind]  # `named` reports an unknown kind
+        handler(self, *effect[1:])
         self.revision += 1
+        if self._snapshot is not None:
+            self._since_snapshot.append(effect)
+            if len(self._since_snapshot) > MAX_REPLAYED_EFFECTS:
+                self._snapshot = None
+
+    # Effects modify only what these three return.
+
+    def _own_database(self, uuid: str) -> Database:
+        return self.databases_by_uuid[uuid]
+
+    def _own_table(self, table_id: int) -> Table:
+        return self.tables[table_id]
+
+    def _own_collection(self, name: str) -> dict[str, dict[str, Any]]:
+        return self.system.setdefault(name, {})
 
     def _create_database(self, uuid: str, name: str) -> None:
         database = Database(uuid, name)
@@ -84,7 +157,7 @@ class Catalog:
             self.databases.pop(database.name, None)
 
     def _rename_database(self, uuid: str, name: str) -> None:
-        database = self.databases_by_uuid[uuid]
+        database = self._own_database(uuid)
         self.databases.pop(database.name, None)
         database.name = name
         self.databases[name] = database
@@ -95,7 +168,7 @@ class Catalog:
         table = Table(table_id, uuid, database, name, primary_key, dict(options))
         self.tables[table_id] = table
         self.tables_by_uuid[uuid] = table
-        self.databases_by_uuid[database].tables[name] = table
+        self._own_database(database).tables[name] = table
         self.next_id = max(self.next_id, table_id + 1)
 
     def _drop_table(self, table_id: int) -> None:
@@ -103,35 +176,38 @@ class Catalog:
         self.compiled_hooks.pop(table_id, None)
         if table is not None:
             self.tables_by_uuid.pop(table.uuid, None)
-            database = self.databases_by_uuid.get(table.database)
-            if database is not None:
-                database.tables.pop(table.name, None)
+            for index in table.indexes.values():
+                self.index_tables.pop(index.index_id, None)
+            if table.database in self.databases_by_uuid:
+                self._own_database(table.database).tables.pop(table.name, None)
 
     def _alter_table(self, table_id: int, changes: dict[str, Any]) -> None:
-        table = self.tables[table_id]
+        table = self._own_table(table_id)
         changes = dict(changes)
-        del self.databases_by_uuid[table.database].tables[table.name]
+        del self._own_database(table.database).tables[table.name]
         table.name = changes.pop("name", table.name)
         table.database = changes.pop("database", table.database)
-        self.databases_by_uuid[table.database].tables[table.name] = table
+        self._own_database(table.database).tables[table.name] = table
         table.options = {**table.options, **changes}
 
     def _set_write_hook(self, table_id: int, hook: dict[str, Any] | None) -> None:
-        self.tables[table_id].write_hook = hook
+        self._own_table(table_id).write_hook = hook
         self.compiled_hooks.pop(table_id, None)
 
     def _create_index(self, table_id: int, index_id: int, name: str, definition: dict[str, Any]) -> None:
-        self.tables[table_id].indexes[name] = Index(index_id, name, dict(definition))
+        self._own_table(table_id).indexes[name] = Index(index_id, name, dict(definition))
+        self.index_tables[index_id] = table_id
         self.next_id = max(self.next_id, index_id + 1)
 
     def _drop_index(self, table_id: int, index_id: int) -> None:
-        indexes = self.tables[table_id].indexes
+        indexes = self._own_table(table_id).indexes
         for name, index in list(indexes.items()):
             if index.index_id == index_id:
                 del indexes[name]
+                self.index_tables.pop(index_id, None)
 
     def _rename_index(self, table_id: int, index_id: int, name: str) -> None:
-        indexes = self.tables[table_id].indexes
+        indexes = self._own_table(table_id).indexes
         for old_name, index in list(indexes.items()):
             if index.index_id == index_id:
                 del indexes[old_name]
@@ -139,13 +215,62 @@ class Catalog:
                 indexes[name] = index
 
     def _put_system(self, collection: str, key: str, document: dict[str, Any]) -> None:
-        self.system.setdefault(collection, {})[key] = document
+        self._own_collection(collection)[key] = document
 
     def _delete_system(self, collection: str, key: str) -> None:
-        self.system.get(collection, {}).pop(key, None)
+        if key in self.documents(collection):
+            del self._own_collection(collection)[key]
 
 
-_HANDLERS: Final[dict[int, Callable[..., None]]] = {
+class _Fork(Catalog):
+    """A copy that shares each database, table and collection with `base` until it modifies it."""
+
+    def __init__(self, base: Catalog) -> None:
+        super().__init__()
+        self.databases, self.databases_by_uuid = base.databases.copy(), base.databases_by_uuid.copy()
+        self.tables, self.tables_by_uuid = base.tables.copy(), base.tables_by_uuid.copy()
+        self.index_tables, self.system = base.index_tables.copy(), base.system.copy()
+        self.next_id, self.revision = base.next_id, base.revision
+        self._owned: set[int | str] = set()  # table IDs and database UUIDs
+        self._owned_collections: set[str] = set()
+
+    def unshare(self) -> None:
+        """Copies everything, so that `base` may change."""
+        for uuid in self.databases_by_uuid:
+            self._own_database(uuid)
+        for table_id in self.tables:
+            self._own_table(table_id)
+        for name in self.system:
+            self._own_collection(name)
+
+    def _own_database(self, uuid: str) -> Database:
+        database = self.databases_by_uuid[uuid]
+        if uuid not in self._owned:
+            self._owned.add(uuid)
+            shared, database = database, Database(uuid, database.name, database.tables.copy())
+            self.databases_by_uuid[uuid] = database
+            if self.databases.get(database.name) is shared:
+                self.databases[database.name] = database
+        return database
+
+    def _own_table(self, table_id: int) -> Table:
+        table = self.tables[table_id]
+        if table_id not in self._owned:
+            self._owned.add(table_id)
+            shared, table = table, table.copy()
+            self.tables[table_id] = self.tables_by_uuid[table.uuid] = table
+            if (siblings := self._own_database(table.database).tables).get(table.name) is shared:
+                siblings[table.name] = table
+        return table
+
+    def _own_collection(self, name: str) -> dict[str, dict[str, Any]]:
+        if name not in self._owned_collections:
+            self._owned_collections.add(name)
+            self.system[name] = self.documents(name).copy()
+        return self.system[name]
+
+
+_HANDLERS: Final[dict[object, Callable[..., None]]] = {
     Kind.CREATE_DATABASE: Catalog._create_database,
     Kind.DROP_DATABASE: Catalog._drop_database,
     Kind.RENAME_DATABASE: Catalog._rename_database,

@@ -12,13 +12,14 @@ from typing import Any, Final, Literal
 import msgspec
 from msgspec.structs import replace
 
-from rewinddb.model.catalog import Index, Table
+from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import AlterTable, DropIndex
 
 UNIQUE: Final = "unique_indexes"  # the name of the option, and of the field of `table_config`
 EXPIRY: Final = "expiry"  # likewise
 SCHEMA: Final = "schema"  # likewise; it holds JSON text
+_OPTIONS: Final = frozenset((UNIQUE, EXPIRY, SCHEMA))
 
 
 class Unique(msgspec.Struct, frozen=True):
@@ -93,7 +94,30 @@ NO_CONSTRAINTS: Final = Constraints()
 def constraints_of(table: Table) -> Constraints:
     """Omits those of an index that an earlier release has dropped."""
     stored = Constraints.of(table.options)
-    return stored if stored is NO_CONSTRAINTS else stored.moved({one: one for one in indexes_by_id(table)})
+    if stored is NO_CONSTRAINTS:
+        return stored
+    present = {index.index_id: index.index_id for index in table.indexes.values()}
+    has_expiry_index = stored.expiry is None or stored.expiry.index_id in present
+    is_intact = has_expiry_index and stored.unique_indexes != () and stored.unique.keys() <= present.keys()
+    return stored if is_intact else stored.moved(present)
+
+
+def all_constraints(catalog: Catalog) -> Mapping[int, Constraints]:
+    """Those of the `constrained_tables`, by table ID."""
+    return catalog.derived(_all_constraints)
+
+
+def _all_constraints(catalog: Catalog) -> dict[int, Constraints]:
+    return {table.table_id: constraints_of(table) for table in constrained_tables(catalog)}
+
+
+def constrained_tables(catalog: Catalog) -> list[Table]:
+    """The tables that may have a unique index, row expiry or a schema."""
+    return catalog.derived(_constrained_tables)
+
+
+def _constrained_tables(catalog: Catalog) -> list[Table]:
+    return [table for table in catalog.tables.values() if not _OPTIONS.isdisjoint(table.options)]
 
 
 def schema_of(table: Table) -> str | None:

@@ -9,12 +9,13 @@ Invariant: a request that lifts a constraint updates the record in the same log 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Final
 
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.constraints import NO_CONSTRAINTS, all_constraints, constrained_tables, schema_of
 from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.model.effect import Effect
+from rewinddb.model.pacing import MaybeYield, never_yield, paced
 from rewinddb.model.table_definition import TableDefinition, constraint_names
 
 MAX_DROPPED: Final = 1000  # records of tables that no longer exist
@@ -65,8 +66,8 @@ def expected_of(catalog: Catalog, table_name: str) -> Expected:
     return schema.plus(others) if schema and others else schema or others or NOTHING
 
 
-def _records(catalog: Catalog) -> dict[str, Expected]:
-    return {name: expected_of(catalog, name) for name in (*EXPECTED.all(catalog), *EXPECTED_SCHEMAS.all(catalog))}
+def _recorded_names(catalog: Catalog) -> list[str]:
+    return list(catalog.documents(EXPECTED.name) | catalog.documents(EXPECTED_SCHEMAS.name))
 
 
 def expect_effects(catalog: Catalog, table_name: str, expected: Expected) -> list[Effect]:
@@ -108,23 +109,42 @@ def lost_constraints(catalog: Catalog, table: Table) -> Expected:
     )
 
 
-def tables_with_losses(catalog: Catalog) -> Iterator[tuple[str, Expected]]:
-    for name in _records(catalog):
-        if (table := _table_named(catalog, name)) is not None and (lost := lost_constraints(catalog, table)).names:
-            yield name, lost
+def tables_with_losses(catalog: Catalog) -> list[tuple[str, Expected]]:
+    return catalog.derived(_tables_with_losses)
 
 
-def catch_up_effects(catalog: Catalog) -> list[Effect]:
+def _tables_with_losses(catalog: Catalog) -> list[tuple[str, Expected]]:
+    tables = ((name, _table_named(catalog, name)) for name in _recorded_names(catalog))
+    differing = ((name, table) for name, table in tables if table and not _matches_record(catalog, name, table))
+    return [(name, lost) for name, table in differing if (lost := lost_constraints(catalog, table)).names]
+
+
+def _matches_record(catalog: Catalog, name: str, table: Table) -> bool:
+    """Whether a table has exactly its recorded constraints, as nearly all have. It builds no `TableDefinition`."""
+    expected, constraints = expected_of(catalog, name), all_constraints(catalog).get(table.table_id, NO_CONSTRAINTS)
+    names = {index.index_id: index.name for index in table.indexes.values()}
+    unique = [names[one.index_id] for one in constraints.unique_indexes or () if one.state == "ready"]
+    return (
+        expected.uuid == table.uuid
+        and expected.unique == tuple(sorted(unique))
+        and expected.expiry == (constraints.expiry and names[constraints.expiry.index_id])
+        and expected.has_schema == bool(schema_of(table))
+    )
+
+
+def catch_up_effects(catalog: Catalog, maybe_yield: MaybeYield = never_yield) -> list[Effect]:
     """Adds the constraints that the records lack, as after an upgrade or a rename, and prunes the records."""
-    records = {name: one for name, one in _records(catalog).items() if not _is_renamed(catalog, name, one)}
+    stored = {name: expected_of(catalog, name) for name in paced(_recorded_names(catalog), maybe_yield)}
+    records = {name: one for name, one in stored.items() if not _is_renamed(catalog, name, one)}
     for name in [name for name in records if _table_named(catalog, name) is None][:-MAX_DROPPED]:
         del records[name]
-    for table in catalog.tables.values():
+    for table in paced(constrained_tables(catalog), maybe_yield):
+        if _matches_record(catalog, name := catalog.name_of(table), table):
+            continue
         if (present := Expected.of(TableDefinition.of(table), table.uuid)).names:
-            name = catalog.name_of(table)
             records[name] = records.get(name, NOTHING).plus(present)
-    records = dict.fromkeys(_records(catalog), NOTHING) | records
-    return [effect for name, expected in records.items() for effect in expect_effects(catalog, name, expected)]
+    records = dict.fromkeys(stored, NOTHING) | records
+    return [effect for name in paced(records, maybe_yield) for effect in expect_effects(catalog, name, records[name])]
 
 
 def _is_renamed(catalog: Catalog, name: str, expected: Expected) -> bool:

@@ -25,6 +25,7 @@ from rewinddb.model.effect_types import (
     named,
 )
 from rewinddb.model.erasure import KeyDigests
+from rewinddb.model.pacing import MaybeYield, never_yield, paced
 from rewinddb.model.scratch_databases import SCRATCH_UUID
 
 MAX_DROPPED_RECORDS: Final = 250  # of dropped tables that no other record refers to
@@ -138,23 +139,26 @@ def forget_keys_effects(catalog: Catalog) -> Iterator[Effect]:
             yield replace(record, sources=sources).put(catalog)
 
 
-def with_lineage_effects(catalog: Catalog, effects: list[Effect]) -> list[Effect]:
+def with_lineage_effects(
+    catalog: Catalog, effects: list[Effect], maybe_yield: MaybeYield = never_yield
+) -> list[Effect]:
     """Extends an entry's effects with the records of the tables that it creates, renames or drops."""
     if any(isinstance(named(effect), CreateTable | AlterTable | DropTable | RenameDatabase) for effect in effects):
-        return [*effects, *_LineageEffects(catalog, effects).additional_effects()]
+        return [*effects, *_LineageEffects(catalog, effects, maybe_yield).additional_effects()]
     return effects
 
 
 class _LineageEffects:
     """Follows the names of tables through the effects of one entry."""
 
-    def __init__(self, catalog: Catalog, effects: list[Effect]) -> None:
+    def __init__(self, catalog: Catalog, effects: list[Effect], maybe_yield: MaybeYield) -> None:
+        self._maybe_yield = maybe_yield
         self._catalog = catalog
         self._databases: dict[str, str] = {}  # the names that the entry gives, by UUID
         self._tables: dict[int, Table] = {}  # those that it affects, as it leaves them
         self._dropped: set[int] = set()
         self._written: dict[int, TableRecord] = {}  # the records that it already has
-        for effect in effects:
+        for effect in paced(effects, maybe_yield):
             self._read(effect)
 
     def _read(self, effect: Effect) -> None:
@@ -179,7 +183,7 @@ class _LineageEffects:
 
     def additional_effects(self) -> Iterator[Effect]:
         catalog = self._catalog
-        for table_id, table in self._tables.items():
+        for table_id, table in paced(self._tables.items(), self._maybe_yield):
             if table.database.startswith(SCRATCH_UUID):
                 continue
             before = catalog.tables.get(table_id)
@@ -197,9 +201,10 @@ class _LineageEffects:
 
     def _evict_oldest(self) -> Iterator[Effect]:
         """The history still has an evicted record for as long as it has the table's rows."""
-        records = {record.table_id: record for record in LINEAGE.all(self._catalog).values()} | self._written
+        keys = paced(list(self._catalog.documents(LINEAGE.name)), self._maybe_yield)
+        records = {one.table_id: one for key in keys if (one := LINEAGE.get(self._catalog, key))} | self._written
         kept: set[int | None] = {*self._catalog.tables, *self._written}
-        for record in records.values():
+        for record in paced(records.values(), self._maybe_yield):
             kept.update((record.replaces, *(source.table_id for source in record.sources)))
         evictable = sorted(table_id for table_id in records if table_id not in kept)
         yield from (LINEAGE.delete(str(table_id)) for table_id in evictable[:-MAX_DROPPED_RECORDS])

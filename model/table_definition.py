@@ -221,7 +221,8 @@ def lifted_warnings(catalog: Catalog, effects: Iterable[Effect]) -> list[str]:
     """Describes the constraints that these effects would lift from tables that remain."""
     changes: dict[int, dict[str, Any]] = {}
     for effect in AlterTable.among(effects):
-        if effect.table_id in catalog.tables and {UNIQUE, EXPIRY, SCHEMA} & effect.changes.keys():
+        table = catalog.tables.get(effect.table_id)
+        if table is not None and {UNIQUE, EXPIRY, SCHEMA} & effect.changes.keys() & table.options.keys():
             changes.setdefault(effect.table_id, {}).update(effect.changes)
     warnings = []
     for table_id, options in changes.items():

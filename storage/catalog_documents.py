@@ -27,6 +27,7 @@ from rewinddb.model.effect_types import (
     named,
 )
 from rewinddb.model.errors import Corrupt
+from rewinddb.model.pacing import MaybeYield, never_yield, paced
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.storage.engine import Reader, WriteSet, scan
 from rewinddb.storage.layout import CATALOG_HIGH, CATALOG_LOW
@@ -141,16 +142,6 @@ def creation_effects(catalog: Catalog) -> list[Effect]:
     return list(map(tuple, effects))  # a manifest stores them, and its encoder takes only plain tuples
 
 
-def copy_catalog(catalog: Catalog) -> Catalog:
-    """An independent copy of `catalog`. System documents are shared, since they are never mutated."""
-    copied = Catalog()
-    for effect in creation_effects(catalog):
-        copied.apply(effect)
-    copied.next_id = catalog.next_id
-    copied.revision = catalog.revision
-    return copied
-
-
 def save_catalog(changes: WriteSet, catalog: Catalog) -> None:
     """Writes all documents of a catalog."""
     for uuid in catalog.databases_by_uuid:
@@ -165,21 +156,10 @@ def save_catalog(changes: WriteSet, catalog: Catalog) -> None:
     save_next_id(changes, catalog)
 
 
-def load_catalog(reader: Reader, catalog: Catalog) -> None:
+def load_catalog(reader: Reader, catalog: Catalog, maybe_yield: MaybeYield = never_yield) -> None:
     """Replaces the contents of `catalog` with the stored documents. Raises Corrupt if one is unreadable."""
-    names: tuple[dict[Any, Any], ...] = (
-        catalog.databases,
-        catalog.databases_by_uuid,
-        catalog.tables,
-        catalog.tables_by_uuid,
-        catalog.system,
-        catalog.compiled_hooks,
-    )
-    for known in names:
-        known.clear()
-    catalog.next_id = 1
-    catalog.revision += 1
-    for key, value in scan(reader, CATALOG_LOW, CATALOG_HIGH):
+    catalog.take_over(Catalog())
+    for key, value in paced(scan(reader, CATALOG_LOW, CATALOG_HIGH), maybe_yield):
         if key == NEXT_ID_KEY:
             catalog.next_id = max(catalog.next_id, int.from_bytes(value, "big"))
             continue
@@ -192,6 +172,8 @@ def load_catalog(reader: Reader, catalog: Catalog) -> None:
 
 def is_obsolete(catalog: Catalog, effect: Effect) -> bool:
     """Whether a catalog effect's object is gone or already exists. Raises Corrupt for an unknown kind."""
+    if SystemEffect.includes(effect):
+        return False
     match named(effect):
         case DatabaseEffect(uuid):
             return (uuid in catalog.databases_by_uuid) == CreateDatabase.includes(effect)

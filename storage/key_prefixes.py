@@ -6,6 +6,7 @@ it would mistake that for the end of the data.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from typing import Final
 
 from rewinddb.model.catalog import Catalog
@@ -19,11 +20,11 @@ class DroppedNames:
     """The names of the tables and indexes that were dropped last, for error messages. They share one range of IDs."""
 
     def __init__(self) -> None:
-        self._names: dict[int, str] = {}
+        self._names: OrderedDict[int, str] = OrderedDict()
 
     def add(self, object_id: int, description: str) -> None:
         if len(self._names) >= MAX_DROPPED_NAMES:
-            del self._names[next(iter(self._names))]
+            self._names.popitem(last=False)
         self._names[object_id] = description
 
     def error(self, object_id: int, kind: str) -> ReqlOpFailedError:

@@ -10,7 +10,8 @@ because counts and index entries are derived from the stored rows. Checkpoints a
 
 If the engine stalls, `apply` raises Overloaded and keeps its staged work; call it again with the same entries,
 optionally followed by later ones. While writing packed rows or a large entry, it raises Unfinished every `time_slice_s`
-seconds, to be handled in the same way. Until a large entry is complete, `store` shows the state before it.
+seconds, to be handled in the same way. Until a large entry is complete, `store` shows the state before it. A large
+entry of catalog effects is prepared in slices (`catalog_entry`), written at once, and reported to listeners in slices.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
+from math import inf
 from operator import lt
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -37,44 +39,41 @@ from rewinddb.model.effect import (
     packed_contents,
 )
 from rewinddb.model.effect_types import (
-    CreateIndex,
-    CreateTable,
-    DropDatabase,
     DropIndex,
-    DropTable,
+    Kind,
     PutSystem,
     RawEffect,
+    RowEffect,
     named,
 )
 from rewinddb.model.errors import Corrupt, Overloaded, RewindError, Unfinished
 from rewinddb.model.index_function import IndexFunction, lists_omitted_rows
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.storage import catalog_documents
-from rewinddb.storage.engine import Engine, WriteSet, scan
+from rewinddb.storage.catalog_entry import CatalogEntry, delete_index, delete_table, dropped_tables
+from rewinddb.storage.engine import Engine, WriteSet
 from rewinddb.storage.layout import (
-    COUNTS_HIGH,
-    COUNTS_LOW,
-    READY_HIGH,
-    READY_LOW,
+    PREFIX_BYTES,
     count_key,
-    id_in_key,
     omitted_key,
-    prefix_end,
     ready_key,
-    sindex_prefix,
-    table_prefix,
 )
 from rewinddb.storage.replaced_rows import ReplacedRowHistory
 from rewinddb.storage.rows import LiveStore
 from rewinddb.storage.sindex import IndexedTable, OmittedRows, Sindex, SindexBuilder, has_omitted_rows
+from rewinddb.storage.stored_state import StoredState
 
 PART_ROWS: Final = 900  # engine keys per write; a write of more than 1000 would hold the GIL too long
 PART_BYTES: Final = 4 << 20
 PREFETCH_EFFECTS: Final = 8  # from this many effects, an entry's old rows are prefetched
 LARGE_EFFECTS: Final = 1024  # an entry with more row effects, as of a large atomic query, is applied in time slices
+LARGE_CATALOG_EFFECTS: Final = 64  # likewise for an entry without rows
 STEP_EFFECTS: Final = 128  # effects of a large entry between two checks of the time
 BARRIER_COLLECTION: Final = "storage_comparisons"
 """A change of these system documents is reported to listeners before any later entry is applied."""
+_STORAGE_KINDS: Final = frozenset(
+    (Kind.CREATE_TABLE, Kind.DROP_TABLE, Kind.DROP_DATABASE, Kind.CREATE_INDEX, Kind.DROP_INDEX)
+)
 
 
 _DecodedBatch = tuple[int, list[Effect]]
@@ -157,43 +156,45 @@ class Machine:
         self._sindexes: dict[int, Sindex] = {}
         self.replaced = ReplacedRowHistory(engine.applied_index + 1)
         self.store = LiveStore(engine, self.catalog, self._visible_counts, self._sindexes, self.replaced.since)
-        self._load(engine)
+        self._load(engine, StoredState(engine))
 
-    def _load(self, engine: Engine) -> None:
+    def _load(self, engine: Engine, state: StoredState) -> None:
         """Replaces the in-memory state with that of `engine`. The shared dicts are updated in place."""
-        catalog_documents.load_catalog(engine, self.catalog)
-        self._counts = {id_in_key(k): int.from_bytes(v, "big") for k, v in scan(engine, COUNTS_LOW, COUNTS_HIGH)}
+        self.catalog.take_over(state.catalog)
+        self._counts, self._tables = state.counts, state.tables
         self._visible_counts.clear()
         self._visible_counts.update(self._counts)
-        self._tables.clear()
         self._sindexes.clear()
+        self._sindexes.update(state.sindexes)
+        self.store.readiness_changed()
         self._builder = SindexBuilder(engine, self._clock, self._index_is_ready)
         self._omitted_builder = SindexBuilder(engine, self._clock, self._omitted_rows_are_listed)
-        marks = {id_in_key(key): mark for key, mark in scan(engine, READY_LOW, READY_HIGH)}
-        for table in self.catalog.tables.values():
-            self._tables[table.table_id] = IndexedTable(table.table_id)
-            for index in table.indexes.values():
-                self._add_sindex(table.table_id, index.index_id, marks.get(index.index_id))
+        for sindex in state.sindexes.values():
+            if not sindex.is_ready:
+                self._builder.add(sindex)
+        for sindex in state.unlisted:
+            self._omitted_builder.add(sindex)
         self._staged = WriteSet()
         self._staged_bytes = 0
         self._touched: set[int] = set()  # tables whose count changed since the last part was sealed
         self._parts: list[_Part] = []  # to be written
         self._checkpoint_block: AbstractContextManager[object] | None = None  # open while an entry is written in parts
-        self._large: _LargeEntry | None = None
+        self._large: _LargeEntry | CatalogEntry | None = None
         self._has_unpacked = False  # the last step unpacked rows, which uses up a time slice
         self._events: deque[tuple[int, Callable[[], None]]] = deque()  # (log index, its report to listeners)
         self._staged_index = engine.applied_index
         self.replaced.restart(engine.applied_index + 1)
 
-    def switch(self, engine: Engine) -> Engine:
+    def switch(self, engine: Engine, state: StoredState | None = None) -> Engine:
         """Switches to another engine, such as a snapshot's. Returns the old one, which the caller must close.
 
-        `store` and `catalog` remain the same objects. Listeners are not notified of the differences.
+        `store` and `catalog` remain the same objects. Listeners are not notified of the differences. `state` is the
+        engine's, if the caller has read it already.
         """
         old, self.engine = self.engine, engine
         self._unblock_checkpoints()
         self.store.switch(engine)
-        self._load(engine)
+        self._load(engine, state or StoredState(engine))
         self._proposed.clear()
         self.on_switch()
         return old
@@ -207,6 +208,14 @@ class Machine:
     def has_partial_entry(self) -> bool:
         """Whether `apply` was interrupted with parts still to be written."""
         return bool(self._parts) or self._large is not None
+
+    @property
+    def staged_catalog(self) -> Catalog:
+        """The catalog that `before_catalog` refers to. It is `catalog`, unless a large entry is being prepared."""
+        entry = self._large
+        if isinstance(entry, CatalogEntry) and entry.log_index > self._staged_index:
+            return entry.catalog
+        return self.catalog
 
     def progress(self) -> tuple[int, int]:
         """Returns `applied_index`, and the last entry that was begun. Changing `watched` affects only later ones."""
@@ -264,12 +273,17 @@ class Machine:
         between_steps = self.between_steps
         if between_steps is not None:
             between_steps()
+        effects: list[RawEffect]
         time_ms, effects = self._decoded(log_index, payload) if self._proposed else decode_stored(payload)
-        if effects and effects[0][0] == PUT_ROWS:
-            if self._put_new_rows(log_index, effects[0]):
+        if effects and effects[0][0] >= PUT_ROWS:  # one comparison for ordinary writes
+            if effects[0][0] == PUT_ROWS:
+                if self._put_new_rows(log_index, effects[0]):
+                    return
+                effects = expand_packed(effects[0])
+            elif len(effects) > LARGE_CATALOG_EFFECTS and not any(map(RowEffect.includes, effects)):
+                self._begin_catalog_entry(log_index, time_ms, effects)
                 return
-            effects = expand_packed(effects[0])
-        elif len(effects) > LARGE_EFFECTS and self.time_slice_s is not None and effects[0][0] in (PUT_ROW, DELETE_ROW):
+        elif len(effects) > LARGE_EFFECTS and self.time_slice_s is not None:
             self._begin_large(_LargeEntry(log_index, time_ms, effects))
             return
         changes: list[AppliedChange] = []
@@ -286,8 +300,11 @@ class Machine:
         self._large = entry
         self._continue_large(entry)
 
-    def _continue_large(self, entry: _LargeEntry) -> None:
+    def _continue_large(self, entry: _LargeEntry | CatalogEntry) -> None:
         """Applies the entry for one time slice. Raises Unfinished if that does not complete it."""
+        if isinstance(entry, CatalogEntry):
+            self._continue_catalog_entry(entry)
+            return
         until = self._clock() + (self.time_slice_s or 0)
         while True:
             self._write_parts()
@@ -434,6 +451,7 @@ class Machine:
             if sindex.is_ready:
                 sindex.is_ready = False
                 sindex.restart()
+                self.store.readiness_changed()
                 self._builder.add(sindex)
                 self._omitted_builder.forget(sindex.index_id)
                 self._staged.delete(ready_key(sindex.index_id))
@@ -504,84 +522,108 @@ class Machine:
 
     def _change_catalog(self, log_index: int, time_ms: int, effect: Effect) -> None:
         """Changes the catalog in memory and stages the changed documents. Skips effects that are obsolete."""
-        if self.before_catalog is not None:
-            self.before_catalog(log_index, time_ms, effect)
+        self._announce_catalog(log_index, time_ms, effect)
         if catalog_documents.is_obsolete(self.catalog, effect):
             return
+        staged, first_range = self._staged, len(self._staged.ranges)
+        for table in dropped_tables(self.catalog, effect):
+            for index in table.indexes.values():
+                delete_index(staged, table.table_id, index.index_id)
+            delete_table(staged, table.table_id)
         match named(effect):
-            case DropTable(table_id):
-                self._drop_table(table_id)
-            case DropDatabase(uuid):
-                for table in self.catalog.databases_by_uuid[uuid].tables.values():
-                    self._drop_table(table.table_id)
             case DropIndex(table_id, index_id):
-                self._drop_sindex(table_id, index_id)
+                delete_index(staged, table_id, index_id)
             case PutSystem(collection) if collection == BARRIER_COLLECTION:
                 self._seal(log_index - 1)  # an entry that has a sealed part is written at its end
-        self.catalog.apply(effect)
-        match named(effect):
-            case CreateTable(table_id):
-                self._tables[table_id] = IndexedTable(table_id)
-            case CreateIndex(table_id, index_id):
-                self._add_sindex(table_id, index_id, None)
+        if prefixes := {low for low, _ in staged.ranges[first_range:]}:
+            staged.rows = {key: value for key, value in staged.rows.items() if key[:PREFIX_BYTES] not in prefixes}
+        self._apply_in_memory(effect)
         catalog_documents.save_changed(self._staged, self.catalog, effect)
         if self.on_catalog is not None:
             self._events.append((log_index, partial(self._report_catalog, effect)))
+
+    def _begin_catalog_entry(self, log_index: int, time_ms: int, effects: list[Effect]) -> None:
+        self._seal(log_index - 1)
+        self._write_parts()
+        announce = partial(self._announce_catalog, log_index, time_ms)
+        self._large = entry = CatalogEntry(log_index, effects, self.catalog, announce)
+        self._continue_catalog_entry(entry)
+
+    def _continue_catalog_entry(self, entry: CatalogEntry) -> None:
+        """Works for one time slice. The catalog in memory and the engine change within the same one."""
+        until = inf if self.time_slice_s is None else self._clock() + self.time_slice_s
+        for _ in entry.steps:
+            if self._clock() >= until:
+                raise Unfinished("more effects are to be prepared")
+        if self._staged_index < entry.log_index:
+            for effect in entry.effects:
+                self._apply_in_memory(effect)
+            self.catalog.reuse_as_snapshot(entry.catalog)
+            self._parts.append(_Part(entry.changes, entry.log_index, dict.fromkeys(self._touched), False))
+            self._staged_index, self._touched = entry.log_index, set()
+        self._write_parts()
+        while entry.unreported:
+            for _ in range(min(STEP_EFFECTS, len(entry.unreported))):
+                self._report_catalog(entry.unreported.popleft())
+            if entry.unreported and self._clock() >= until:
+                raise Unfinished("more effects are to be reported")
+        self._large = None
+
+    def _apply_in_memory(self, effect: RawEffect) -> None:
+        kind = effect[0]
+        if kind in _STORAGE_KINDS:
+            for table in dropped_tables(self.catalog, effect):
+                self._drop_table(table)
+            if kind == Kind.CREATE_TABLE:
+                self._tables[effect[1]] = IndexedTable(effect[1])
+            elif kind == Kind.CREATE_INDEX:
+                self._add_sindex(effect[1], effect[2])
+            elif kind == Kind.DROP_INDEX:
+                self.store.drop_index(*self.catalog.index(effect[2]))
+                self._tables[effect[1]].remove(self._drop_sindex(effect[2]))
+        self.catalog.apply(effect)
+
+    def _announce_catalog(self, log_index: int, time_ms: int, effect: Effect) -> None:
+        if self.before_catalog is not None:
+            self.before_catalog(log_index, time_ms, effect)
 
     def _report_catalog(self, effect: Effect) -> None:
         if self.on_catalog is not None:
             self.on_catalog(effect)
 
-    def _drop_table(self, table_id: int) -> None:
-        table = self.catalog.tables[table_id]
-        for index in list(table.indexes.values()):
-            self._drop_sindex(table_id, index.index_id)
-            self._staged.delete(catalog_documents.sindex_key(table_id, index.index_id))
-        del self._tables[table_id]
-        self.store.drop_table(table_id)
-        prefix = table_prefix(table_id)
-        self._staged.delete_range(prefix, prefix_end(prefix))
-        self._staged.delete(catalog_documents.table_key(table_id))
-        self.dropped[prefix] = self._counts.pop(table_id, 0)
-        self._touched.add(table_id)
+    def _drop_table(self, table: Table) -> None:
+        self.store.drop_table(table)
+        for index in table.indexes.values():
+            self._drop_sindex(index.index_id)
+        self.dropped[self._tables.pop(table.table_id).prefix] = self._counts.pop(table.table_id, 0)
+        self._touched.add(table.table_id)
 
     # --- secondary indexes
 
-    def _add_sindex(self, table_id: int, index_id: int, mark: bytes | None) -> None:
-        sindex = Sindex(table_id, index_id, mark)
+    def _add_sindex(self, table_id: int, index_id: int) -> None:
+        sindex = Sindex(table_id, index_id)
         self._sindexes[index_id] = sindex
         self._tables[table_id].sindexes.append(sindex)
-        if mark is None:
-            self._builder.add(sindex)
-        else:
-            self.require_omitted_rows(sindex)
+        self._builder.add(sindex)
 
     def require_omitted_rows(self, sindex: Sindex) -> None:
         """Makes `build_step` list the rows that a ready index omits, unless they are known."""
-        index, marker = self._catalog_index(sindex.table_id, sindex.index_id), omitted_key(sindex.index_id)
+        index, marker = self.catalog.index(sindex.index_id)[1], omitted_key(sindex.index_id)
         if lists_omitted_rows(index.definition) and not has_omitted_rows(index, self.engine.get(marker)):
             self._omitted_builder.add(OmittedRows(sindex.table_id, sindex.index_id))
 
-    def _drop_sindex(self, table_id: int, index_id: int) -> None:
-        self.store.drop_index(table_id, self._catalog_index(table_id, index_id))
+    def _drop_sindex(self, index_id: int) -> Sindex:
         self._builder.forget(index_id)
         self._omitted_builder.forget(index_id)
-        self._tables[table_id].remove(self._sindexes.pop(index_id))
-        prefix = sindex_prefix(index_id)
-        self._staged.delete_range(prefix, prefix_end(prefix))
-        self._staged.delete(ready_key(index_id))
-        self._staged.delete(omitted_key(index_id))
-        self.dropped[prefix] = self._counts.get(table_id, 0)
-
-    def _catalog_index(self, table_id: int, index_id: int) -> Index:
-        return next(index for index in self.catalog.tables[table_id].indexes.values() if index.index_id == index_id)
+        sindex = self._sindexes.pop(index_id)
+        self.dropped[sindex.prefix] = self._counts.get(sindex.table_id, 0)
+        return sindex
 
     def _compile_index(self, sindex: Sindex) -> bool:
         """Compiles a secondary index's function. Returns False if no `index_function` factory is set."""
         if self.index_function is None:
             return False
-        table = self.catalog.tables[sindex.table_id]
-        index = self._catalog_index(sindex.table_id, sindex.index_id)
+        table, index = self.catalog.index(sindex.index_id)
         self._tables[sindex.table_id].set_function(sindex, self.index_function(table, index))
         return True
 
@@ -593,10 +635,9 @@ class Machine:
         if self.has_partial_entry:
             return True
         builder = self._next_builder()
-        for sindex in builder.waiting.values():
-            if sindex.function is None and not self._compile_index(sindex):
-                return False
-        return builder.step(budget_s) or self.lacks_omitted_rows
+        if self.index_function is None:
+            return False
+        return builder.step(budget_s, self._compile_index) or self.lacks_omitted_rows
 
     def _next_builder(self) -> SindexBuilder:
         return self._builder if self._builder.waiting else self._omitted_builder
@@ -622,6 +663,7 @@ class Machine:
         return self._builder
 
     def _index_is_ready(self, sindex: Sindex) -> None:
+        self.store.readiness_changed()
         if self.on_index_ready is not None:
             self.on_index_ready(sindex.index_id)
 

@@ -21,12 +21,12 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Any, Final
 
-from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect
-from rewinddb.model.effect_types import DropDatabase, DropTable, RawEffect, named
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind
+from rewinddb.model.effect_types import RawEffect
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.packed_rows import unpack_rows
-from rewinddb.storage.catalog_documents import copy_catalog, is_obsolete
+from rewinddb.storage.catalog_documents import is_obsolete
 from rewinddb.storage.key_prefixes import describe_table, dropped_error
 from rewinddb.storage.rows import Store
 
@@ -54,7 +54,7 @@ class PendingWrites:
         self._rows: dict[RowId, tuple[int, bytes | None]] = {}  # (the last log index that changed it, the row)
         self._packed: dict[int, list[tuple[int, list[RowId], bytes]]] = {}  # table_id -> (log_index, names, rows)
         self.dropped: dict[int, int] = {}  # table_id -> log_index
-        self._catalog_effects: list[tuple[int, Effect]] = []
+        self._catalog_effects: deque[tuple[int, RawEffect]] = deque()
         self._catalog: Catalog | None = None
         self._catalog_of: tuple[int, int, int] = (0, 0, 0)  # cache key of `_catalog`
         self._batches: deque[tuple[int, list[RowId], list[int]]] = deque()
@@ -142,18 +142,19 @@ class PendingWrites:
             if kind == PUT_ROWS:
                 self._packed.setdefault(effect[1], []).append((log_index, names, effect[2]))
                 continue
-            match named(effect):
-                case DropTable(table_id):
-                    dropped.append(table_id)
-                case DropDatabase(uuid):
-                    dropped += [table.table_id for table in self._tables_of(uuid)]
+            if kind == Kind.DROP_TABLE:
+                dropped.append(effect[1])
+            elif kind == Kind.DROP_DATABASE:
+                dropped += self._tables_of(effect[1])
             self._catalog_effects.append((log_index, effect))
-        for table_id in dropped:
-            self.dropped[table_id] = log_index
-            self._packed.pop(table_id, None)
-            for name in [name for name in self._rows if name[0] == table_id]:
-                self._rows[name] = (log_index, None)
-                names.append(name)
+        if dropped:
+            self.dropped.update(gone := dict.fromkeys(dropped, log_index))
+            for table_id in self._packed.keys() & gone:
+                del self._packed[table_id]
+            for name in self._rows:
+                if name[0] in gone:
+                    self._rows[name] = (log_index, None)
+                    names.append(name)
         self._batches.append((log_index, names, dropped))
 
     def _unpack(self, table_id: int) -> None:
@@ -179,7 +180,7 @@ class PendingWrites:
         if self._packed:
             self._forget_packed(applied_index)
         while self._catalog_effects and self._catalog_effects[0][0] <= applied_index:
-            del self._catalog_effects[0]
+            self._catalog_effects.popleft()
 
     def _forget_packed(self, applied_index: int) -> None:
         for table_id, packed in list(self._packed.items()):
@@ -196,13 +197,20 @@ class PendingWrites:
             return self._store.catalog
         made_of = (self._store.catalog.revision, self._catalog_effects[-1][0], len(self._catalog_effects))
         if self._catalog is None or self._catalog_of != made_of:
-            self._catalog = copy_catalog(self._store.catalog)
+            self._catalog = self._store.catalog.fork()
             self._catalog_of = made_of
             for _, effect in self._catalog_effects:
                 if not is_obsolete(self._catalog, effect):
                     self._catalog.apply(effect)
         return self._catalog
 
-    def _tables_of(self, database_uuid: str) -> list[Table]:
-        database = self.catalog.databases_by_uuid.get(database_uuid)
-        return list(database.tables.values()) if database is not None else []
+    def _tables_of(self, database_uuid: str) -> set[int]:
+        """The IDs of the tables that the log leaves in a database, or has just dropped from it."""
+        database = self._store.catalog.databases_by_uuid.get(database_uuid)
+        places = {table.table_id: database_uuid for table in database.tables.values()} if database else {}
+        for _, effect in self._catalog_effects:
+            if effect[0] == Kind.CREATE_TABLE:
+                places[effect[1]] = effect[3]
+            elif effect[0] == Kind.ALTER_TABLE and "database" in effect[2]:
+                places[effect[1]] = effect[2]["database"]
+        return {table_id for table_id, place in places.items() if place == database_uuid}

@@ -16,10 +16,9 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from rewinddb.model.catalog import Catalog, Index
+from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.index_function import COMPOUND_ABSENT, OMITTED, omitted_primary_key
-from rewinddb.storage.catalog_documents import copy_catalog
 from rewinddb.storage.engine import Engine, Reader, View, scan
 from rewinddb.storage.key_prefixes import DroppedNames, TablePrefixes, describe_table
 from rewinddb.storage.layout import PREFIX_BYTES, omitted_key, prefix_end
@@ -237,16 +236,26 @@ class LiveStore(Store):
         self._engine = engine
         self._live_counts = counts
         self._frozen: View | None = None
-        self._copy: Catalog | None = None
+        self._ready: dict[int, Sindex] | None = None  # the complete indexes, which views share
 
-    def drop_table(self, table_id: int) -> None:
-        """Makes reads of a table fail. Call right before it leaves the catalog."""
-        self._dropped.add(table_id, f"Table {describe_table(self.catalog, table_id)}")
-        self._prefixes.pop(table_id, None)
+    def drop_table(self, table: Table) -> None:
+        """Makes reads of a table and its indexes fail. Call right before it leaves the catalog."""
+        name = describe_table(self.catalog, table.table_id)
+        for index in table.indexes.values():
+            self._dropped.add(index.index_id, f"Index `{index.name}` of table {name}")
+        self._dropped.add(table.table_id, f"Table {name}")
+        self._prefixes.pop(table.table_id, None)
+        self._ready = None
 
-    def drop_index(self, table_id: int, index: Index) -> None:
+    def drop_index(self, table: Table, index: Index) -> None:
         """Records the name of an index that is about to leave the catalog, for the errors of its readers."""
-        self._dropped.add(index.index_id, f"Index `{index.name}` of table {describe_table(self.catalog, table_id)}")
+        name = describe_table(self.catalog, table.table_id)
+        self._dropped.add(index.index_id, f"Index `{index.name}` of table {name}")
+        self._ready = None
+
+    def readiness_changed(self) -> None:
+        """Call when an index has become complete or incomplete."""
+        self._ready = None
 
     def freeze(self) -> None:
         """Keeps all reads and new views at the current state until `thaw`, while the engine is written."""
@@ -264,12 +273,12 @@ class LiveStore(Store):
         self._prefixes.clear()
 
     def view(self) -> StoreView:
-        if self._copy is None or self._copy.revision != self.catalog.revision:
-            self._copy = copy_catalog(self.catalog)  # once per change of the catalog, not per view
-        ready = {index_id: sindex for index_id, sindex in self._sindexes.items() if sindex.is_ready}
+        if self._ready is None:
+            self._ready = {index_id: sindex for index_id, sindex in self._sindexes.items() if sindex.is_ready}
+        catalog, counts = self.catalog.snapshot(), dict(self._counts)
         view = self._engine.view() if self._frozen is None else self._frozen
         self.open_views += 1
-        return StoreView(view, self._copy, dict(self._counts), ready, view is self._frozen, self._view_closed)
+        return StoreView(view, catalog, counts, self._ready, view is self._frozen, self._view_closed)
 
     def _view_closed(self) -> None:
         self.open_views -= 1

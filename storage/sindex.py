@@ -21,6 +21,7 @@ Restored tables are indexed faster by `sindex_bulk`. Their entry changes are *de
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from typing import Final
 
@@ -305,19 +306,29 @@ class SindexBuilder:
         self._engine = engine
         self._clock = clock
         self._on_ready = on_ready
-        self.waiting: dict[int, Sindex] = {}
+        self.waiting: OrderedDict[int, Sindex] = OrderedDict()
+        self._by_table: dict[int, dict[int, Sindex]] = {}  # the same indexes
         self.deferred: dict[int, Sindex] = {}  # left to a bulk build
 
     def add(self, sindex: Sindex) -> None:
         self.waiting[sindex.index_id] = sindex
+        self._by_table.setdefault(sindex.table_id, {})[sindex.index_id] = sindex
+
+    def _remove(self, index_id: int) -> Sindex:
+        sindex = self.waiting.pop(index_id)
+        del self._by_table[sindex.table_id][index_id]
+        if not self._by_table[sindex.table_id]:
+            del self._by_table[sindex.table_id]
+        return sindex
 
     def forget(self, index_id: int) -> None:
-        self.waiting.pop(index_id, None)
+        if index_id in self.waiting:
+            self._remove(index_id)
         self.deferred.pop(index_id, None)
 
     def defer(self, index_id: int, changes: DeferredEntries) -> Sindex:
         """Leaves a waiting index to a bulk build, until `complete` or `resume`."""
-        sindex = self.deferred[index_id] = self.waiting.pop(index_id)
+        sindex = self.deferred[index_id] = self._remove(index_id)
         sindex.restart()
         sindex.deferred = changes
         return sindex
@@ -334,18 +345,21 @@ class SindexBuilder:
             sindex.restart()
             self.add(sindex)
 
-    def step(self, budget_s: float) -> bool:
+    def step(self, budget_s: float, set_function: Callable[[Sindex], object]) -> bool:
         """Builds for about `budget_s` seconds, or until the engine stalls. Returns whether work remains."""
         deadline = self._clock() + budget_s
         while self.waiting:
             sindexes, until = self._next()
+            for sindex in sindexes:
+                if sindex.function is None:
+                    set_function(sindex)
             try:
                 self._slice(sindexes, until, max(budget_s, SLICE_S))
             except Overloaded:
                 return True
             for sindex in sindexes:
                 if sindex.is_ready:
-                    del self.waiting[sindex.index_id]
+                    self._remove(sindex.index_id)
                     self._on_ready(sindex)
             if self._clock() >= deadline:
                 break
@@ -358,7 +372,7 @@ class SindexBuilder:
         so that each row is read once for all of them.
         """
         oldest = next(iter(self.waiting.values()))
-        of_table = [sindex for sindex in self.waiting.values() if sindex.table_id == oldest.table_id]
+        of_table = self._by_table[oldest.table_id].values()
         ahead = b""
         cursor = oldest.cursor
         if oldest.rows_done <= CATCH_UP_ROWS:
@@ -380,7 +394,8 @@ class SindexBuilder:
         cursor = sindexes[0].cursor
         changes = WriteSet()
         for sindex in sindexes:
-            if not sindex.is_swept:
+            # A needless range tombstone would empty the caches, and make the next read sort all earlier ones.
+            if not sindex.is_swept and self._engine.scan_chunk(*sindex.built_range, 1)[0]:
                 changes.delete_range(*sindex.built_range)
         low, high, limit = _chunk_of(sindexes[0], until)
         keys, values = self._engine.scan_chunk(low, high, limit, skip=PREFIX_BYTES)

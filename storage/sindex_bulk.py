@@ -24,6 +24,7 @@ from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.sindex import WRITE_ENTRIES, DeferredEntries
 
 MAX_DEFERRED_BYTES: Final = 64 << 20
+SWEPT_INDEXES: Final = 256  # per step
 
 
 class IndexFiles(Struct, frozen=True):
@@ -47,7 +48,7 @@ class BulkIndexBuild:
         self._deferred = DeferredEntries(max_deferred_bytes)
         self._sindexes = [self._builder.defer(index_id, self._deferred) for index_id in index_ids]
         self._paths: deque[Path] = deque()
-        self._is_swept = False
+        self._unswept = self._sindexes.copy()
         self._lacking_omitted = {sindex.index_id for sindex in self._sindexes}
 
     @property
@@ -82,7 +83,7 @@ class BulkIndexBuild:
             return False
         if self._machine.has_partial_entry:
             raise Overloaded("an entry is being applied")
-        if not self._is_swept:
+        if self._unswept:
             self._sweep()
         elif self._paths:
             self._engine.check_ingest_room()
@@ -100,12 +101,12 @@ class BulkIndexBuild:
     def _sweep(self) -> None:
         """Deletes what an earlier build left. A needless tombstone would keep the files out of the lowest level."""
         changes = WriteSet()
-        for sindex in self._sindexes:
+        for sindex in self._unswept[-SWEPT_INDEXES:]:
             if self._engine.scan_chunk(sindex.prefix, prefix_end(sindex.prefix), 1)[0]:
                 changes.delete_range(sindex.prefix, prefix_end(sindex.prefix))
         if changes.ranges:
             self._engine.write(changes, self._engine.applied_index)
-        self._is_swept = True
+        del self._unswept[-SWEPT_INDEXES:]
 
     def _write_deferred(self) -> bool:
         changes = WriteSet()
@@ -121,7 +122,8 @@ class BulkIndexBuild:
         if is_last:
             for sindex in self._sindexes:
                 self._builder.complete(sindex)
-                self._machine.require_omitted_rows(sindex)
+                if sindex.index_id in self._lacking_omitted:
+                    self._machine.require_omitted_rows(sindex)
         return not is_last
 
     def _markers(self) -> dict[bytes, bytes | None]:

@@ -10,9 +10,12 @@ import zlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from math import inf
 from typing import Final
 
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.clocks import MonotonicClock
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.storage.engine import Reader, StoredFile
 from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, sindex_prefix, table_prefix
 
@@ -25,6 +28,8 @@ CHUNK_ROWS: Final = 32
 COMPRESSED_BYTES: Final = 16 << 10  # of a sample, to estimate its compression ratio
 CALL_BUDGET_BYTES: Final = 8 << 20  # one call samples about this much; the next one continues
 ROW_COST_BYTES: Final = 256  # budget charged per row, in addition to its size
+MANY_TABLES: Final = 200  # an estimate visits all tables, so from this many on it is reused
+MAX_AGE_S: Final = 5.0  # for this long
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +44,10 @@ class _Sample:
 class TableSizes:
     """Estimates table sizes, caching the samples until the files change."""
 
-    def __init__(self) -> None:
+    def __init__(self, seconds: MonotonicClock = monotonic_seconds) -> None:
+        self._seconds = seconds
+        self._shares: dict[int, float] = {}
+        self._estimated_s = -inf
         self._samples: dict[bytes, _Sample] = {}
         self._serial = 0
 
@@ -47,6 +55,13 @@ class TableSizes:
         self, reader: Reader, files: Sequence[StoredFile], catalog: Catalog, count: Callable[[int], int]
     ) -> dict[int, float]:
         """Table ID -> its share of the files, indexes included. Without files, its share of the data in memory."""
+        if len(catalog.tables) < MANY_TABLES or self._seconds() - self._estimated_s >= MAX_AGE_S:
+            self._shares, self._estimated_s = self._estimate(reader, files, catalog, count), self._seconds()
+        return self._shares
+
+    def _estimate(
+        self, reader: Reader, files: Sequence[StoredFile], catalog: Catalog, count: Callable[[int], int]
+    ) -> dict[int, float]:
         owners = {
             prefix: table_id
             for table_id, table in catalog.tables.items()

@@ -29,7 +29,7 @@ from io import BytesIO
 from typing import Any, Final
 
 import msgspec
-from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
+from prometheus_client.exposition import CONTENT_TYPE_LATEST
 from twisted.internet import defer, ssl, threads
 from twisted.protocols import policies
 from twisted.python.failure import Failure
@@ -243,7 +243,10 @@ class Root(resource.Resource):
             return error_response(request, HttpError(405, "Only GET is allowed here."))
         if path == b"/metrics":
             request.setHeader("content-type", CONTENT_TYPE_LATEST)
-            return generate_latest(self._pages.metrics_for(user))
+            fibers = self._clients.fibers
+            text = fibers.run_task(lambda: self._pages.metrics_text(user, fibers.maybe_yield))
+            text.addCallbacks(lambda body: finish_request(request, body), request.processingFailed)
+            return server.NOT_DONE_YET
         page = self._files.get(path)
         return (
             error_response(request, HttpError(404, "Not found.")) if page is None else _send_static_file(page, request)

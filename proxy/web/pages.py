@@ -9,14 +9,18 @@ from __future__ import annotations
 import gzip
 import hashlib
 from collections.abc import Callable, Iterator, Mapping
+from copy import copy
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from importlib import resources
-from typing import Any, Final
+from typing import Final
 
 import orjson
-from prometheus_client import CollectorRegistry, Metric
+from prometheus_client import CollectorRegistry, Metric, generate_latest
+from prometheus_client.registry import Collector
+from prometheus_client.samples import Sample
 
+from rewinddb.model.pacing import MaybeYield, paced
 from rewinddb.proxy.server_state import ServerState
 from rewinddb.proxy.web.http_reql import ConnectToBranch
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the term registry)
@@ -44,6 +48,7 @@ _CONTENT_TYPES: Final = {
     "css": "text/css; charset=utf-8",
     "svg": "image/svg+xml",
 }
+GAUGE_SAMPLES: Final = 128  # formatted in one step; a gauge may have a sample for each table
 SMALL_BYTES: Final = 16 << 10
 _CACHE_FOREVER: Final = "public, max-age=31536000, immutable"
 
@@ -67,31 +72,38 @@ class HttpContent:
     state: Callable[[], ServerState] = lambda: ServerState.READY
     connect_to_branch: ConnectToBranch = lambda name, address, on_close: None
 
-    def metrics_for(self, user: str) -> Any:
-        """Returns the metrics visible to a user. Those of a table, vault or member require read permission on it."""
-        return self.registry if user == ADMIN else _FilteredRegistry(self, user)
+    def metrics_text(self, user: str, maybe_yield: MaybeYield) -> bytes:
+        """Formats the metrics visible to a user. Those of a table, vault or member require read permission on it."""
+        parts = []
+        for metric in list(self.registry.collect()):
+            samples = [one for one in paced(metric.samples, maybe_yield) if self._is_visible(user, one.labels)]
+            if metric.samples and not samples:
+                continue
+            step = GAUGE_SAMPLES if metric.type == "gauge" else len(samples) + 1
+            for start in range(0, len(samples) or 1, step):
+                text = generate_latest(_MetricPart(metric, samples[start : start + step]))
+                parts.append(text.split(b"\n", 2)[2] if start else text)  # HELP and TYPE must not be repeated
+                maybe_yield()
+        return b"".join(parts)
 
-
-class _FilteredRegistry:
-    """A registry for `generate_latest`, filtered by a user's permissions."""
-
-    def __init__(self, pages: HttpContent, user: str) -> None:
-        self._pages = pages
-        self._user = user
-
-    def collect(self) -> Iterator[Metric]:
-        for metric in self._pages.registry.collect():
-            samples = [sample for sample in metric.samples if self._is_visible(sample.labels)]
-            if samples or not metric.samples:
-                filtered = Metric(metric.name, metric.documentation, metric.type, metric.unit)
-                filtered.samples = samples
-                yield filtered
-
-    def _is_visible(self, labels: dict[str, str]) -> bool:
-        may_read = partial(self._pages.may_read, self._user)
+    def _is_visible(self, user: str, labels: dict[str, str]) -> bool:
+        if user == ADMIN:
+            return True
+        may_read = partial(self.may_read, user)
         if "table" in labels:  # `stats` lists all tables
             return may_read(labels.get("db", ""), labels["table"]) or may_read(SYSTEM_DB, "stats")
         return all(may_read(SYSTEM_DB, table) for label, table in _TABLE_BY_LABEL.items() if label in labels)
+
+
+class _MetricPart(Collector):
+    """Some samples of a metric, in the form that `generate_latest` takes."""
+
+    def __init__(self, metric: Metric, samples: list[Sample]) -> None:
+        self._metric = copy(metric)
+        self._metric.samples = samples
+
+    def collect(self) -> Iterator[Metric]:
+        yield self._metric
 
 
 @dataclass(frozen=True)

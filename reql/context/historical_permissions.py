@@ -11,8 +11,10 @@ nobody could see or revoke them.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import cached_property
+from itertools import count
 from typing import Any, Final
 
 import msgspec
@@ -29,8 +31,9 @@ from rewinddb.model.effect_types import (
     SystemEffect,
     named,
 )
+from rewinddb.model.pacing import MaybeYield, never_yield, paced
 from rewinddb.model.scratch_databases import SCRATCH_UUID
-from rewinddb.model.users import HISTORY, SYSTEM_DB_UUID, USERS, Scope, UserGrants, current_grants
+from rewinddb.model.users import HISTORY, SYSTEM_DB_UUID, USERS, Scope, User, current_grants
 from rewinddb.reql.context.permissions import ADMIN, Permissions
 
 MAX_EVICTABLE_RECORDS: Final = 1000  # records kept that have no denial or successor; evicting one grants nothing
@@ -147,8 +150,22 @@ def is_denied(now: Catalog, user: str, permission: str, source: HistoricalTable)
 
 def is_known(now: Catalog, source: HistoricalTable) -> bool:
     """Whether a table, or its database, is or was one of this server's."""
-    present = {*now.databases_by_uuid, *now.tables_by_uuid, *now.documents(DROPPED_GRANTS.name)}
-    return source.database in present or source.table in present
+    dropped = now.documents(DROPPED_GRANTS.name)
+    is_present = source.database in now.databases_by_uuid or source.table in now.tables_by_uuid
+    return is_present or source.database in dropped or source.table in dropped
+
+
+def deciding_uuids(now: Catalog, source: HistoricalTable) -> set[str]:
+    """The tables and databases whose grants, present or saved, can affect the permissions on `source`."""
+    last, database = latest_successor(now, source.table or ""), now.databases.get(source.database_name)
+    uuids = {source.database, last}
+    if (successor := _existing_table(now, last)) is not None:
+        uuids.add(successor.database)
+    if database is not None:
+        uuids.add(database.uuid)
+        if (table := database.tables.get(source.table_name or "")) is not None:
+            uuids.add(table.uuid)
+    return uuids
 
 
 def latest_successor(now: Catalog, table: str) -> str:
@@ -202,18 +219,21 @@ def _is_system_table(table: str) -> bool:
 # -- how a log entry affects permissions ---------------------------------------------------------------------------
 
 
-def with_permission_effects(catalog: Catalog, effects: list[Effect]) -> list[Effect]:
+def with_permission_effects(
+    catalog: Catalog, effects: list[Effect], maybe_yield: MaybeYield = never_yield
+) -> list[Effect]:
     """Extends an entry's effects with the permission changes for the objects that it drops or restores."""
     has_drops = any(isinstance(named(effect), DropTable | DropDatabase | CreateDatabase) for effect in effects)
     if has_drops or any(change.collection == USERS.name for change in SystemEffect.among(effects)):
-        return [*effects, *_PermissionEffects(catalog, effects).additional_effects()]
+        return [*effects, *_PermissionEffects(catalog, effects, maybe_yield).additional_effects()]
     return effects
 
 
 class _PermissionEffects:
     """Replays the effects of one entry, then moves grants between user documents and `dropped_rights`."""
 
-    def __init__(self, catalog: Catalog, effects: list[Effect]) -> None:
+    def __init__(self, catalog: Catalog, effects: list[Effect], maybe_yield: MaybeYield) -> None:
+        self._maybe_yield = maybe_yield
         self._catalog = catalog
         self._after = Catalog()  # has only the two collections, as `effects` leave them
         self._after.system = {name: dict(catalog.documents(name)) for name in (USERS.name, DROPPED_GRANTS.name)}
@@ -222,26 +242,48 @@ class _PermissionEffects:
         self._dropped: dict[str, bool] = {}  # UUID -> whether it is a database
         self._created_tables: set[str] = set()
         self._created_databases: set[str] = set()
-        for effect in effects:
+        self._users: dict[str, User] = {}  # the further changes
+        self._records: dict[str, DroppedObject | None] = {}
+        for effect in paced(effects, maybe_yield):
             self._read(effect)
-        self._users = dict(USERS.all(self._after))
-        self._records = dict(DROPPED_GRANTS.all(self._after))
 
-    def additional_effects(self) -> list[Effect]:
-        for uuid in self._created_databases & self._records.keys():
-            self._reinstate(uuid)
-        affected = set(self._written)
+    def additional_effects(self) -> Iterator[Effect]:
+        after, maybe_yield = self._after, self._maybe_yield
+        names = after.documents(USERS.name).keys()
+        for uuid in paced(self._created_databases, maybe_yield):
+            if (record := self._record(uuid)) is not None:
+                self._reinstate(uuid, record)
+        affected = self._written & names
         if self._dropped:
-            affected |= {name for name, user in self._users.items() if self._has_dropped_grants(user.permissions)}
-        for name in affected & self._users.keys() - {ADMIN}:
+            affected |= {name for name in paced(names, maybe_yield) if self._has_dropped_grants(name)}
+        for name in paced(affected - {ADMIN}, maybe_yield):
             self._move_grants(name)
         for uuid, is_database in self._dropped.items():
-            if is_database and uuid not in self._records:
+            if is_database and self._record(uuid) is None:
                 self._records[uuid] = self._new_record()
-        for name in self._deleted - self._users.keys():
-            self._remove_user(name)
-        self._evict_oldest()
-        return [*USERS.changes(self._after, self._users), *DROPPED_GRANTS.changes(self._after, self._records)]
+        for name in self._deleted:
+            if name not in names:
+                self._remove_user(name)
+        if self._records:
+            self._evict_oldest()
+        for name, user in paced(self._users.items(), maybe_yield):
+            if user != USERS.get(after, name):
+                yield USERS.put(after, name, user)
+        for uuid, record in paced(self._records.items(), maybe_yield):
+            if record != DROPPED_GRANTS.get(after, uuid):
+                yield DROPPED_GRANTS.delete(uuid) if record is None else DROPPED_GRANTS.put(after, uuid, record)
+
+    def _user(self, name: str) -> User:
+        user = self._users.get(name) or USERS.get(self._after, name)
+        assert user is not None
+        return user
+
+    def _record(self, uuid: str) -> DroppedObject | None:
+        return self._records[uuid] if uuid in self._records else DROPPED_GRANTS.get(self._after, uuid)
+
+    def _all_records(self) -> dict[str, DroppedObject]:
+        uuids = paced([*self._after.documents(DROPPED_GRANTS.name), *self._records], self._maybe_yield)
+        return {uuid: record for uuid in uuids if (record := self._record(uuid)) is not None}
 
     def _read(self, effect: Effect) -> None:
         match named(effect):
@@ -260,75 +302,80 @@ class _PermissionEffects:
                 if collection == USERS.name:
                     (self._written if PutSystem.includes(effect) else self._deleted).add(key)
 
-    def _has_dropped_grants(self, grants: UserGrants) -> bool:
-        """Kept cheap, since there may be many users."""
-        return any(uuid in scopes for scopes in (grants.tables, grants.databases) if scopes for uuid in self._dropped)
+    def _has_dropped_grants(self, name: str) -> bool:
+        grants, dropped = self._user(name).permissions, self._dropped.keys()
+        return not (dropped.isdisjoint(grants.tables.keys()) and dropped.isdisjoint(grants.databases.keys()))
 
     def _is_dropped(self, uuid: str, present: Mapping[str, Any], created: set[str]) -> bool:
         return uuid in self._dropped or (uuid not in present and uuid not in created)
 
     def _move_grants(self, name: str) -> None:
         """Moves a user's grants on dropped tables and databases into `dropped_rights`."""
-        grants = self._users[name].permissions
+        grants = self._user(name).permissions
         catalog = self._catalog
-        dropped: list[tuple[str, tuple[str, ...], Scope, str | None]] = []
+        dropped: list[tuple[str, Scope, str | None]] = []
         for uuid, scope in grants.tables.items():
             if not _is_system_table(uuid) and self._is_dropped(uuid, catalog.tables_by_uuid, self._created_tables):
                 table = catalog.tables_by_uuid.get(uuid)
-                dropped.append((uuid, ("", uuid), scope, None if table is None else table.database))
+                dropped.append((uuid, scope, None if table is None else table.database))
         dropped += [
-            (uuid, (uuid,), scope, None)
+            (uuid, scope, None)
             for uuid, scope in grants.databases.items()
             if uuid != SYSTEM_DB_UUID and self._is_dropped(uuid, catalog.databases_by_uuid, self._created_databases)
         ]
-        remaining = grants
-        for uuid, target, scope, database in dropped:
-            remaining = remaining.with_scope(target, {})
-            record = self._records.get(uuid) or self._new_record()
+        remaining = replace(grants, tables=grants.tables.copy(), databases=grants.databases.copy())
+        for uuid, scope, database in paced(dropped, self._maybe_yield):
+            del (remaining.tables if uuid in remaining.tables else remaining.databases)[uuid]
+            record = self._record(uuid) or self._new_record()
             if record.users is not None:
                 wider = {**grants.global_scope, **grants.databases.get(database or "", {})}
                 despite = [permission for permission in scope if wider.get(permission) is False]
                 saved = SavedGrants(scope=scope, despite=despite)
                 self._records[uuid] = replace(record, users={**record.users, name: saved})
-        self._users[name] = replace(self._users[name], permissions=remaining)
+        self._users[name] = replace(self._user(name), permissions=remaining)
 
-    def _reinstate(self, database: str) -> None:
+    def _reinstate(self, database: str, record: DroppedObject) -> None:
         """Reinstates the grants on a database that a restore or replication recreated with the same UUID."""
-        for name in self._users.keys() & (self._records.pop(database).users or {}):
-            grants = self._users[name].permissions
+        self._records[database] = None
+        for name in self._after.documents(USERS.name).keys() & (record.users or {}):
+            grants = self._user(name).permissions
             denied = {permission for permission, setting in grants.global_scope.items() if setting is False}
             scope = restored_scope(self._catalog, name, database, denied.__contains__) | grants.scope_at((database,))
-            self._users[name] = replace(self._users[name], permissions=grants.with_scope((database,), scope))
+            self._users[name] = replace(self._user(name), permissions=grants.with_scope((database,), scope))
 
     def _remove_user(self, name: str) -> None:
         """Removes a deleted user's grants, so that a new user of the same name does not inherit them."""
-        for uuid, record in self._records.items():
+        for uuid, record in self._all_records().items():
             if record.users and name in record.users:
                 users = {other: saved for other, saved in record.users.items() if other != name}
                 self._records[uuid] = replace(record, users=users)
 
+    @cached_property
+    def _sequences(self) -> Iterator[int]:
+        return count(_next_sequence(self._after))
+
     def _new_record(self) -> DroppedObject:
-        return DroppedObject(sequence=_next_sequence(self._records), users={})
+        return DroppedObject(sequence=next(self._sequences), users={})
 
     def _evict_oldest(self) -> None:
-        records = self._records
+        records = self._all_records()
         if len(records) <= MAX_EVICTABLE_RECORDS:
             return
         evictable = [uuid for uuid, record in records.items() if _is_evictable(record)]
         evictable.sort(key=lambda uuid: records[uuid].sequence)
         for uuid in evictable[: max(0, len(evictable) - MAX_EVICTABLE_RECORDS)]:
-            del records[uuid]
+            self._records[uuid] = None
 
 
 def _is_evictable(record: DroppedObject) -> bool:
     return record.users is not None and all(all(saved.scope.values()) for saved in record.users.values())
 
 
-def _next_sequence(records: Mapping[str, DroppedObject]) -> int:
-    return 1 + max((record.sequence for record in records.values()), default=0)
+def _next_sequence(catalog: Catalog) -> int:
+    return 1 + max((int(stored["at"]) for stored in catalog.documents(DROPPED_GRANTS.name).values()), default=0)
 
 
 def successor_effect(catalog: Catalog, replaced: str, successor: str) -> Effect:
     """Returns the effect that records which table replaces another. Both are UUIDs."""
-    record = DroppedObject(sequence=_next_sequence(DROPPED_GRANTS.all(catalog)), successor=successor)
+    record = DroppedObject(sequence=catalog.derived(_next_sequence), successor=successor)
     return DROPPED_GRANTS.put(catalog, replaced, record)

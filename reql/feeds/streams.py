@@ -249,7 +249,7 @@ class PolledFeed(FeedStream):
         self.note = note
         self._env = env
         self._read = read
-        self._reads = 0
+        self._reads = self._newest_read = 0  # the numbers of the last read that began, and of the one in `_rows`
         self._polls = feed.channel.polls  # the poll count at the last read
         self._rows = read(env)
         self._found: Rows = []
@@ -266,9 +266,10 @@ class PolledFeed(FeedStream):
         """Queues the changes since the last read. Returns whether there is anything to report."""
         if self._polls != self.feed.channel.polls:
             try:
-                self._found += self._differences(self._env)
+                found = self._differences(self._env)  # may yield to the reader, which replaces `_found`
             except (ReqlError, RewindError):
                 return True  # the reader runs into the same error
+            self._found += found
         if len(self._found) > self.options.queue_size:
             dropped = len(self._found) - len(self._found) % (self.options.queue_size + 1)  # as in `Subscription`
             self._skipped += dropped
@@ -287,21 +288,19 @@ class PolledFeed(FeedStream):
         return [*([skipped_element(skipped)] if skipped else []), *found, *later]
 
     def _differences(self, env: Env) -> Rows:
-        """Rereads the rows and returns the changes. Returns [] if a newer read started meanwhile and will
-        report them.
-        """
+        """Rereads the rows and returns the changes. Returns [] if a newer read has reported them meanwhile."""
         if not self.feed.source.is_available():
             raise ReqlOpFailedError(UNAVAILABLE)
         self._reads = number = self._reads + 1
         polls = self.feed.channel.polls
         after = self._read(env)
-        if number != self._reads:
+        if number < self._newest_read:
             return []
-        self._polls = polls
+        self._polls, self._newest_read = polls, number
         before, self._rows = self._rows, after
         out = []
         for identity in after if self._is_append_only else {**before, **after}:
             old, new = before.get(identity), after.get(identity)
-            if old is None or new is None or not order.equal(old, new):
+            if old is None or new is None or (d.dumps(old) != d.dumps(new) and not order.equal(old, new)):
                 out.append(self.options.pair(old, new))
         return out

@@ -13,6 +13,7 @@ from rewinddb.model import order
 from rewinddb.model.catalog import Database
 from rewinddb.model.errors import Path, ReqlCompileError, ReqlOpFailedError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.pacing import paced
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.succession import succession_of
 from rewinddb.model.users import HISTORY
@@ -416,7 +417,7 @@ def _polled_feed(
 
     def read(env: Env) -> dict[Any, Any]:
         found = {}
-        for row in rows_of(env):
+        for row in paced(rows_of(env), env.maybe_yield):
             for output in apply_to_row(env, operations, row):
                 found[order.hashable_key(row[primary_key])] = output
         return found

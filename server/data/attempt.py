@@ -181,10 +181,9 @@ class Attempt(AttemptData):
         return self.snapshot.count(table_id, self.maybe_yield) + self.added.get(table_id, 0)
 
     def table_of(self, index_id: int) -> int:
-        for table in self.catalog.tables.values():
-            if any(index.index_id == index_id for index in table.indexes.values()):
-                return table.table_id
-        raise Conflict  # the index was dropped meanwhile
+        if index_id not in self.catalog.index_tables:
+            raise Conflict  # the index was dropped meanwhile
+        return self.catalog.index_tables[index_id]
 
     def index_ready(self, index_id: int) -> bool:
         return self.snapshot.pin().index_ready(index_id)

@@ -13,13 +13,14 @@ from contextlib import closing
 from typing import Final
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.constraints import constraints_of, indexes_by_id, schema_of
+from rewinddb.model.constraints import all_constraints, constrained_tables, indexes_by_id, schema_of
 from rewinddb.model.documents import Collection, Document
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.expected_constraints import catch_up_effects, tables_with_losses
 from rewinddb.model.issue import Issue
 from rewinddb.model.origin import WritingQuery
+from rewinddb.model.pacing import paced
 from rewinddb.model.row_schema import compile_schema
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.server.data.replica import Replica
@@ -72,7 +73,7 @@ class ConstraintAudit:
         data = self._data
         try:
             self._revision = data.catalog.revision
-            self._commit(catch_up_effects)
+            self._commit(lambda catalog: catch_up_effects(catalog.snapshot(), self._fibers.maybe_yield))
             if self._scan():
                 self._commit(self._term_effects)
             else:
@@ -87,7 +88,7 @@ class ConstraintAudit:
         table_ids = _unique_indexes(data.catalog) | _schema_tables(data.catalog)
         self._clean &= table_ids.keys()
         self._violated = {one: ticks for one, ticks in self._violated.items() if one in table_ids}
-        for one in table_ids.keys() - self._clean:
+        for one in paced(table_ids.keys() - self._clean, maybe_yield):
             if self._violated.get(one, 0) > 0:
                 continue
             with closing(data.view()) as view:
@@ -146,16 +147,16 @@ class ConstraintAudit:
 def _unique_indexes(catalog: Catalog) -> dict[int, int]:
     """Returns the table ID for each index whose rows were once found to be unique."""
     return {
-        index_id: table.table_id
-        for table in catalog.tables.values()
-        for index_id, unique in constraints_of(table).unique.items()
+        unique.index_id: table_id
+        for table_id, constraints in all_constraints(catalog).items()
+        for unique in constraints.unique_indexes or ()
         if unique.state == "ready"
     }
 
 
 def _schema_tables(catalog: Catalog) -> dict[int, int]:
     """Like `_unique_indexes`. Tables and indexes take their IDs from one sequence."""
-    return {table.table_id: table.table_id for table in catalog.tables.values() if schema_of(table)}
+    return {table.table_id: table.table_id for table in constrained_tables(catalog) if schema_of(table)}
 
 
 _KINDS: Final = {"leader": _unique_indexes, "schemas": _schema_tables}  # by their keys in CLEAN_TERM

@@ -60,9 +60,8 @@ class DroppedSpaceCollector:
             self._compaction.start(self._compact, engine, _ranges(dead, live))
 
     def _live_prefixes(self) -> set[bytes]:
-        tables = self._machine.catalog.tables.values()
-        indexes = (index for table in tables for index in table.indexes.values())
-        return {table_prefix(one.table_id) for one in tables} | {sindex_prefix(one.index_id) for one in indexes}
+        catalog = self._machine.catalog
+        return {*map(table_prefix, catalog.tables), *map(sindex_prefix, catalog.index_tables)}
 
     async def _compact(self, engine: RocksEngine, ranges: list[tuple[bytes, bytes]]) -> None:
         await self._in_thread(partial(engine.compact, ranges))

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.constraints import constraints_of, indexes_by_id
+from rewinddb.model.constraints import all_constraints, constraints_of, indexes_by_id
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.model.keys import TIME_KEY, after_prefix, double_key
@@ -69,7 +69,7 @@ class RowExpiry:
     def _update_tables(self, catalog: Catalog) -> None:
         if self._revision != catalog.revision:
             self._revision = catalog.revision
-            expiring = {one for one, table in catalog.tables.items() if constraints_of(table).is_expiring}
+            expiring = {one for one, constraints in all_constraints(catalog).items() if constraints.is_expiring}
             kept = [one for one in self._tables if one in expiring]
             self._tables = deque([*kept, *expiring.difference(kept)])
 
@@ -135,7 +135,7 @@ class RowExpiry:
 
 def paused_issues(catalog: Catalog, identifier_format: str) -> Iterator[Issue]:
     """Reports paused expiry, which an unattended restore would otherwise leave unnoticed."""
-    expiries = ((table, constraints_of(table).expiry) for table in catalog.tables.values())
+    expiries = ((catalog.tables[table_id], one.expiry) for table_id, one in all_constraints(catalog).items())
     names = sorted(catalog.name_of(table) for table, expiry in expiries if expiry and expiry.paused)
     if names:
         listed = ", ".join(names[:MAX_LISTED]) + (", ..." if len(names) > MAX_LISTED else "")

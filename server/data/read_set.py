@@ -13,7 +13,15 @@ from typing import Final, NamedTuple
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import DropDatabase, PutRows, RenameDatabase, SingleRowEffect, TableEffect, named
+from rewinddb.model.effect_types import (
+    DropDatabase,
+    PutRows,
+    RenameDatabase,
+    SingleRowEffect,
+    SystemEffect,
+    TableEffect,
+    named,
+)
 from rewinddb.server.data.overlay import PRIMARY, EntriesOf, Span
 
 MAX_TRACKED_BYTES: Final = 16 << 20  # for the reads of an attempt, and again for the foreign writes
@@ -44,6 +52,8 @@ class ForeignWrite(NamedTuple):
         tables: set[int] = set()
         redefined: set[int] = set()
         for effect in effects:
+            if effect[0] in SystemEffect.kinds:
+                continue
             match named(effect):
                 case SingleRowEffect(table_id, key):
                     rows.append((table_id, key))
@@ -52,10 +62,10 @@ class ForeignWrite(NamedTuple):
                 case PutRows(table_id):
                     size = inf
                     tables.add(table_id)
-                case DropDatabase(uuid) | RenameDatabase(uuid):
-                    redefined.update(one.table_id for one in catalog.tables.values() if one.database == uuid)
                 case TableEffect(table_id):
                     redefined.add(table_id)
+                case DropDatabase(uuid) | RenameDatabase(uuid) if uuid in catalog.databases_by_uuid:
+                    redefined.update(one.table_id for one in catalog.databases_by_uuid[uuid].tables.values())
         return cls(rows, size, tables, redefined)
 
 

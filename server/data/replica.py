@@ -23,6 +23,7 @@ from rewinddb.model.effect_types import RawEffect, SingleRowEffect, TableEffect
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError, ReqlOpIndeterminateError
 from rewinddb.model.lineage import with_lineage_effects
 from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, OriginReader, WritingQuery, catalog_mark
+from rewinddb.model.pacing import paced
 from rewinddb.model.table_definition import lifted_warnings
 from rewinddb.model.uncommitted import UncommittedEntries
 from rewinddb.reql.context.commit import Subscribe
@@ -355,16 +356,29 @@ class Replica:
         self._close_batch()
 
     def change_catalog(self, change: CatalogChange, query: WritingQuery | None = None) -> Any:
-        """Runs `change` under the catalog lock and commits its effects. Returns its result once they are applied."""
+        """Runs `change` under the catalog lock and commits its effects. Returns its result once they are applied.
+
+        `change` may yield. It is refused if another leader could have changed the catalog meanwhile.
+        """
         lifted: list[str] = []
 
         def propose() -> tuple[tuple[int, int] | None, Any]:
+            leadership = self._leadership if self._log.can_serve else None
+
+            def maybe_yield() -> None:
+                self._fibers.maybe_yield()
+                if self._leadership is not leadership:
+                    raise _not_leader_error()
+
             effects, result = change(self.catalog, count(self.catalog.next_id).__next__)
             if not effects:
                 return None, result
             refuse_row_effects(effects)
-            lifted.extend(lifted_warnings(self.catalog, effects))
-            effects = with_lineage_effects(self.catalog, with_permission_effects(self.catalog, effects))
+            if self._log.can_serve and self._leadership is not leadership:
+                raise _not_leader_error()
+            lifted.extend(lifted_warnings(self.catalog, paced(effects, maybe_yield)))
+            effects = with_permission_effects(self.catalog, effects, maybe_yield)
+            effects = with_lineage_effects(self.catalog, effects, maybe_yield)
             return self._propose(effects, query, are_rows=False), result
 
         result = self._under_catalog_lock(propose)

@@ -298,9 +298,7 @@ class IndexEntries:
         return entry_keys(b"", index_keys, key)
 
     def _compile(self, index_id: int) -> IndexFunction:
-        for table in self._catalog.tables.values():
-            for index in table.indexes.values():
-                if index.index_id == index_id:
-                    self._functions[index_id] = function = index_function(table, index)
-                    return function
-        raise Conflict
+        if index_id not in self._catalog.index_tables:
+            raise Conflict
+        self._functions[index_id] = function = index_function(*self._catalog.index(index_id))
+        return function

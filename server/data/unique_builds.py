@@ -21,7 +21,13 @@ from msgspec.structs import replace
 from twisted.python.failure import Failure
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.constraints import Unique, constraints_of, drop_index_effects, indexes_by_id
+from rewinddb.model.constraints import (
+    Unique,
+    all_constraints,
+    constraints_of,
+    drop_index_effects,
+    indexes_by_id,
+)
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.expected_constraints import Expected, change_effects
@@ -134,9 +140,9 @@ def _log_failure(failure: Failure) -> None:
 def unfinished_builds(catalog: Catalog) -> list[tuple[int, int]]:
     """Returns (table ID, index ID) of each."""
     return [
-        (table.table_id, index_id)
-        for table in catalog.tables.values()
-        for index_id, unique in constraints_of(table).unique.items()
+        (table_id, unique.index_id)
+        for table_id, constraints in all_constraints(catalog).items()
+        for unique in constraints.unique_indexes or ()
         if unique.state != "ready"
     ]
 

@@ -10,6 +10,7 @@ from typing import Final, TypedDict
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.issue import Issue
+from rewinddb.model.pacing import paced
 from rewinddb.reql.context.env import Env
 from rewinddb.server.system_tables import Row, SystemTable, SystemTables
 from rewinddb.server.system_tables.server_info import database_identifier
@@ -52,7 +53,7 @@ class IssueRegistry:
         return SystemTable("rewinddb_issues", self._rows)
 
     def _rows(self, env: Env, identifier_format: str) -> Iterator[Row]:
-        for issue in self.current(env.data.catalog, identifier_format):
+        for issue in paced(list(self.current(env.data.catalog, identifier_format)), env.maybe_yield):
             row: IssueRow = {
                 "critical": issue.is_critical,
                 "description": issue.description,
@@ -120,7 +121,10 @@ def table_availability_issues(system: SystemTables) -> FindIssues:
             for server in servers
             if not (is_available and server.is_reachable)
         )
+        by_shards: dict[int, Row] = {}  # tables differ in nothing else
         for table in catalog.tables.values():
+            if (shards := table.options.get("shards", 1)) not in by_shards:
+                by_shards[shards] = table_availability(servers, table, identifier_format)
             name = f"{database_identifier(catalog, table, 'name')}.{table.name}"
             yield Issue(
                 "table_availability",
@@ -130,7 +134,7 @@ def table_availability_issues(system: SystemTables) -> FindIssues:
                 {
                     "db": database_identifier(catalog, table, identifier_format),
                     "table": table.uuid if identifier_format == "uuid" else table.name,
-                    **table_availability(servers, table, identifier_format),
+                    **by_shards[shards],
                 },
             )
 

@@ -12,6 +12,7 @@ from uuid import UUID, uuid5
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
+from rewinddb.model.pacing import paced
 from rewinddb.model.rethinkdb.pretty_query import term_text
 from rewinddb.proxy.clients import RunningQuery
 from rewinddb.proxy.forward import is_served_id
@@ -120,26 +121,23 @@ class JobsTable:
 
     def _index_builds(self, env: Env, identifier_format: str, servers: list[str]) -> Iterator[Row]:
         now_s = self._seconds()
-        building = set()
-        for table in env.data.catalog.tables.values():
-            for index in table.indexes.values():
-                if env.data.index_ready(index.index_id):
-                    continue
-                building.add(index.index_id)
-                yield {
-                    "duration_sec": now_s - self._building_since.get(index.index_id, self._started_s),
-                    "id": ["index_construction", str(uuid5(INDEX_JOB_NAMESPACE, table.uuid + index.name))],
-                    "info": {
-                        "db": database_identifier(env.data.catalog, table, identifier_format),
-                        "index": index.name,
-                        "progress": env.data.index_progress(index.index_id),
-                        "table": table.uuid if identifier_format == "uuid" else table.name,
-                    },
-                    "servers": servers,
-                    "type": "index_construction",
-                }
-        for index_id in self._building_since.keys() - building:
-            del self._building_since[index_id]
+        catalog = env.data.catalog.snapshot()
+        building = [index_id for index_id in catalog.index_tables if not env.data.index_ready(index_id)]
+        since = {one: self._building_since.get(one, self._started_s) for one in building}
+        self._building_since = since.copy()
+        for table, index in map(catalog.index, paced(building, env.maybe_yield)):
+            yield {
+                "duration_sec": now_s - since[index.index_id],
+                "id": ["index_construction", str(uuid5(INDEX_JOB_NAMESPACE, table.uuid + index.name))],
+                "info": {
+                    "db": database_identifier(catalog, table, identifier_format),
+                    "index": index.name,
+                    "progress": env.data.index_progress(index.index_id),
+                    "table": table.uuid if identifier_format == "uuid" else table.name,
+                },
+                "servers": servers,
+                "type": "index_construction",
+            }
 
     def _is_caller(self, row: Row) -> bool:
         query = self._caller() if row["type"] == "query" else None

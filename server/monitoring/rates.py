@@ -7,6 +7,7 @@ wrote in the same second. `tick` takes one step per table in use.
 from __future__ import annotations
 
 from collections.abc import Callable, Container
+from itertools import filterfalse
 from pathlib import Path
 from typing import Final
 
@@ -81,17 +82,18 @@ class TrafficTotals:
         self._ticked_s = now_s
         self.queries_per_s = (queries_total - self._queries) / elapsed_s
         self._queries = queries_total
-        for table_id in [table_id for table_id in self._tables if table_id not in tables]:
+        for table_id in list(filterfalse(tables.__contains__, self._tables)):
             del self._tables[table_id]
         disk = self._totals()
-        self._attribute_disk_io(elapsed_s, disk[0] - self._disk[0], disk[1] - self._disk[1])
+        active = self._attribute_disk_io(elapsed_s, disk[0] - self._disk[0], disk[1] - self._disk[1])
         self._disk = disk
-        read = sum(table.read_per_s for table in self._tables.values())
-        written = sum(table.written_per_s for table in self._tables.values())
+        read = sum(table.read_per_s for table in active)
+        written = sum(table.written_per_s for table in active)
         self.history.record(now_s, (self.queries_per_s, read, written))
 
-    def _attribute_disk_io(self, elapsed_s: float, disk_read: int, disk_written: int) -> None:
-        tables = [  # those whose rates change
+    def _attribute_disk_io(self, elapsed_s: float, disk_read: int, disk_written: int) -> list[TableRates]:
+        """Returns the tables whose rates it has changed. Those of all others are zero."""
+        tables = [
             table
             for table in self._tables.values()
             if table.read != table.last_read
@@ -110,3 +112,4 @@ class TrafficTotals:
             table.disk_read += bytes_read
             table.disk_written += bytes_written
             table.disk_read_per_s, table.disk_written_per_s = bytes_read / elapsed_s, bytes_written / elapsed_s
+        return tables

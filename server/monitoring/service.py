@@ -90,7 +90,8 @@ def add_monitoring(
         stalls=cluster.stalls,
         call_members=rpc.call,
     )
-    rpc.publish(STATS, stats.metrics)
+    fibers = context.fibers
+    rpc.publish(STATS, lambda about: fibers.run_task(partial(stats.metrics, about, fibers.maybe_yield)))
     rpc.publish(LOGS, lambda about: list(recent_log.lines))
     rpc.publish(PROCESSES, lambda about: processes())
     shapes = QueryStatsTable(system, query_stats, collect_stats, rpc.call)

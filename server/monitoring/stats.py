@@ -15,6 +15,7 @@ from typing import Any, Final, TypedDict
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Number
+from rewinddb.model.pacing import MaybeYield, never_yield, paced
 from rewinddb.proxy.clients import Clients
 from rewinddb.reql.context.env import Env
 from rewinddb.server.data.replica import Replica
@@ -104,7 +105,7 @@ class StatsTable:
 
     # -- local statistics
 
-    def metrics(self, about: str) -> dict[str, Row]:
+    def metrics(self, about: str, maybe_yield: MaybeYield = never_yield) -> dict[str, Row]:
         """This server's statistics for one subject, or for EVERYTHING."""
         found = {}
         if about in (SERVER, EVERYTHING):
@@ -114,9 +115,9 @@ class StatsTable:
         if about == HISTORY:
             found[HISTORY] = self._traffic.history.averages()
         catalog = self._data.catalog
-        tables = catalog.tables.values() if about == EVERYTHING else [catalog.tables_by_uuid.get(about)]
+        tables = [*catalog.tables.values()] if about == EVERYTHING else [catalog.tables_by_uuid.get(about)]
         storage = None
-        for table in tables:
+        for table in paced(tables, maybe_yield):
             if table is not None:
                 storage = storage or self._storage()
                 found[table.uuid] = self._table(table, storage)
@@ -158,16 +159,18 @@ class StatsTable:
         ids = {server.server_id for server in servers}
         own = self._system.server_info.server_id
         results = dict(self._call_members(env, STATS, about, ids - {own}))
-        return {**results, own: self.metrics(about)} if own in ids else results
+        return {**results, own: self.metrics(about, env.maybe_yield)} if own in ids else results
 
     def _rows(self, env: Env, identifier_format: str) -> Iterator[Row]:
-        catalog = env.data.catalog
+        catalog = env.data.catalog.snapshot()
         servers = [server for server in self._system.all_servers(catalog) if server.is_reachable]
         results = self._collect(env, EVERYTHING, servers)
         yield _cluster_row(results)
         for server in servers:
             yield _server_row(results, server, identifier_format)
-        for table in catalog.tables.values():
+        for table in paced(catalog.tables.values(), env.maybe_yield):
+            if table.table_id not in env.data.catalog.tables:  # dropped meanwhile, so servers may have omitted it
+                continue
             yield _table_row(results, catalog, table, identifier_format)
             for server in servers:
                 yield _table_on_server_row(results, catalog, table, server, identifier_format)

@@ -133,13 +133,16 @@ class DriverService:
             feed_target=feed_target,
         )
         feeds.write_batch = self.clients.write_batch
+        self._rechecked_revision = -1
         self.slices = TimeSliceTuner()
         self.tasks = (
             self.clients.users.cancel_overdue_queries,
             self.clients.logins.tick,
             self.slices.update,
             lambda: COLLECTOR.tick(
-                len(self.clients.connections) + feeds.open_count, memory.used_bytes() / memory.max_bytes, prepare_pause
+                len(self.clients.connections) + feeds.open_count + len(catalog.tables),
+                memory.used_bytes() / memory.max_bytes,
+                prepare_pause,
             ),
             HeapTrimmer(memory.used_bytes).tick,
             self._free_large_queries,
@@ -164,7 +167,8 @@ class DriverService:
         effect = named(effect)
         if isinstance(effect, SystemEffect) and effect.collection == USERS.name:
             self._check_logins(effect.key)
-        if affects_permissions(effect):
+        if affects_permissions(effect) and self._rechecked_revision != self._catalog.revision:  # once per entry
+            self._rechecked_revision = self._catalog.revision
             self._feeds.recheck()
         if isinstance(effect, DropTable):
             self._feeds.on_table_dropped(effect.table_id)

@@ -16,6 +16,7 @@ from rewinddb.model.errors import NoSpace, Overloaded
 from rewinddb.server.readers.messages import RaftTerms
 from rewinddb.storage.engine import Engine
 from rewinddb.storage.machine import Machine
+from rewinddb.storage.stored_state import StoredState
 from rewinddb.wal.log_tail import Known, LogTail
 from rewinddb.wal.record import FIRST_ENTRY_KIND
 
@@ -71,7 +72,7 @@ class LogFollower:
         """Starts keeping applied entries, because a newer checkpoint has been requested."""
         self._replay_buffer = []
 
-    def switch(self, engine: Engine, is_gap: bool) -> Engine:
+    def switch(self, engine: Engine, is_gap: bool, state: StoredState | None = None) -> Engine:
         """Switches to a newer checkpoint. Returns the previous engine, which the caller must close.
 
         `is_gap` means that the log between the two states is gone and the feeds have been failed. Raises NoSpace.
@@ -80,7 +81,7 @@ class LogFollower:
         while not is_gap and self.applied_index < engine.applied_index:
             self._follow(engine.applied_index)
         self._replay_buffer = None
-        old = machine.switch(engine)
+        old = machine.switch(engine, state)
         listeners = machine.on_changes, machine.on_catalog
         machine.on_changes = machine.on_catalog = None
         try:

@@ -10,6 +10,7 @@ from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import CreateDatabase, DropDatabase, DropTable, RenameDatabase
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.pacing import paced
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import SYSTEM_DB, require_config, require_config_of_all
 from rewinddb.server.system_tables import fields
@@ -23,7 +24,7 @@ def db_config_row(database: Database) -> Row:
 
 
 def _rows(env: Env, identifier_format: str) -> Iterator[Row]:
-    return map(db_config_row, env.data.catalog.databases.values())
+    return map(db_config_row, paced(env.data.catalog.snapshot().databases.values(), env.maybe_yield))
 
 
 def _row(env: Env, key: Any, identifier_format: str) -> Row | None:

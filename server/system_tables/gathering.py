@@ -13,6 +13,7 @@ from typing import Any, Protocol
 
 from rewinddb.model.documents import Row
 from rewinddb.model.order import hashable_key
+from rewinddb.model.pacing import paced
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.tables.row_writer import WriteStats
 from rewinddb.server.system_tables.server_info import ClusterServer
@@ -81,7 +82,7 @@ class GatheredSource(WritableSystemTableSource):
             found = super().unordered_rows(env) if cluster.is_own(server) else of_others.get(server.server_id)
             if found is None:
                 self._warn_of(server.name)
-            for row in filter(partial(self._rules.is_visible, env), found or ()):
+            for row in filter(partial(self._rules.is_visible, env), paced(list(found or ()), env.maybe_yield)):
                 key, row = hashable_key(row[self.primary_key]), self._labelled(row, server)
                 rows[key] = self._rules.merge(rows[key], row) if key in rows else row
                 owners.setdefault(key, server)

@@ -13,7 +13,8 @@ from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row, replace
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.users import SYSTEM_DB_UUID, USERS, Scope, Target, UserGrants
+from rewinddb.model.pacing import paced
+from rewinddb.model.users import SYSTEM_DB_UUID, USERS, Scope, Target, current_grants
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import ADMIN, GLOBAL, LOCAL, SYSTEM_DB, apply_grant, reject_unexpected_keys
 from rewinddb.server.system_tables import fields
@@ -35,12 +36,20 @@ def permissions_table(name_of: SystemTableName) -> SystemTable:
     """`name_of` resolves grants on system tables, which are not in the catalog."""
 
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
-        return _rows(_IdentifierFormatter(env.data.catalog, name_of, identifier_format))
+        names = _IdentifierFormatter(env.data.catalog.snapshot(), name_of, identifier_format)
+        users = {ADMIN, *names.catalog.documents(USERS.name)}
+        return paced((_row(names, user, *grant) for user in users for grant in _grants(names, user)), env.maybe_yield)
+
+    def row(env: Env, key: object, identifier_format: str) -> Row | None:
+        if not isinstance(key, list) or not key or not isinstance(user := key[0], str):
+            return None
+        names, target = _IdentifierFormatter(env.data.catalog, name_of, identifier_format), tuple(key[1:])
+        return next((_row(names, user, *grant) for grant in _grants(names, user) if grant[0] == target), None)
 
     def write(change: RowChange) -> Row | None:
         return _write(change, _IdentifierFormatter(change.catalog, name_of, change.identifier_format))
 
-    return SystemTable("permissions", rows, write=write, is_listed=True, changes_catalog=True)
+    return SystemTable("permissions", rows, row, write=write, is_listed=True, changes_catalog=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,16 +81,12 @@ class _IdentifierFormatter:
         return self.name_of(uuid) or self.catalog.tables_by_uuid[uuid].name
 
 
-def _rows(names: _IdentifierFormatter) -> Iterator[Row]:
-    yield _row(names, ADMIN, (), dict.fromkeys(GLOBAL, True))
-    yield _row(names, ADMIN, (SYSTEM_DB_UUID,), dict.fromkeys(LOCAL, True))
-    for user, document in USERS.all(names.catalog).items():
-        if user != ADMIN:
-            for target, scope in _targets(names, document.permissions):
-                yield _row(names, user, target, scope)
-
-
-def _targets(names: _IdentifierFormatter, granted: UserGrants) -> Iterator[tuple[Target, Scope]]:
+def _grants(names: _IdentifierFormatter, user: str) -> Iterator[tuple[Target, Scope]]:
+    if user == ADMIN:
+        yield (), dict.fromkeys(GLOBAL, True)
+        yield (SYSTEM_DB_UUID,), dict.fromkeys(LOCAL, True)
+        return
+    granted = current_grants(names.catalog, user)
     if granted.global_scope:
         yield (), granted.global_scope
     for database, scope in granted.databases.items():

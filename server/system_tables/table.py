@@ -21,6 +21,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.pacing import paced, paced_sort
 from rewinddb.model.users import SYSTEM_DB_UUID
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB
@@ -83,7 +84,7 @@ class RowChange:
 
 
 ListRows = Callable[[Any, str], Iterable[Row]]
-"""(env, identifier_format) -> all rows, in any order."""
+"""(env, identifier_format) -> all rows, in any order. If they can be many, it reads a snapshot and yields."""
 
 GetRow = Callable[[Any, Any, str], Row | None]
 """(env, key, identifier_format) -> one row, for tables where that is cheaper than building all rows."""
@@ -207,7 +208,8 @@ class SystemTableSource:
 
     def _all(self, env: Env) -> list[Row]:
         env.prepare_read()
-        return sorted(self.unordered_rows(env), key=lambda row: order.sort_key(row[self.primary_key]))
+        rows = list(self.unordered_rows(env))
+        return paced_sort(rows, lambda row: order.sort_key(row[self.primary_key]), env.maybe_yield)
 
     def get(self, env: Env, key: Any) -> bytes | None:
         self.require(env, "read")
@@ -233,7 +235,7 @@ class SystemTableSource:
         self._check_index(part.index)
 
         def read(env: Env) -> list[Row]:
-            rows = [row for row in self.rows(env) if _in_range(row[self.primary_key], part)]
+            rows = [row for row in paced(self.rows(env), env.maybe_yield) if _in_range(row[self.primary_key], part)]
             return rows[::-1] if part.sorting < 0 else rows
 
         stream = SystemTableRows(self, read, read(env))
@@ -244,8 +246,8 @@ class SystemTableSource:
         self._check_index(index_name)
 
         def read(env: Env) -> list[Row]:
-            rows = self.rows(env)
-            return [row for key in keys for row in rows if order.equal(row[self.primary_key], key)]
+            rows = {order.sort_key(row[self.primary_key]): row for row in paced(self.rows(env), env.maybe_yield)}
+            return [rows[key] for key in map(order.sort_key, keys) if key in rows]
 
         return SystemTableRows(self, read, read(env))
 

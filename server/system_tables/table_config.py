@@ -15,6 +15,7 @@ from rewinddb.model.constraints import NO_CONSTRAINTS, Constraints
 from rewinddb.model.documents import Row
 from rewinddb.model.effect_types import AlterTable, CreateTable, DropTable
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.pacing import paced
 from rewinddb.model.table_definition import DEFAULT_SETTINGS, MAX_SHARDS, SETTINGS, ExpiryConfig
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import require_config
@@ -114,10 +115,11 @@ class TableConfigTable:
         return SystemTable("table_config", self._rows, self._row, self._write, is_listed=True, changes_catalog=True)
 
     def _rows(self, env: Env, identifier_format: str) -> Iterator[Row]:
-        catalog = env.data.catalog
+        catalog = env.data.catalog.snapshot()
         shard = _shard_config(self._registry, catalog, identifier_format)
         return (
-            _config_row(shard, catalog, table, table.options, identifier_format) for table in catalog.tables.values()
+            _config_row(shard, catalog, table, table.options, identifier_format)
+            for table in paced(catalog.tables.values(), env.maybe_yield)
         )
 
     def _row(self, env: Env, key: Any, identifier_format: str) -> Row | None:

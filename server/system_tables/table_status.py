@@ -10,6 +10,7 @@ from typing import Any
 
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Row
+from rewinddb.model.pacing import paced
 from rewinddb.reql.context.env import Env
 from rewinddb.server.system_tables.server_info import ClusterServer, ServerRegistry, database_identifier
 from rewinddb.server.system_tables.table import SystemTable
@@ -57,9 +58,12 @@ def table_availability(servers: list[ClusterServer], table: Table, identifier_fo
 
 def table_status_table(registry: ServerRegistry) -> SystemTable:
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
-        catalog = env.data.catalog
+        catalog = env.data.catalog.snapshot()
         servers = registry.servers(catalog)
-        return (_status_row(servers, catalog, table, identifier_format) for table in catalog.tables.values())
+        return (
+            _status_row(servers, catalog, table, identifier_format)
+            for table in paced(catalog.tables.values(), env.maybe_yield)
+        )
 
     def row(env: Env, key: Any, identifier_format: str) -> Row | None:
         table = env.data.catalog.tables_by_uuid.get(key) if key.__class__ is str else None

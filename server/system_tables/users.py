@@ -15,6 +15,7 @@ from twisted.internet import threads
 from rewinddb.model import datum as d
 from rewinddb.model.documents import Row, replace, to_datum
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
+from rewinddb.model.pacing import paced
 from rewinddb.model.users import USERS, User, with_credential
 from rewinddb.proxy.auth import Credential, make_credential
 from rewinddb.reql.context.env import Env
@@ -53,7 +54,9 @@ def derive_in_thread(env: Env, password: str, iterations: int | None) -> Credent
 
 def users_table(make: MakeCredential) -> SystemTable:
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
-        return (_user_row(name, document) for name, document in USERS.all(env.data.catalog).items())
+        return (
+            _user_row(name, document) for name, document in paced(USERS.all(env.data.catalog).items(), env.maybe_yield)
+        )
 
     def row(env: Env, key: Any, identifier_format: str) -> Row | None:
         document = USERS.get(env.data.catalog, key) if key.__class__ is str else None
@@ -171,7 +174,7 @@ def credentials_table() -> SystemTable:
     """
 
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
-        for name, document in USERS.all(env.data.catalog).items():
+        for name, document in paced(USERS.all(env.data.catalog).items(), env.maybe_yield):
             if document.has_password:
                 yield {"id": name, **to_datum(Credential.from_document(document).to_document())}
 

@@ -9,7 +9,7 @@ import pytest
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import Corrupt
-from rewinddb.storage.catalog_documents import copy_catalog, load_catalog, save_catalog, table_key
+from rewinddb.storage.catalog_documents import load_catalog, save_catalog, table_key
 from rewinddb.storage.engine import WriteSet, scan
 from rewinddb.storage.machine import Machine
 from tests.memory_engine import MemoryEngine
@@ -41,7 +41,7 @@ HISTORY: list[Effect] = [
 
 
 def content(catalog: Catalog) -> dict[str, Any]:
-    return {name: value for name, value in vars(catalog).items() if name != "revision"}
+    return {name: value for name, value in vars(catalog).items() if name != "revision" and not name.startswith("_")}
 
 
 def another_catalog() -> Catalog:
@@ -68,7 +68,7 @@ def test_catalog_round_trips_after_each_change() -> None:
             load_catalog(engine, read)
             assert content(read) == content(expected), effect
             assert read.revision > revision
-        copied = copy_catalog(expected)
+        copied = expected.snapshot()
         assert (content(copied), copied.revision) == (content(expected), expected.revision)
 
 

@@ -8,7 +8,7 @@ from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.storage.engine import StoredFile, WriteSet
 from rewinddb.storage.layout import sindex_prefix, table_prefix
 from rewinddb.storage.rocks import RocksEngine
-from rewinddb.storage.table_sizes import TableSizes
+from rewinddb.storage.table_sizes import MAX_AGE_S, TableSizes
 
 
 class Tables:
@@ -16,7 +16,8 @@ class Tables:
         self.engine = engine
         self.catalog = Catalog()
         self.counts = {}
-        self.sizes = TableSizes()
+        self.now_s = 0
+        self.sizes = TableSizes(lambda: self.now_s)
         self.rng = Random(1)
 
     def add(self, table_id, row_sizes):
@@ -30,7 +31,8 @@ class Tables:
             changes.put(prefix + number.to_bytes(4, "big"), self.rng.randbytes(size))
         self.engine.write(changes, self.engine.applied_index + 1)
 
-    def shares(self):
+    def shares(self, after_s=MAX_AGE_S):
+        self.now_s += after_s
         return self.sizes.shares(self.engine, self.engine.files(), self.catalog, self.counts.get)
 
 
@@ -72,6 +74,7 @@ def test_one_call_reads_a_bounded_amount_and_unchanged_files_are_not_read_again(
     sampled, scan = set(), tables.engine.scan_chunk
     monkeypatch.setattr(tables.engine, "scan_chunk", lambda low, *rest: sampled.add(low[:5]) or scan(low, *rest))
     assert len(tables.shares()) == 300 > len(sampled)
+    assert tables.shares(after_s=1) is tables.shares(after_s=1)
     tables.shares(), tables.shares()
     assert len(sampled) == 300
     sampled.clear()

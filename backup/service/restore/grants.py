@@ -9,16 +9,19 @@ If a user can still read restored rows but not their original, the restore repor
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
-from rewinddb.model.users import HISTORY, USERS, User, UserGrants
+from rewinddb.model.pacing import MaybeYield, never_yield, paced
+from rewinddb.model.users import HISTORY, USERS, Scope, User, UserGrants
 from rewinddb.reql.context.historical_permissions import (
     DROPPED_GRANTS,
     HistoricalTable,
+    deciding_uuids,
     has_historical_permission,
     is_denied,
     is_known,
@@ -43,7 +46,7 @@ class TableCopy:
 
 
 def grant_effects(
-    catalog: Catalog, copies: Iterable[TableCopy], replaced: Mapping[str, str]
+    catalog: Catalog, copies: Iterable[TableCopy], replaced: Mapping[str, str], maybe_yield: MaybeYield = never_yield
 ) -> tuple[list[Effect], list[str]]:
     """Returns the effects that set the permissions on restored tables, and the warnings of `exposure_warnings`.
 
@@ -53,21 +56,45 @@ def grant_effects(
     effects: list[Effect] = []
     result: list[str] = []
     old_of = {new: old for old, new in replaced.items()}
-    for user, document in _non_admin_users(catalog):
-        grants = document.permissions
-        for copy in copies:
-            grants = _updated_grants(catalog, user, grants, copy, old_of.get(copy.table))
-        if grants != document.permissions:
+    for user, document, concerned in _concerned_users(catalog, copies, old_of, maybe_yield):
+        before, tables = document.permissions, document.permissions.tables.copy()
+        for copy in paced(concerned, maybe_yield):
+            if scope := _scope_on(catalog, user, before, copy, old_of.get(copy.table)):
+                tables[copy.table] = scope
+            else:
+                tables.pop(copy.table, None)
+        grants = replace(before, tables=tables)
+        if grants != before:
             effects.append(USERS.put(catalog, user, replace(document, permissions=grants)))
-        result += _user_warnings(catalog, user, grants, copies)
-    effects += [successor_effect(catalog, old, new) for old, new in replaced.items()]
+        result += _user_warnings(catalog, user, grants, paced(concerned, maybe_yield))
+        maybe_yield()
+    effects += [successor_effect(catalog, old, new) for old, new in paced(replaced.items(), maybe_yield)]
     effects += [DROPPED_GRANTS.delete(copy.table) for copy in copies if DROPPED_GRANTS.get(catalog, copy.table)]
     return effects, result
 
 
-def _updated_grants(catalog: Catalog, user: str, grants: UserGrants, copy: TableCopy, old: str | None) -> UserGrants:
-    """Returns a user's grants, updated for one restored table. `old` is the table that it replaces."""
-    target = ("", copy.table)
+def _concerned_users(
+    catalog: Catalog, copies: Iterable[TableCopy], old_of: Mapping[str, str], maybe_yield: MaybeYield
+) -> Iterator[tuple[str, User, list[TableCopy]]]:
+    """Yields users with the copies that their grants concern. Global ones apply alike to a copy and its original."""
+    users = dict(_non_admin_users(catalog))
+    holders: defaultdict[str, list[str]] = defaultdict(list)
+    for user, document in paced(users.items(), maybe_yield):
+        for uuid in (*document.permissions.databases, *document.permissions.tables):
+            holders[uuid].append(user)
+    concerned: defaultdict[str, list[TableCopy]] = defaultdict(list)
+    for copy in paced(copies, maybe_yield):
+        names: set[str] = set()
+        for uuid in (*deciding_uuids(catalog, copy.original), copy.database, copy.table, old_of.get(copy.table, "")):
+            record = DROPPED_GRANTS.get(catalog, uuid)
+            names.update(holders.get(uuid, ()), (record and record.users) or ())
+        for user in names:
+            concerned[user].append(copy)
+    return ((user, document, concerned[user]) for user, document in users.items() if user in concerned)
+
+
+def _scope_on(catalog: Catalog, user: str, grants: UserGrants, copy: TableCopy, old: str | None) -> Scope:
+    """Returns a user's grants and denials on one restored table. `old` is the table that it replaces."""
     if old is not None:
         scope = grants.scope_at(("", old))
     elif copy.table == copy.original.table:
@@ -76,13 +103,13 @@ def _updated_grants(catalog: Catalog, user: str, grants: UserGrants, copy: Table
         )
     else:
         scope = {}
-    now = grants.with_scope(target, scope)
+    now = replace(grants, tables={copy.table: scope})
     denied = {
         permission: False
         for permission in (*LOCAL, HISTORY)
         if now.has(permission, copy.database, copy.table) and is_denied(catalog, user, permission, copy.original)
     }
-    return grants.with_scope(target, {**scope, **denied})
+    return {**scope, **denied}
 
 
 def exposure_warnings(catalog: Catalog, copies: Iterable[TableCopy]) -> list[str]:

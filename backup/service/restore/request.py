@@ -25,6 +25,7 @@ from rewinddb.model.documents import Collection, Document, Row
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time, plural
 from rewinddb.model.origin import WritingQuery
+from rewinddb.model.pacing import MaybeYield, never_yield
 from rewinddb.model.selection import NAME, SYSTEM_DATABASE, Renames, TableName, parse_name
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.reql.context.permissions import ADMIN
@@ -272,9 +273,13 @@ def rename_tables(names: Sequence[TableName], given: Mapping[str, str], affixes:
     return list(renamed)
 
 
-def validate_tables(job: RestoreJob, tables: Sequence[PastTable], catalog: Catalog) -> list[TableToRestore]:
+def validate_tables(
+    job: RestoreJob, tables: Sequence[PastTable], catalog: Catalog, maybe_yield: MaybeYield = never_yield
+) -> list[TableToRestore]:
     """Validates the definitions, renames the tables, and rejects overwrites that were not requested."""
-    check_definitions(tables)
+    for table in tables:
+        check_definitions([table])
+        maybe_yield()
     names = rename_tables([table.name for table in tables], job.renames, job.affixes)
     remote = set(job.remote_tables)
     targets = [target for target in map(TableToRestore, tables, names) if str(target.source.name) not in remote]

@@ -60,6 +60,7 @@ from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
+from rewinddb.model.pacing import paced
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.reql.context.env import RowReader
 from rewinddb.server.jobs.documents import LogEvent, SystemDocuments
@@ -161,6 +162,7 @@ class RestoreRunner:
     ) -> _Attempt:
         """One attempt. Tables are written as they are read; single documents and dry runs are handled afterwards."""
         row, ports = job.row, self._ports
+        catalog, maybe_yield = ports.data.catalog, ports.fibers.maybe_yield
         remote = row if row.into else row.without_progress()  # the part that the proxied cluster has received
         writes_tables = not row.dry_run and row.keys is None
         request = ReadTables(
@@ -188,10 +190,10 @@ class RestoreRunner:
         )
         try:
             found = await receiver.start(request, TablesFound, is_watched=row.keys is None)
-            targets = validate_tables(row, found.tables, ports.data.catalog)
+            targets = await self._in_fiber(partial(validate_tables, row, found.tables, catalog, maybe_yield))
             tables = None
             if row.keys is None:
-                _require_proved(found, [one for one in targets if find_table(ports.data.catalog, one.name)])
+                _require_proved(found, [one for one in targets if find_table(catalog, one.name)])
             if writes_tables:
                 ports.compactions.pause()
                 if any(target.source.definition.indexes for target in targets):
@@ -208,6 +210,7 @@ class RestoreRunner:
                 rows, size = await receiver.write(tables.write)
                 row = replace(row, rows=rows + remote.rows, bytes=size + remote.bytes)
             read = await receiver.result()
+            notices = constraint_warnings(catalog, paced(targets, maybe_yield), row.keys is not None)
             row = replace(
                 row,
                 log_index=read.log_index,
@@ -219,7 +222,7 @@ class RestoreRunner:
                     *warnings,
                     *found.warnings,
                     *self._staged.warnings,
-                    *constraint_warnings(self._data.catalog, targets, row.keys is not None),
+                    *await self._in_fiber(partial(list[str], notices)),
                 ],
                 not_in_step=[*(remote.not_in_step or ()), *read.not_in_step] or UNSET,
                 phase=None,
@@ -239,11 +242,11 @@ class RestoreRunner:
         read: TablesRead,
         source: HistorySource,
     ) -> RestoreJob:
-        require_features(self._data, targets)
-        for replaced in filter(None, [find_table(self._data.catalog, target.name) for target in targets]):
-            await self._in_fiber(partial(self._data.previewing, replaced.table_id))  # it may be read-only
+        data, maybe_yield = self._data, self._ports.fibers.maybe_yield
+        await self._in_fiber(partial(self._check_writable, targets))
+        each = paced(targets, maybe_yield)
         if (counts := read.foreign_rows) is not UNSET:
-            effects = [preview_replacement(self._data, target, counts[target.source.table_id]) for target in targets]
+            previews = (preview_replacement(data, one, counts[one.source.table_id]) for one in each)
         else:
             names, first = [str(target.source.name) for target in targets], f"index:{read.log_index}"
             request = DiffTargets(first=first, second=LATEST, names=names, page=DiffPage(limit=0))
@@ -252,10 +255,21 @@ class RestoreRunner:
                 diff = await job.wait_for(history.start(structs.replace(request, source=source)).done)
             else:
                 diff = await job.wait_for(history.run(request, first, LATEST))
-            effects = [preview_table(self._data, one, diff.tables, visible.get(one.source.table_id)) for one in targets]
-        return replace(
-            row, effects=[*(row.effects or ()), *effects], opened=place_tables(self._data.catalog, targets).opened
-        )
+            reports = {report.before: report for report in reversed(diff.tables)}
+            previews = (
+                preview_table(data, one, reports.get(str(one.source.name)), visible.get(one.source.table_id))
+                for one in each
+            )
+        effects = await self._in_fiber(partial(list[TablePreview], previews))
+        places = await self._in_fiber(partial(place_tables, data.catalog.snapshot(), targets, (), maybe_yield))
+        return replace(row, effects=[*(row.effects or ()), *effects], opened=places.opened)
+
+    def _check_writable(self, targets: Sequence[TableToRestore]) -> None:
+        """Raises what writing the tables would. Must run in a fiber."""
+        for target in paced(targets, self._ports.fibers.maybe_yield):
+            require_features(self._data, [target])
+            if (replaced := find_table(self._data.catalog, target.name)) is not None:
+                self._data.previewing(replaced.table_id)  # it may be read-only
 
     async def _restore_documents(
         self, job: Job[RestoreJob], row: RestoreJob, target: TableToRestore, documents: Sequence[PastDocument]
@@ -340,13 +354,12 @@ def _encoded(documents: Sequence[PastDocument]) -> list[tuple[bytes, bytes]]:
 
 
 def preview_table(
-    data: RowReader, target: TableToRestore, diff: Sequence[TableReport], visible: int | None = None
+    data: RowReader, target: TableToRestore, since: TableReport | None, visible: int | None = None
 ) -> TablePreview:
-    """Counts what restoring a table would change. `diff` leads from the recovery target to the present.
+    """Counts what restoring a table would change. `since` leads from the recovery target to the present.
 
-    `visible` is the number of restored rows, if erasures hide live ones. Those are deleted, but are not in `diff`.
+    `visible` is the number of restored rows, if erasures hide live ones. Those are deleted, but are not in `since`.
     """
-    since = next((table for table in diff if table.before == str(target.source.name)), None)
     inserted, changed, deleted = (0, 0, 0) if since is None else (since.inserted, since.changed, since.deleted)
     current, replaced = data.catalog.tables_by_uuid.get(target.source.uuid), find_table(data.catalog, target.name)
     rows = deleted if current is None else data.count(current.table_id) - inserted + deleted

@@ -9,7 +9,7 @@ successful. A restore that fails or is cancelled leaves nothing, and the next le
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from statistics import fmean
@@ -27,6 +27,7 @@ from rewinddb.model.errors import BadSetting, Overloaded, ReqlError, RewindError
 from rewinddb.model.expected_constraints import Expected, expect_effects
 from rewinddb.model.features import ROW_EXPIRY
 from rewinddb.model.origin import WritingQuery
+from rewinddb.model.pacing import MaybeYield, never_yield, paced
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.model.table_definition import TableDefinition, expiring_notice, lifted_notice, paused_notice
 from rewinddb.reql.context.env import Data
@@ -43,6 +44,7 @@ from rewinddb.server.system_tables.db_config import drop_effects
 MAX_IN_FLIGHT: Final = 4  # unapplied entries in flight, so that writing overlaps with reading
 MAX_BYTES_IN_FLIGHT: Final = 16 << 20  # bytes of rows in flight; a single entry may exceed it
 POLL_S: Final = 0.02
+POLL_S_PER_INDEX: Final = 0.00005  # so that polling takes a small share of the time, however many indexes there are
 
 
 class ReceivedChunk(NamedTuple):
@@ -132,7 +134,7 @@ class TableRestore:
     def _begin(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         self._check(catalog)
         effects: list[Effect] = [CreateDatabase(self.scratch_uuid, f"{SCRATCH_NAME}{self.scratch_uuid[-12:]}")]
-        for at, target in enumerate(self._targets):
+        for at, target in enumerate(paced(self._targets, self._fibers.maybe_yield)):
             source = target.source
             table_id = self._ids[source.table_id] = allocate_id()
             uuid, name = _table_uuid(catalog, target), f"{at}_{source.name.table}"
@@ -142,7 +144,7 @@ class TableRestore:
     def _check(self, catalog: Catalog) -> None:
         if not self._job.row.replace:
             check_names_free(catalog, self._targets)
-        require_features(self._data, self._targets)
+        require_features(self._data, paced(self._targets, self._fibers.maybe_yield))
 
     def _scratch_tables(self, catalog: Catalog) -> list[Table]:
         """Raises RewindError if one was dropped, by a later leader or an administrator."""
@@ -198,24 +200,26 @@ class TableRestore:
             self._scratch_tables(self._data.catalog)  # a dropped index is never ready
             share = fmean(map(self._data.index_progress, self._sindexes))
             self._job.progress(before.percent + (100 - before.percent) * share, before.rows, before.bytes)
-            pause(self._fibers, POLL_S)
+            pause(self._fibers, max(POLL_S, POLL_S_PER_INDEX * len(self._sindexes)))
 
     def _declare_indexes(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         effects: list[Effect] = []
-        for target, table in zip(self._targets, self._scratch_tables(catalog), strict=True):
+        targets = paced(self._targets, self._fibers.maybe_yield)
+        for target, table in zip(targets, self._scratch_tables(catalog), strict=True):
             effects += target.source.definition.index_effects(table.table_id, allocate_id)
         self._sindexes = [made.index_id for made in CreateIndex.among(effects)]
         return effects, None
 
     def _finish(
-        self, row: RestoreJob, catalog: Catalog, allocate_id: Callable[[], int]
+        self, row: RestoreJob, live: Catalog, allocate_id: Callable[[], int]
     ) -> tuple[list[Effect], RestoreJob]:
         """Renames all tables into place and drops those that they replace, in one entry."""
+        catalog, maybe_yield = live.snapshot(), self._fibers.maybe_yield
         self._check(catalog)
         tables = self._scratch_tables(catalog)
-        places = place_tables(catalog, self._targets, [table.uuid for table in tables])
+        places = place_tables(catalog, self._targets, [table.uuid for table in tables], maybe_yield)
         effects = places.new_databases
-        for target, table, copy in zip(self._targets, tables, places.copies, strict=True):
+        for target, table, copy in zip(paced(self._targets, maybe_yield), tables, places.copies, strict=True):
             if (old := find_table(catalog, target.name)) is not None:
                 effects.append(DropTable(old.table_id))
             definition = target.source.definition
@@ -224,7 +228,7 @@ class TableRestore:
             effects.append(restored_table_effect(catalog, row, target, table, self._data.applied_index))
         effects.append(DropDatabase(self.scratch_uuid))
         row = replace(row, opened=places.opened)
-        return [*effects, *places.grants, *self._job.finish(row, catalog)], row
+        return [*effects, *places.grants, *self._job.finish(row, live)], row
 
     def _rollback(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         database = catalog.databases_by_uuid.get(self.scratch_uuid)
@@ -240,22 +244,31 @@ class Placement(NamedTuple):
     opened: list[str]
 
 
-def place_tables(catalog: Catalog, targets: Sequence[TableToRestore], uuids: Sequence[str] = ()) -> Placement:
+def place_tables(
+    catalog: Catalog,
+    targets: Sequence[TableToRestore],
+    uuids: Sequence[str] = (),
+    maybe_yield: MaybeYield = never_yield,
+) -> Placement:
     """`uuids` are those of the new tables, unless this is a dry run."""
     databases = {name: database.uuid for name, database in catalog.databases.items()}
     copies, new_databases, replaced = [], list[Effect](), {}
-    for target, uuid in zip(targets, uuids or [_table_uuid(catalog, one) for one in targets], strict=True):
+    taken = set(databases.values())
+    for target, uuid in zip(
+        paced(targets, maybe_yield), uuids or map(partial(_table_uuid, catalog), targets), strict=True
+    ):
         database = target.name.database
         if database not in databases:
-            databases[database] = _database_uuid(catalog, target, set(databases.values()))
+            databases[database] = _database_uuid(catalog, target, taken)
+            taken.add(databases[database])
             new_databases.append(CreateDatabase(databases[database], database))
         if (old := find_table(catalog, target.name)) is not None:
             replaced[old.uuid] = uuid
         copies.append(table_copy(target, databases[database], uuid))
-    return Placement(copies, new_databases, *grant_effects(catalog, copies, replaced))
+    return Placement(copies, new_databases, *grant_effects(catalog, copies, replaced, maybe_yield))
 
 
-def require_features(data: Data, targets: Sequence[TableToRestore]) -> None:
+def require_features(data: Data, targets: Iterable[TableToRestore]) -> None:
     """Raises BadSetting if a table has a constraint that this cluster may not use. A restored expiry is paused."""
     for target in targets:
         for feature in sorted(set(target.source.definition.features) - {ROW_EXPIRY}):
@@ -265,7 +278,7 @@ def require_features(data: Data, targets: Sequence[TableToRestore]) -> None:
                 raise BadSetting(f"{target.source.name} depends on {feature}. {error.message}") from error
 
 
-def constraint_warnings(catalog: Catalog, targets: Sequence[TableToRestore], are_keys: bool) -> Iterator[str]:
+def constraint_warnings(catalog: Catalog, targets: Iterable[TableToRestore], are_keys: bool) -> Iterator[str]:
     """A restored table has its own constraints, with expiry paused. Restored keys are subject to their table's."""
     for target in targets:
         table, restored = find_table(catalog, target.name), target.source.definition

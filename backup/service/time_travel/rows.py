@@ -95,9 +95,6 @@ class PointInTimeRows:
         self._table_ids: frozenset[int] = frozenset()  # those that `_view` has
         self._adding: tuple[int, SharedResult] | None = None
         self.is_closed = False
-        self._tables_of_indexes = {
-            index.index_id: table.table_id for table in catalog.tables.values() for index in table.indexes.values()
-        }
 
     def switch(self, view: StoreView | None, table_ids: frozenset[int]) -> None:
         """Reads from another engine from now on, and closes the previous one."""
@@ -137,7 +134,7 @@ class PointInTimeRows:
     def scan_index_chunk(
         self, index_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
     ) -> tuple[list[bytes], list[bytes]]:
-        view = self._table(self._tables_of_indexes[index_id])
+        view = self._table(self.catalog.index_tables[index_id])
         return view.scan_index_chunk(index_id, low, high, limit, reverse)
 
     def scan_index_rows(
@@ -150,7 +147,7 @@ class PointInTimeRows:
 
     def index_ready(self, index_id: int) -> bool:
         """Indexes are rebuilt together with their table."""
-        return index_id in self._tables_of_indexes
+        return index_id in self.catalog.index_tables
 
     def index_progress(self, index_id: int) -> float:
         return float(self.index_ready(index_id))

@@ -114,11 +114,7 @@ class RecordingData(ReadOnlyData):
         return rows, count, last
 
     def _table_of(self, index_id: int) -> int:
-        for table_id, known_id in self._ranges:
-            if known_id == index_id:
-                return table_id
-        tables = self._rows.catalog.tables.values()
-        return next(one.table_id for one in tables for index in one.indexes.values() if index.index_id == index_id)
+        return self._rows.catalog.index_tables[index_id]
 
     def _record_range(self, table_id: int, index_id: int, keys: Range, rows: int) -> None:
         self._ranges.setdefault((table_id, index_id), [])

@@ -84,6 +84,7 @@ class LiveQueries:
         self.memory = LiveMemory(limits.memory_bytes)
         self.between_entries: list[DoneCallback] = []  # the runs that wait for `on_applied`
         self._machine = machine
+        self._rechecked_revision = -1
         self._watched = watched
         self._pool = pool
         self._limits = limits
@@ -154,6 +155,8 @@ class LiveQueries:
 
     def on_catalog(self, effect: Effect) -> None:
         """Runs the queries again whose tables were redefined, had rows erased, or may not be read any more."""
+        if not self._queries and not self._runs:
+            return
         catalog = self._machine.catalog
         put = PutSystem.of(effect)
         erasure = ERASURE_LIST.decode(put.document) if put and put.collection == ERASURE_LIST.name else None
@@ -163,7 +166,8 @@ class LiveQueries:
         for table_id in table_ids & self._tables.keys():
             for query in self._tables[table_id].queries:
                 self._withhold(query)
-        if affects_permissions(effect):
+        if affects_permissions(effect) and self._rechecked_revision != catalog.revision:  # once per entry
+            self._rechecked_revision = catalog.revision
             for query in self._queries.values():
                 if query.result is not None and query.result.denial(query.permissions) is not None:
                     self._withhold(query)

@@ -220,6 +220,18 @@ def test_change_without_effects_writes_nothing(world):
     assert log.entries == []
 
 
+def test_catalog_change_that_outlasts_its_leadership_is_refused(world):
+    log, _, replica = world
+
+    def change(catalog, unused):
+        replica.drop()  # while it has yielded; the server then leads again
+        return create("late")(catalog, unused)
+
+    with pytest.raises(NotLeader):
+        replica.change_catalog(change)
+    assert log.entries == [] and not replica.catalog_lock.is_locked
+
+
 def test_allocated_ids_are_unique(world):
     _, _, replica = world
     replica.catalog.next_id = 7

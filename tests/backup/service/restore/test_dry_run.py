@@ -40,20 +40,20 @@ def counts(preview):
 
 
 def test_in_place_restore_reverts_changes(data):
-    assert counts(preview_table(data, TableToRestore(SOURCE, TableName("shop", "orders")), SINCE)) == (7, 4, 1, 2)
-    assert counts(preview_table(data, TableToRestore(SOURCE, TableName("shop", "orders")), [])) == (5, 0, 0, 0)
+    assert counts(preview_table(data, TableToRestore(SOURCE, TableName("shop", "orders")), SINCE[0])) == (7, 4, 1, 2)
+    assert counts(preview_table(data, TableToRestore(SOURCE, TableName("shop", "orders")), None)) == (5, 0, 0, 0)
 
 
 def test_new_name_inserts_all_rows(data):
-    preview = preview_table(data, TableToRestore(SOURCE, TableName("shop", "orders_old")), SINCE)
+    preview = preview_table(data, TableToRestore(SOURCE, TableName("shop", "orders_old")), SINCE[0])
     assert (preview.source, preview.table, *counts(preview)) == ("shop.orders", "shop.orders_old", 7, 7, 0, 0)
 
 
 def test_replacing_another_table_deletes_its_rows(data):
-    assert counts(preview_table(data, TableToRestore(SOURCE, TableName("shop", "other")), SINCE)) == (7, 7, 0, 2)
+    assert counts(preview_table(data, TableToRestore(SOURCE, TableName("shop", "other")), SINCE[0])) == (7, 7, 0, 2)
     gone = replace(SOURCE, uuid="dropped")
     dropped = [TableReport(before="shop.orders", after=None, inserted=0, changed=0, deleted=9)]
-    assert counts(preview_table(data, TableToRestore(gone, TableName("shop", "orders")), dropped)) == (9, 9, 0, 5)
+    assert counts(preview_table(data, TableToRestore(gone, TableName("shop", "orders")), dropped[0])) == (9, 9, 0, 5)
 
 
 def test_only_differing_documents_count(data):

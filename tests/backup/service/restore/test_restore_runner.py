@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred, succeed
+from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred, execute, succeed
 from twisted.internet.task import Clock
 
 from rewinddb.backup.recovery.queries.restore_jobs import PastDocument, RowsCounted, TablesFound, TablesRead
@@ -144,7 +144,12 @@ class Server:
         begin(lambda *_: None)
         raise WaitTimeout
 
+    def maybe_yield(self):
+        """No time slice ever ends."""
+
     def run_task(self, work):
+        if isinstance(work, partial) and work.func.__name__ != "publish":  # a check, which waits for nothing
+            return execute(work)
         if isinstance(work, partial):  # the publication of the tables
             return succeed(replace(work.args[0], opened=["ann may read it"]))
         self.tasks += 1

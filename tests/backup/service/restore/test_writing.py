@@ -38,7 +38,6 @@ from rewinddb.reql.execution.evaluator import ReqlEvaluator  # noqa: F401  (fill
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.system_tables.db_config import drop_effects
-from rewinddb.storage.catalog_documents import copy_catalog
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
@@ -104,7 +103,7 @@ class DirectData:
         self.turns += 1
 
     def change_catalog(self, change, query=None):
-        effects, result = change(copy_catalog(self.catalog), count(self.catalog.next_id).__next__)
+        effects, result = change(self.catalog.fork(), count(self.catalog.next_id).__next__)
         if effects:
             self.commit(with_permission_effects(self.catalog, effects), "hard")
         return result

@@ -1,0 +1,116 @@
+"""Prepares the engine write for an entry with many catalog effects, such as the last one of a large restore.
+
+Invariant: it works on a fork of the catalog, so it may take many time slices, during which nobody sees a change.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from itertools import groupby
+from typing import Final
+
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect_types import RawEffect, SystemEffect
+from rewinddb.storage.catalog_documents import is_obsolete, save_changed, sindex_key, table_key
+from rewinddb.storage.engine import WriteSet
+from rewinddb.storage.layout import count_key, omitted_key, ready_key, sindex_prefix, table_prefix
+
+MIN_RUN_IDS: Final = 8  # fewer tables and indexes with adjacent IDs are deleted one by one
+_KEYS_BY_ID: Final[tuple[Callable[[int], bytes], ...]] = (
+    table_prefix, sindex_prefix, count_key, ready_key, omitted_key, table_key, lambda table_id: sindex_key(table_id, 0),
+)  # fmt: skip
+_DROPS: Final = frozenset((Kind.DROP_TABLE, Kind.DROP_DATABASE))
+
+
+def dropped_tables(catalog: Catalog, effect: RawEffect) -> Sequence[Table]:
+    """The tables that an effect drops. It must not be obsolete."""
+    if effect[0] not in _DROPS:
+        return ()
+    if effect[0] == Kind.DROP_TABLE:
+        return (catalog.tables[effect[1]],)
+    return list(catalog.databases_by_uuid[effect[1]].tables.values())
+
+
+def delete_table(changes: WriteSet, table_id: int) -> None:
+    """Stages the deletion of a table, without its indexes. `changes` must have none of its rows."""
+    changes.ranges.append((table_prefix(table_id), table_prefix(table_id + 1)))
+    changes.delete(table_key(table_id))
+    changes.delete(count_key(table_id))
+
+
+def delete_index(changes: WriteSet, table_id: int, index_id: int) -> None:
+    """Stages the deletion of an index. `changes` must have none of its entries."""
+    changes.ranges.append((sindex_prefix(index_id), sindex_prefix(index_id + 1)))
+    for key in (ready_key(index_id), omitted_key(index_id), sindex_key(table_id, index_id)):
+        changes.delete(key)
+
+
+class CatalogEntry:
+    """One such entry. `before` is called with each effect before `catalog` has it.
+
+    Attributes:
+        steps: Exhausting it completes `changes` and `effects`.
+        effects: Those that are not obsolete.
+        unreported: The same, for listeners. The first change of each system collection leads, since services
+            such as the protection of replicated tables must learn of it at once.
+    """
+
+    def __init__(
+        self, log_index: int, effects: Sequence[RawEffect], catalog: Catalog, before: Callable[[Effect], object]
+    ) -> None:
+        self.log_index = log_index
+        self.catalog = catalog.fork()
+        self.changes = WriteSet()
+        self.effects: list[RawEffect] = []
+        self.unreported: deque[Effect] = deque()
+        self.steps = _prepare(self, effects, before)
+
+
+def _prepare(entry: CatalogEntry, effects: Sequence[RawEffect], before: Callable[[Effect], object]) -> Iterator[None]:
+    catalog, changes = entry.catalog, entry.changes
+    dropped: list[Table] = []
+    collections: set[str] = set()
+    for effect in effects:
+        yield
+        before(effect)
+        if is_obsolete(catalog, effect):
+            continue
+        dropped += dropped_tables(catalog, effect)
+        if effect[0] == Kind.DROP_INDEX:
+            delete_index(changes, effect[1], effect[2])
+        catalog.apply(effect)
+        save_changed(changes, catalog, effect)
+        entry.effects.append(effect)
+        if SystemEffect.includes(effect) and effect[1] not in collections:
+            collections.add(effect[1])
+            entry.unreported.appendleft(effect)
+        else:
+            entry.unreported.append(effect)
+    if dropped:
+        yield from _delete_tables(changes, dropped, catalog)
+
+
+def _delete_tables(changes: WriteSet, tables: Sequence[Table], remaining: Catalog) -> Iterator[None]:
+    """Deletes runs of IDs as ranges. Thousands of range tombstones would slow down this write and later reads."""
+    table_ids = {table.table_id for table in tables}
+    dead = table_ids | {index.index_id for table in tables for index in table.indexes.values()}
+    covered: set[int] = set()
+    for is_dead, group in groupby(sorted(dead.union(remaining.tables, remaining.index_tables)), dead.__contains__):
+        if is_dead and len(run := list(group)) >= MIN_RUN_IDS:
+            changes.ranges += [(key_of(run[0]), key_of(run[-1] + 1)) for key_of in _KEYS_BY_ID]
+            covered.update(run)
+        yield
+    for table in tables:
+        yield
+        table_id = table.table_id
+        for index in table.indexes.values():
+            if table_id in covered and index.index_id in covered:
+                changes.rows.pop(sindex_key(table_id, index.index_id), None)  # in case this entry has written it
+            else:
+                delete_index(changes, table_id, index.index_id)
+        if table_id in covered:
+            changes.rows.pop(table_key(table_id), None)
+        else:
+            delete_table(changes, table_id)
