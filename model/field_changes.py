@@ -28,6 +28,12 @@ MAX_EXACT: Final = 1 << 53  # integers up to here are exact in ReQL
 
 IDENTIFIERS: Final = ("id", "_id", "uuid", "sku", "key")  # the first of these that an array item has identifies it
 _REFERENCE: Final = re.compile(r".*(_id|Id|ID)")  # such as `product_id`
+# Fields whose names show that they say what an item is, and fields that only say how much of it or in which state.
+_NAME: Final = re.compile(r"name|username|email|slug|(product|item)(_?id)?", re.IGNORECASE)
+_ATTRIBUTE: Final = re.compile(
+    r"(.*_|.*(?=[A-Z]))?(?i:qty|quantity|count|amount|price|cost|(sub)?total|tax|discount|stock|score|votes|likes"
+    r"|status|state|notes?)|(updated|modified)(_at|At)?"
+)
 
 
 class FieldChangeKind(IntEnum):
@@ -192,6 +198,8 @@ def _is_replacement(old: dict[str, Any], new: dict[str, Any], is_single: bool) -
     """Whether another item has evidently taken this one's position."""
     if (identifier := _identifier(old, new)) is not None:
         return not is_same(old[identifier], new[identifier])
+    if _keeps_identity(old, new):
+        return False
     changed = _changed_names(old, new)
     if any(map(_REFERENCE.fullmatch, changed)):
         return True
@@ -209,6 +217,8 @@ def is_still_the_item(before: dict[str, Any], after: dict[str, Any], now: dict[s
     if _identifier(after, now) is not None:
         return True
     reverted = _changed_names(before, after) | (before.keys() ^ after.keys())
+    if _keeps_identity(after, now, ignored=reverted):
+        return True
     changed = _changed_names(after, now) - reverted
     if not changed and after.keys() - reverted <= now.keys():
         return True
@@ -218,6 +228,21 @@ def is_still_the_item(before: dict[str, Any], after: dict[str, Any], now: dict[s
     is_named = any(_can_name(name, now[name]) for name in equal)
     has_other_name = any(_can_name(name, after[name]) for name in after.keys() - equal - reverted)
     return is_named and not has_other_name and len(changed) <= 1 and (len(equal) > 1 or not is_single)
+
+
+def _keeps_identity(old: dict[str, Any], new: dict[str, Any], ignored: Collection[str] = ()) -> bool:
+    """Whether an item without an identifier has changed only in attributes, or has kept its names and references."""
+    telling = {
+        name
+        for name, value in old.items()
+        if name not in ignored and value is not None and value.__class__ is not bool and not _ATTRIBUTE.fullmatch(name)
+    }
+    changed = {name for name in telling if not is_same(old[name], new.get(name))}
+    if not changed:
+        return bool(telling)
+    return any(map(_NAME.fullmatch, telling)) and not any(
+        _NAME.fullmatch(name) or _REFERENCE.fullmatch(name) or name in IDENTIFIERS for name in changed
+    )
 
 
 def _identifier(one: dict[str, Any], other: dict[str, Any]) -> str | None:

@@ -51,3 +51,28 @@ def test_value_does_not_land_on_a_replacement(name, has_others, names):
 @pytest.mark.parametrize("identity", [{"id": 1}, {"sku": "a"}, {"name": "a"}, {"product": "a"}, {"product_id": 1}])
 def test_item_with_another_quantity_gets_its_value(identity):
     assert undone_discount(identity | {"qty": 1, "price": 90}, {"qty": 2}, []) == ([], 5)
+
+
+ORDINARY_EDITS = [
+    {"qty": 2, "lineTotal": 180},
+    {"status": "shipped"},
+    {"status": "shipped", "is_paid": True, "updated_at": "2026-03-02", "tracking": "Z1"},
+]
+LINE = {"qty": 1, "lineTotal": 90, "status": "open", "is_paid": False, "updated_at": "2026-03-01", "tracking": None}
+
+
+@pytest.mark.parametrize("name", ["name", "title", "product_id", "article"])
+@pytest.mark.parametrize("names", [("desk", "pen", "ink"), (17, 18, 19)])
+@pytest.mark.parametrize("has_others", [False, True])
+def test_ordinary_edit_is_told_from_a_replacement(name, names, has_others):
+    item, others = LINE | {name: names[0]}, [LINE | {name: names[2], "qty": 3}] * has_others
+    for edit in ORDINARY_EDITS:
+        assert undone_discount(item, edit, others) == ([], 5)
+        assert undone_discount(item, edit | {name: names[1]}, others) == (["items"], 0)
+
+
+@pytest.mark.parametrize("name", ["name", "email", "productId"])
+def test_named_item_may_change_in_anything_but_a_reference(name):
+    item = {name: "a", "shelf": "B4", "weeks": 1, "variant_id": 1}
+    assert undone_discount(item, {"shelf": "C1", "weeks": 2}, []) == ([], 5)
+    assert undone_discount(item, {"variant_id": 2}, []) == (["items"], 0)
