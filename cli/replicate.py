@@ -123,7 +123,9 @@ def _start(client: AdminClient, output: Output, url: str, settings: Row, *, has_
         _insert_source(client, {"id": source_id, "url": url, **settings})
     else:
         if parse_address(previous["url"]) != address:
-            if not has_moved:
+            # After a recovery, --replace starts replication, but `promote` may have resumed it at the former address.
+            # The server checks that both addresses are one cluster.
+            if not has_moved and not settings.get("replace"):
                 raise ToolFailed(
                     f"{previous['url']} is already being replicated, and there can be only one source.",
                     "If it is the same cluster under another address, add --new-address. "
