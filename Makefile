@@ -40,7 +40,7 @@ FOLDERS := app backup branches cli conf consensus dump migration model proxy req
 
 .PHONY: demo serve cluster test test-core test-slow lint check test-all format integration integration-core \
 	integration-extended deployed deployed-core conformance conformance-readers explore crash starts soak sim fuzz mutants console console-check \
-	pictures docs site clean conformance-upstream upgrades dist bench constraints test-newest subject pauses
+	pictures docs site clean conformance-upstream upgrades dist bench constraints test-newest previous-tests subject pauses
 # Most targets use all cores. Only test-all and .ci/run run some side by side.
 ifndef SIDE_BY_SIDE
 .NOTPARALLEL:
@@ -144,10 +144,15 @@ conformance-upstream: $(VENV)/.tools $(VENV)/.compiled  ## the suites of RETHINK
 	$(BIN)/python -m tests.consensus.vectors "$(call checkout,RAFT_SOURCE)"
 	$(BIN)/python -m integration.reql.conformance polyglot "$(POLYGLOT)"
 
-upgrades: $(VENV)/.tools $(VENV)/.compiled  ## opens what each release stores, upgrades a cluster of each, and runs the frozen scripts and CSV files
+upgrades: $(VENV)/.tools $(VENV)/.compiled  ## opens what each release stores, upgrades a cluster of each, and runs the frozen scripts, CSV files and previous-tests
 	$(BIN)/pytest integration/app/test_released_data.py integration/app/test_rolling_upgrade.py integration/test_public_surface.py \
 		integration/app/test_failover_upgrade.py integration/cli/frozen \
 		$(REAL) -n $(CORES) --dist worksteal $(RECOVERY) $(ARGS)
+	$(if $(ARGS),,$(MAKE) previous-tests)
+
+previous-tests: $(VENV)/.tools $(VENV)/.compiled  ## the last release's integration tests against this build; IN=FOLDER or CHANGED=1 for fewer
+	$(BIN)/python -m integration.previous_release $(if $(CHANGED),--changed,integration/$(IN)) $(REAL) -n $$((2 * $(CORES))) \
+		-m "not alone and not release" --rounds 3 --cluster-seconds 20 --seed $(SEED) -rfEsxX $(ARGS)
 
 dist: $(VENV)/.tools $(VENV)/.extra-release  ## an sdist and a wheel in dist/, each checked by a backup and a restore
 	rm -rf dist src/*.egg-info/SOURCES.txt
@@ -200,7 +205,7 @@ docs: $(VENV)/.tools  ## regenerates the reference pages in docs/ from the code
 
 site: $(VENV)/.extra-site  ## the manual as a searchable site in build/site/; fails on a broken link
 	rm -rf build/manual && mkdir -p build/manual
-	tar cf - *.md docs conf/*.yaml integration/*/*/__init__.py $$(find $(filter-out src/%,$(FOLDERS)) -name DESIGN.md) \
+	tar cf - *.md docs conf/*.yaml integration/*/__init__.py integration/*/*/__init__.py $$(find $(filter-out src/%,$(FOLDERS)) -name DESIGN.md) \
 		| tar xf - -C build/manual
 	$(BIN)/mkdocs build
 

@@ -56,11 +56,11 @@ jobs:
           python-version: ${{ matrix.python }}
           cache: pip
           cache-dependency-path: deploy/constraints.txt
-      - if: contains(matrix.target, 'integration')
+      - if: contains(matrix.target, 'integration') || matrix.target == 'upgrades'
         uses: actions/setup-node@v5
         with:
           node-version: 20
-      - if: contains(matrix.target, 'integration')
+      - if: contains(matrix.target, 'integration') || matrix.target == 'upgrades'
         name: Install the programs that integration tests start
         run: |
           sudo apt-get update

@@ -23,6 +23,15 @@ class Release(NamedTuple):
     def is_at_least(self, commit):
         return RELEASES.index(self.commit) >= RELEASES.index(commit)
 
+    def extract(self, destination, *paths):
+        """Copies these paths of the release, or all of it, from git into a directory."""
+        if not run("git", "rev-list", "--ignore-missing", "-1", self.commit, "--", cwd=ROOT):
+            pytest.fail(f"This clone lacks the commit {self.commit}. Run `git fetch --unshallow`.")
+        destination.mkdir(parents=True, exist_ok=True)
+        run("git", "archive", "--output", destination / "source.tar", self.commit, *paths, cwd=ROOT)
+        run("tar", "xf", "source.tar", cwd=destination)
+        (destination / "source.tar").unlink()
+
     def install(self):
         """Returns the release's command. It is installed once, with its own constraints if it has any."""
         directory = ROOT / "build/releases" / self.commit
@@ -31,11 +40,7 @@ class Release(NamedTuple):
         with (directory / "lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             if not done.exists():
-                if not run("git", "rev-list", "--ignore-missing", "-1", self.commit, "--", cwd=ROOT):
-                    pytest.fail(f"This clone lacks the commit {self.commit}. Run `git fetch --unshallow`.")
-                source.mkdir(exist_ok=True)
-                run("git", "archive", "--output", source / "source.tar", self.commit, cwd=ROOT)
-                run("tar", "xf", "source.tar", cwd=source)
+                self.extract(source)
                 own = source / CONSTRAINTS.relative_to(ROOT)
                 install(directory, source, constraints=own if own.exists() else CONSTRAINTS)
                 shutil.rmtree(source)

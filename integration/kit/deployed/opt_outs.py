@@ -20,6 +20,7 @@ OPT_OUTS = {
         "test_failover*",
         "test_forking.py*",
         "test_handover.py*",
+        "test_healthy_cases.py*",
         "test_install.py*",
         "test_killed_rethinkdb.py*",
         "test_lifecycle.py*",

@@ -1,0 +1,64 @@
+"""Selects among the previous release's tests. This file becomes their top conftest.py, so it imports nothing of ours.
+
+Paths are relative to that release's integration/.
+"""
+
+from fnmatch import fnmatchcase
+
+import pytest
+
+LEFT_OUT = {
+    "they need a browser": ("console/*",),
+    "they test the release's own kit, manual, manifests or packages": (
+        "kit/*",
+        "manual/*",
+        "app/test_deploy.py",
+        "app/test_dist.py",
+        "app/test_install.py",
+    ),
+    "they install releases from git, and their current versions cover this one too": (
+        "app/test_*_upgrade.py",
+        "app/test_released_data.py",
+        "cli/frozen/*",
+        "reql/test_feed_positions.py::*survive_the_upgrade",
+    ),
+    "they call internal functions, or replace them to inject faults": (
+        "app/test_failover_drills.py",
+        "backup/stateful/*",
+        "backup/test_buckets.py",
+        "backup/test_interrupted_jobs.py",
+        "cli/test_shell_scripts.py",
+        "consensus/*test_chaos.py",
+        "migration/test_cutover_crashes.py",
+        "server/test_prometheus.py",
+    ),
+    "it measures the memory of processes": ("server/test_soak.py",),
+}
+"""The tests that use more than a driver and the command line, by reason. A different answer is never a reason."""
+
+EXPECTED_FAILURES = {
+    "consensus/test_damage.py::test_failed_compaction_leaves_reads_and_a_purge_deletes_the_old_files": (
+        "A compaction that met one damaged file made the server refuse all writes until a repair. "
+        "It now refuses them only until it has reopened its rows, which the test may or may not hit."
+    ),
+}
+"""The tests that expect a wrong result, each with that result. They may pass by chance."""
+
+EXPECTED_FAILURE_TIMEOUT_S = 120  # such a test may wait for the wrong result, which never comes
+
+
+def is_left_out(path):
+    return any(fnmatchcase(path, f"integration/{pattern}") for patterns in LEFT_OUT.values() for pattern in patterns)
+
+
+def pytest_ignore_collect(collection_path, config):
+    return is_left_out(collection_path.relative_to(config.rootpath).as_posix()) or None
+
+
+def pytest_collection_modifyitems(config, items):
+    config.hook.pytest_deselected(items=[item for item in items if is_left_out(item.nodeid)])
+    items[:] = [item for item in items if not is_left_out(item.nodeid)]
+    for item in items:
+        if wrong_result := EXPECTED_FAILURES.get(item.nodeid.removeprefix("integration/")):
+            item.add_marker(pytest.mark.xfail(reason=wrong_result))
+            item.add_marker(pytest.mark.timeout(EXPECTED_FAILURE_TIMEOUT_S), append=False)
