@@ -15,6 +15,7 @@ from rewinddb.reql.context.env import RetainedLog
 from rewinddb.reql.feeds.change_stream.entries import READ_BYTES, DecodedEntry
 
 POLL_S: Final = 0.02
+BUSY_POLL_S: Final = 0.04  # while writes keep arriving, because each response has a fixed cost
 TICK_S: Final = 1.0  # between empty commits, and between checks of streams that are not being read
 SLICE_S: Final = 0.002  # time slice for waking streams
 
@@ -55,13 +56,15 @@ class StreamRegistry:
         self._streams: dict[OpenStream, None] = {}
         self._log: RetainedLog | None = None  # while the timer runs
         self._polled_index = 0
+        self._is_busy = False
         self._next_tick_s = 0.0
 
     def add(self, stream: OpenStream, log: RetainedLog) -> None:
         self._streams[stream] = None
         if self._log is None:
             self._log, self._polled_index, self._next_tick_s = log, self._applied_index(), self._seconds() + TICK_S
-            self._poll_each([], 0, None, False)
+            assert self._later is not None
+            self._later(POLL_S, self._poll)
 
     def discard(self, stream: OpenStream) -> None:
         self._streams.pop(stream, None)
@@ -80,7 +83,7 @@ class StreamRegistry:
             self._log = None
             return
         after, applied_index, now_s = self._polled_index, self._applied_index(), self._seconds()
-        self._polled_index = applied_index
+        self._polled_index, self._is_busy = applied_index, applied_index > after + 1
         if is_tick := now_s >= self._next_tick_s:
             self._next_tick_s = now_s + TICK_S
         streams = [one for one in self._streams if is_tick or one.log_index < applied_index]
@@ -99,7 +102,7 @@ class StreamRegistry:
             if streams:
                 self._later(0, partial(self._poll_each, streams, applied_index, written, is_tick))
             else:
-                self._later(POLL_S, self._poll)
+                self._later(BUSY_POLL_S if self._is_busy else POLL_S, self._poll)
 
     def _written_tables(self, after: int, until: int) -> WrittenTables | None:
         """Reads the new entries once, so that the streams of other databases need not. None if each has to."""

@@ -129,9 +129,9 @@ class ChangeStream(FeedStream):
     def is_ready(self) -> bool:
         return self._pass is not None or self.feed.failure is not None
 
-    @property
-    def has_texts(self) -> bool:  # type: ignore[override]
-        return not self.operations
+    def texts(self, env: Env) -> list[bytes] | None:
+        """It does not declare `has_texts`, because the terms that rely on that expect a finite stream."""
+        return super().texts(env) if self.operations else self.source_texts(env)
 
     def limit_chunk(self, max_rows: int, max_bytes: int) -> None:
         """Keeps the next chunk within its batch: events that waited for a later one could be erased meanwhile."""

@@ -12,7 +12,7 @@ from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQu
 from rewinddb.model.keys import key_from_bytes, primary_key_bytes
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.reql.feeds.change_stream import entries
-from rewinddb.reql.feeds.change_stream.registry import POLL_S, TICK_S, StreamRegistry
+from rewinddb.reql.feeds.change_stream.registry import BUSY_POLL_S, TICK_S, StreamRegistry
 from tests.reql.feeds.change_stream.mirror import apply, clone
 from tests.reql.feeds.test_resume import FeedWorld, erase
 
@@ -33,7 +33,7 @@ class StreamWorld(FeedWorld):
             self.user = "admin"
         return answer.cursor, [orjson.loads(item) for item in answer.items]
 
-    def batch(self, cursor, after_s=POLL_S):
+    def batch(self, cursor, after_s=BUSY_POLL_S):
         self.clock.advance(after_s)
         return self.read_changes(cursor)
 
@@ -111,7 +111,7 @@ def test_commits_are_states_for_a_reader_that_lags_and_reconnects(world, seed, m
             cursor, events = world.stream(batch_rows=rng.choice([2, 5, 100]), resume_after=position)
             tables = clone(committed)
         else:
-            events = world.batch(cursor, rng.choice([POLL_S, TICK_S]))
+            events = world.batch(cursor, rng.choice([BUSY_POLL_S, TICK_S]))
     assert committed == world.state_at(world.machine.applied_index)
 
 
@@ -216,6 +216,8 @@ def test_invalid_requests_are_refused(world):
     for query in (
         DB.changes(squash=True),
         DB.changes(heartbeat=1),
+        DB.changes().count(),
+        DB.changes().order_by("type"),
         DB.changes(include_initial=True, resume_after=position),
         DB.changes(resume_after=""),
         DB.changes(resume_after=world.position(T)),
