@@ -37,6 +37,7 @@ nav:
       - Row expiry: docs/row-expiry.md
       - Atomic queries: docs/atomic-queries.md
       - Changefeeds: docs/changefeeds.md
+      - The change stream: docs/change-stream.md
       - Live queries: docs/live-queries.md
       - Query statistics: docs/query-statistics.md
       - Branches: docs/branches.md

@@ -85,6 +85,7 @@ SECTIONS: dict[str, dict[str, Subcommand]] = {
         "dump": Subcommand("dump", "dump", "Write tables to an archive that `restore` loads."),
         "export": Subcommand("dump", "export", "Write tables to JSON, CSV or NDJSON files."),
         "import": Subcommand("dump", "import_", "Load JSON, CSV or NDJSON files."),
+        "changes": Subcommand("changes", "changes", "Write the change stream of a database as JSON Lines."),
         "index-rebuild": Subcommand("dump", "index_rebuild", "Rebuild outdated indexes."),
     },
 }

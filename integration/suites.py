@@ -20,6 +20,10 @@ EXTENDED = (
     "test_beside_rethinkdb.py*",
     "test_branches.py::test_hundred_branches*",
     "test_buckets.py*azure]",
+    "test_change_stream.py::test_follower*",
+    "test_change_stream.py::*0_6_0",
+    "test_change_stream_model.py*",
+    "test_changes.py::*random_kills",
     "test_chaos.py::*new]",  # CI runs the aged cluster
     "test_console*",
     "test_cutover_apps.py*",

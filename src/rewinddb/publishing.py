@@ -28,7 +28,7 @@ _NO_LOCKS: Final = (errno.ENOLCK, errno.ENOTSUP, errno.ENOSYS)  # on some networ
 
 def check_file(path: Path, *, overwrite: bool) -> Path:
     """Returns the file that `path` leads to. Raises BadSetting or ToolFailed if it cannot be published."""
-    with _reporting_os_errors(path):
+    with reporting_os_errors(path):
         target = _resolve(path)
         if path.exists() and not (overwrite and path.is_file()):
             kind = "" if path.is_file() else " (not a regular file)"
@@ -48,7 +48,7 @@ def publish_file(path: Path, *, overwrite: bool, mode: int = 0o666) -> Iterator[
     def create() -> int:
         return os.open(staging, os.O_RDWR | os.O_CREAT | os.O_EXCL, mode)
 
-    with _reporting_os_errors(path), _staged(staging, path, create, Path.unlink) as handle:
+    with reporting_os_errors(path), _staged(staging, path, create, Path.unlink) as handle:
         with os.fdopen(handle, "w+b", closefd=False) as file:
             yield file
         if owner := other_owner(target):
@@ -60,9 +60,26 @@ def publish_file(path: Path, *, overwrite: bool, mode: int = 0o666) -> Iterator[
         _sync_entries(target.parent)
 
 
+@contextmanager
+def locked_file(file: Path, subject: Path) -> Iterator[int]:
+    """Opens a file for appending, creates it if necessary, and locks it. Raises FolderInUse, which names `subject`."""
+    with reporting_os_errors(file):
+        is_new, owner = not file.exists(), other_owner(file)
+        handle = os.open(file, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW, 0o666)
+    try:
+        with reporting_os_errors(file):
+            _lock(handle, file, subject)
+            if is_new and owner:
+                owner.take([file])
+            _sync_entries(file.parent)
+        yield handle
+    finally:
+        os.close(handle)
+
+
 def check_directory(path: Path, suffix: str) -> Path:
     """Returns the directory that `path` leads to. Raises BadSetting unless it is absent or empty, or ToolFailed."""
-    with _reporting_os_errors(path):
+    with reporting_os_errors(path):
         target = _resolve(path)
         if target.exists() and (
             not target.is_dir() or any(entry.name not in (LOST_AND_FOUND, suffix) for entry in target.iterdir())
@@ -93,7 +110,7 @@ def publish_directory(path: Path, suffix: str, *, is_private: bool = False, last
         staging.mkdir(0o700 if is_private else 0o777, parents=True)
         return os.open(staging, os.O_RDONLY | os.O_DIRECTORY)
 
-    with _reporting_os_errors(path), _staged(staging, path, create, shutil.rmtree) as handle:
+    with reporting_os_errors(path), _staged(staging, path, create, shutil.rmtree) as handle:
         yield staging
         if owner:
             owner.take(new_parents[-1:] or [staging])
@@ -145,7 +162,7 @@ def _staged(staging: Path, path: Path, create: Callable[[], int], remove: Callab
             yield handle
         except BaseException:
             with suppress(OSError):  # keep the original error
-                if _has_name(handle, staging):
+                if has_name(handle, staging):
                     remove(staging)
             raise
     finally:
@@ -172,7 +189,7 @@ def _lock(handle: int, staging: Path, path: Path) -> None:
     except OSError as error:
         if error.errno not in _NO_LOCKS:  # without locks, `_check_still_staged` fails the earlier run
             raise
-    if not _has_name(handle, staging):
+    if not has_name(handle, staging):
         raise _in_use_error(path)
 
 
@@ -180,7 +197,7 @@ def _in_use_error(path: Path) -> FolderInUse:
     return FolderInUse(f"Another command is writing {path}.", "Wait for it to finish, or choose another name.")
 
 
-def _has_name(handle: int, path: Path) -> bool:
+def has_name(handle: int, path: Path) -> bool:
     try:
         return os.path.samestat(os.fstat(handle), path.lstat())
     except FileNotFoundError:
@@ -188,7 +205,7 @@ def _has_name(handle: int, path: Path) -> bool:
 
 
 def _check_still_staged(handle: int, staging: Path) -> None:
-    if not _has_name(handle, staging):
+    if not has_name(handle, staging):
         raise ToolFailed(f"{staging} was removed or replaced while it was written.", "Run the command again.")
 
 
@@ -221,7 +238,7 @@ def _sync_entries(directory: Path) -> None:
 
 
 @contextmanager
-def _reporting_os_errors(path: Path) -> Iterator[None]:
+def reporting_os_errors(path: Path | str) -> Iterator[None]:
     try:
         yield
     except OSError as error:

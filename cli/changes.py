@@ -1,0 +1,46 @@
+"""`rewinddb changes`: writes the change stream of a database as JSON Lines."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import click
+
+from rewinddb.cli.click_classes import PathArgument, SectionedCommand
+from rewinddb.cli.options import connection_options, file_option, pop_connection_params, quiet_option
+from rewinddb.cli.output import EXIT_CODES
+from rewinddb.dump.change_files import open_writer
+from rewinddb.dump.change_stream import copy_changes
+from rewinddb.model.escaping import escape_indented
+
+
+@click.command("changes", cls=SectionedCommand, epilog=EXIT_CODES)
+@click.argument("database", metavar="DB")
+@click.option("--initial", is_flag=True, help="Begin with a snapshot, unless a position is saved.")
+@click.option("--follow", is_flag=True, help="Keep running, and reconnect when the connection is lost.")
+@file_option("--output", type=PathArgument(allow_dash=True), help="Append to this file. [standard output]")
+@file_option("--position-file", help="Save the position in this file, and resume from it.")
+@quiet_option
+@connection_options("--driver-port")
+def changes(
+    *, database: str, initial: bool, follow: bool, output: str | None, position_file: str | None, **flags: Any
+) -> None:
+    """Write the changes of all tables of a database as JSON Lines, in order.
+
+    Without --follow, it stops once it is current. With --output and --position-file, the file gets each change exactly
+    once, even if the command or the server is killed. Standard output gets each change at least once.
+    """
+    server = pop_connection_params(flags)
+
+    def notify(message: str) -> None:
+        if not flags["quiet"]:
+            click.echo(escape_indented(message), err=True)
+
+    file = None if output is None or output == "-" else Path(output)
+    try:
+        with open_writer(file, None if position_file is None else Path(position_file)) as writer:
+            copy_changes(server, database, writer, initial=initial, follow=follow, notify=notify)
+    except KeyboardInterrupt:
+        if not follow:  # which has no other end
+            raise

@@ -1,0 +1,118 @@
+"""A change stream retains a bounded log, and fails whenever its server cannot keep it complete."""
+
+from contextlib import closing
+
+import pytest
+from rethinkdb import errors, r
+
+from integration import DEADLINE_S
+from integration.kit.cli import run_cli
+from integration.kit.clusters import Cluster
+from integration.kit.releases import Release
+from integration.kit.waiting import wait_until
+
+DB, TABLE = r.db("test"), r.table("t")
+SHORT_LOG = """
+log: {segment_bytes: 1048576, retain_bytes: 0, catch_up_bytes: 8388608}
+storage: {flush_interval_ms: 200}
+"""
+
+
+@pytest.fixture
+def short_log(tmp_path):
+    (file := tmp_path / "short-log.yaml").write_text(SHORT_LOG)
+    return "--config", str(file)
+
+
+def fill(conn, megabytes):
+    for _ in range(megabytes):
+        TABLE.insert(r.range(10).map(lambda _: {"text": "x" * 100_000})).run(conn)
+
+
+def read_puts(stream, count):
+    """Returns the commit after that many puts."""
+    while (event := stream.next(wait=DEADLINE_S))["type"] != "commit" or count:
+        count -= event["type"] == "put"
+    return event
+
+
+def is_refused(conn, position):
+    r.db("rethinkdb").table("users").insert({"id": r.uuid(), "password": False}).run(conn)  # an idle log is not trimmed
+    try:
+        DB.changes(resume_after=position).limit(1).run(conn)
+    except errors.ReqlOpFailedError as error:
+        return error.message.startswith("Cannot resume the changefeed")
+    return False
+
+
+def test_stalled_stream_retains_the_log_up_to_the_limit(start, short_log, tmp_path):
+    server = start(*short_log, "--readers", "0")
+    conn = server.connect()
+    r.table_create("t").run(conn)
+    command = "changes", "test", "--position-file", tmp_path / "position", "-c", f"127.0.0.1:{server.port}"
+    assert run_cli(*command).stdout == ""
+    before = next(DB.changes().limit(1).run(conn))["position"]
+    fill(conn, 3)
+    stream = DB.changes().run(server.connect(), max_batch_rows=1)
+    fill(conn, 5)
+    wait_until(lambda: is_refused(conn, before), "a trimmed log")
+    assert "--initial" in run_cli(*command, "--follow", expect=1).stderr
+    position = read_puts(stream, 50)["position"]
+    fill(conn, 14)
+    wait_until(lambda: is_refused(conn, position), "a trimmed log")
+    with pytest.raises(errors.ReqlOpFailedError, match=r"^Cannot resume"):
+        read_puts(stream, 140)
+
+
+def test_purge_ends_a_stalled_snapshot_but_not_a_current_stream(start):
+    server = start("--readers", "1")
+    conn = server.connect()
+    r.table_create("t").run(conn)
+    TABLE.insert(r.range(100).map(lambda key: {"id": key})).run(conn)
+    stalled = DB.changes(include_initial=True).run(conn, max_batch_rows=4)
+    current = DB.changes().filter({"type": "put"}).run(conn)
+    run_cli("erase", "test.t", 50, "--purge", "--yes", "-c", f"127.0.0.1:{server.port}")
+    with pytest.raises(errors.ReqlOpFailedError):
+        read_puts(stalled, 99)
+    TABLE.insert({"id": "later"}).run(conn)
+    assert current.next(wait=DEADLINE_S)["key"] == "later"
+
+
+def test_follower_serves_its_stream_until_it_is_cut_off_or_gets_a_snapshot(tmp_path, short_log):
+    with closing(Cluster(tmp_path, *short_log)) as cluster:
+        follower, successor = cluster.grow(3).followers()
+        conn = successor.connect()
+        r.table_create("t").run(conn)
+        stream = DB.changes().run(follower.connect(), read_mode="outdated")
+        cluster.make_leader(successor)
+        fill(conn, 1)
+        position = read_puts(stream, 10)["position"]
+
+        stalled = DB.changes(include_initial=True).run(follower.connect(), max_batch_rows=1)
+        cluster.isolate(follower)
+        follower.pause()
+        fill(conn, 14)
+        wait_until(lambda: is_refused(conn, position), "a trimmed log")
+        cluster.heal()
+        follower.resume()
+        for one in (stream, stalled):
+            with pytest.raises(errors.ReqlOpFailedError):
+                read_puts(one, 1000)
+
+        stream = DB.changes(include_initial=True).run(follower.connect())
+        read_puts(stream, 150)
+        cluster.isolate(follower)
+        with pytest.raises(errors.ReqlOpFailedError):
+            read_puts(stream, 1)
+
+
+def test_stream_needs_a_leader_after_version_0_6_0(tmp_path):
+    with closing(Cluster(tmp_path)) as cluster:
+        older, newer = cluster.add(command=Release("96a89f8f").install()), cluster.add()
+        cluster.wait_for_voters(2)
+        r.table_create("t").run(older.connect())
+        assert "0.6.0" in run_cli("changes", "test", "-c", f"127.0.0.1:{newer.driver_port}", expect=1).stderr
+        cluster.make_leader(newer)
+        position = read_puts(DB.changes().run(older.connect()), 0)["position"]
+        fill(older.connect(), 1)
+        assert read_puts(DB.changes(resume_after=position).run(older.connect()), 10)["position"] != position

@@ -1,0 +1,87 @@
+"""The output of `rewinddb changes` has each change once, or the command refuses to continue."""
+
+import orjson
+import pytest
+
+from rewinddb.dump import change_files
+from rewinddb.dump.change_files import ChangeWriter, open_writer
+from rewinddb.model.errors import BadSetting, FolderInUse, ToolFailed
+
+RESET, PUT = b'{"type":"reset"}', b'{"type":"put"}'
+
+
+def commit(log_index):
+    return orjson.dumps({"type": "commit", "position": f"p{log_index}", "log_index": log_index})
+
+
+@pytest.fixture
+def files(tmp_path):
+    return tmp_path / "out", tmp_path / "position"
+
+
+def run(files, *events, is_killed=False):
+    """Returns the position from which the run has resumed."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(change_files, "SAVE_INTERVAL_S", 1e9)
+        if is_killed:
+            patch.setattr(ChangeWriter, "roll_back", lambda self: None)
+        with open_writer(*files) as writer:
+            position = writer.position
+            writer.write(list(events))
+    return position
+
+
+@pytest.mark.parametrize("earlier", [[], [b"earlier"]])
+def test_output_is_cut_back_to_the_saved_commit(files, earlier):
+    files[0].write_bytes(b"\n".join([*earlier, b""]))
+    assert run(files, RESET, PUT, is_killed=True) is None
+    assert run(files, RESET, PUT, commit(1), PUT, commit(2), PUT, is_killed=True) is None
+    assert run(files, commit(1), PUT, commit(2), commit(3), PUT) == "p1"
+    assert files[0].read_bytes().splitlines() == [*earlier, RESET, PUT, commit(1), PUT, commit(2)]
+    assert run(files) == "p3"
+
+
+@pytest.mark.parametrize("events", [[commit(1)], [PUT, commit(1)]])
+@pytest.mark.parametrize("content", [b"x\n", b"another file\n" * 50], ids=["short", "long"])
+def test_other_output_is_refused_and_left_alone(files, events, content):
+    run(files, *events)
+    files[0].write_bytes(content)
+    for output in (files[0], None):
+        with pytest.raises(ToolFailed, match=r"shorter|different"):
+            run((output, files[1]))
+    assert files[0].read_bytes() == content
+
+
+def test_both_files_are_locked(files, tmp_path):
+    with open_writer(*files) as writer:
+        writer.write([commit(1)])
+        for other in ((files[0], None), (tmp_path / "second", files[1])):
+            with pytest.raises(FolderInUse):
+                run(other)
+    with pytest.raises(BadSetting):
+        run((files[0], files[0]))
+
+
+@pytest.mark.parametrize("content", [b"", b"{}", b"\xff", b'{"position": 1, "output": null}'])
+def test_damaged_position_file_is_refused(files, content):
+    files[1].write_bytes(content)
+    with pytest.raises(ToolFailed, match="position file"):
+        run(files)
+
+
+@pytest.mark.parametrize("rotate", [lambda file: file.unlink(), lambda file: file.write_bytes(b"")])
+def test_position_stays_if_the_output_is_rotated(files, rotate):
+    with pytest.raises(ToolFailed, match="Another program"), open_writer(*files) as writer:
+        writer.write([PUT, commit(1)])
+        rotate(files[0])
+        writer.write([PUT, commit(2)])
+    assert orjson.loads(files[1].read_bytes())["position"] == "p1"
+
+
+def test_standard_output_repeats_nothing_after_a_reconnect(capsysbinary):
+    with open_writer(None, None) as writer:
+        writer.write([commit(1), PUT])
+        writer.roll_back()
+        writer.write([commit(1), PUT])
+        writer.write([commit(2)])
+    assert capsysbinary.readouterr().out.splitlines() == [PUT, commit(2)]
