@@ -24,7 +24,7 @@ from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.lineage import Source, copy_effect
+from rewinddb.model.provenance import Source, copy_effect
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Progress
 from rewinddb.server.jobs.queue import Job, Work
@@ -58,7 +58,7 @@ class SourceRestore:
                 self._warn_of_unreplicated(row.restored)
         finally:  # an erasure must also find the rows that a failed job has copied
             if self._planned is not None and not job.row.dry_run and self._documents.is_leader():
-                await self._documents.change(partial(self._lineage_effects, self._planned, began_index))
+                await self._documents.change(partial(self._provenance_effects, self._planned, began_index))
         if row is None or self._planned is None:
             return await locally(job)
         warnings = [*self._warnings, *(row.warnings or ())]
@@ -113,7 +113,7 @@ class SourceRestore:
         for name in sorted(set(names).difference(map(catalog.name_of, replicas(catalog).values()))):
             self._warnings.append(f"This server does not replicate {name}, so it is neither backed up nor erased.")
 
-    def _lineage_effects(self, planned: RestorePlanned, began_index: int, catalog: Catalog) -> Iterator[Effect]:
+    def _provenance_effects(self, planned: RestorePlanned, began_index: int, catalog: Catalog) -> Iterator[Effect]:
         """Yields the effects that record where the restored rows came from, so that an erasure finds the copies."""
         row = planned.row
         keys = None if row.keys is None else list(map(primary_key_bytes, row.keys))

@@ -21,9 +21,9 @@ from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, decode_stored, encode
 from rewinddb.model.effect_types import RawEffect, SingleRowEffect, TableEffect
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError, ReqlOpIndeterminateError
-from rewinddb.model.lineage import with_lineage_effects
 from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, OriginReader, WritingQuery, catalog_mark
 from rewinddb.model.pacing import paced
+from rewinddb.model.provenance import with_provenance_effects
 from rewinddb.model.table_definition import lifted_warnings
 from rewinddb.model.uncommitted import UncommittedEntries
 from rewinddb.reql.context.commit import Subscribe
@@ -378,7 +378,7 @@ class Replica:
                 raise _not_leader_error()
             lifted.extend(lifted_warnings(self.catalog, paced(effects, maybe_yield)))
             effects = with_permission_effects(self.catalog, effects, maybe_yield)
-            effects = with_lineage_effects(self.catalog, effects, maybe_yield)
+            effects = with_provenance_effects(self.catalog, effects, maybe_yield)
             return self._propose(effects, query, are_rows=False), result
 
         result = self._under_catalog_lock(propose)

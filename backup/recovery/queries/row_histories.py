@@ -1,9 +1,9 @@
 """Reads from the log the history of each row that an undo targets.
 
-    undo_targets    which writes are targeted, and which rows they touch
-    table_lineage   which tables replaced theirs in restores
-    key_sorter      all writes to these rows, by key
-    here            the rows before these writes, and the histories, in key order
+    undo_targets         which writes are targeted, and which rows they touch
+    table_replacements   which tables replaced theirs in restores
+    key_sorter           all writes to these rows, by key
+    here                 the rows before these writes, and the histories, in key order
 
 Memory is bounded whatever the queries wrote: only the current batch of rows is not on disk.
 """
@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.queries.table_lineage import TableFamily
+from rewinddb.backup.recovery.queries.table_replacements import TableFamily
 from rewinddb.backup.recovery.queries.undo_targets import (
     NotInLog,
     TargetsFound,
@@ -94,7 +94,7 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
     if not targets.positions:
         return
     spans = _spans_from_first_target(spans, targets)
-    families = targets.lineage.families(targets.tables, request.successors)
+    families = targets.replacements.families(targets.tables, request.successors)
     sorter = KeySorter(request.scratch)
     _sort_writes(spans, targets, families, sorter, pipe.step)
     rows = (row for row in sorter.rows() if request.done is None or row[:2] > request.done)

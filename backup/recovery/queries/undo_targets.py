@@ -17,7 +17,7 @@ from typing import Final
 from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.queries.table_lineage import TableLineage
+from rewinddb.backup.recovery.queries.table_replacements import TableReplacements
 from rewinddb.backup.recovery.queries.unselected_writes import Boundary, ShapeFilter, UnselectedWrites, find_unselected
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY, QueryScan, ScannedEntry
@@ -205,7 +205,7 @@ class UndoTargets:
         self._unknown_origin: Counter[str] = Counter()
         self.touched = TouchedKeys()
         self.tables: dict[int, WrittenTable] = {}
-        self.lineage = TableLineage()
+        self.replacements = TableReplacements()
         self._summaries: dict[Hashable, QuerySummary] = {}
         self._more_queries = 0  # queries beyond MAX_SUMMARIES, which are only counted
         self._filter = undo_filter
@@ -238,11 +238,11 @@ class UndoTargets:
         only = RowFilter(self._may_have_targets, with_origins=True)
         for span in spans:
             scan = QueryScan(span.base, span.entries(only), origins, self._corrections, first_index=first)
-            self.lineage.add_tables(scan.catalog)
+            self.replacements.add_tables(scan.catalog)
             with rejecting_malformed_effects():
                 for entry in scan:
                     if entry.catalog_effects:
-                        self.lineage.add_entry(entry, scan.catalog)
+                        self.replacements.add_entry(entry, scan.catalog)
                         self._selected.clear()
                     self._match_entry(entry, scan.catalog)
                     if entry.log_index % PROGRESS_EVERY == 0:

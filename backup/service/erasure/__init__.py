@@ -2,7 +2,7 @@
 
 request         the table `erasures`
 runner          a job: erase, check, report and purge
-past_tables     completes the recorded lineage of tables from the history
+past_tables     completes the recorded provenance of tables from the history
 related_tables  which tables an erasure covers, and which it only names
 key_versions    counts the versions of the keys in the history
 report          what a job found, as its row shows it

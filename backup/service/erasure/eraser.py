@@ -1,7 +1,7 @@
 """Writes the log entry of an erasure, on a server or in one of its branches.
 
-Invariant: one entry deletes the rows, extends the erasure list and removes the keys from the lineage and from the rows
-of jobs. No restore or undo runs meanwhile, since it could write versions that it has read before.
+Invariant: one entry deletes the rows, extends the erasure list and removes the keys from the provenance and from the
+rows of jobs. No restore or undo runs meanwhile, since it could write versions that it has read before.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import DeleteRow
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, keyed_digest
 from rewinddb.model.errors import ReqlError, RewindError
-from rewinddb.model.lineage import TableRecord
 from rewinddb.model.origin import WritingQuery
+from rewinddb.model.provenance import TableRecord
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.queue import Job, JobQueue

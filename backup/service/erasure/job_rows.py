@@ -15,7 +15,7 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.erasure import KeyDigests
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.keys import key_from_bytes, primary_key_bytes
-from rewinddb.model.lineage import TableRecord
+from rewinddb.model.provenance import TableRecord
 from rewinddb.server.jobs.queue import ACTIVE
 
 ERASED: Final = "(erased)"  # in place of a key

@@ -1,4 +1,4 @@
-"""Completes the recorded lineage (`model/lineage`) from the history, in a worker.
+"""Completes the recorded provenance (`model/provenance`) from the history, in a worker.
 
 The history has the records that the catalog has evicted, and the tables of earlier releases, which recorded none. The
 copies that those made are derived from their jobs, each in the entry in which the job reported it. An erasure stores
@@ -38,8 +38,8 @@ from rewinddb.model.effect_types import (
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.lineage import LINEAGE, Source, TableRecord, record_of
 from rewinddb.model.origin import is_catalog_mark
+from rewinddb.model.provenance import TABLE_RECORDS, Source, TableRecord, record_of
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.server.jobs.pipe import SimplePipe
@@ -122,7 +122,7 @@ class TableScan:
         documents = list(PutSystem.among(effects))
         # An erasure rewrites the rows of old jobs, whose table names may have another meaning by then.
         is_derived = log_index > self._derived_index and not any(
-            effect.collection in (LINEAGE.name, ERASURE_LIST.name) for effect in documents
+            effect.collection in (TABLE_RECORDS.name, ERASURE_LIST.name) for effect in documents
         )
         dropped: dict[str, int] = {}  # by name
         for effect in map(named, effects):
@@ -138,8 +138,8 @@ class TableScan:
                 if self._add_table(catalog, table, log_index) and is_first and is_moved_in and is_derived:
                     self._add_origin(effect, table_name(catalog, table), dropped, log_index)
         for collection, key, document in ((put.collection, put.key, put.document) for put in documents):
-            if collection == LINEAGE.name and int(key) in self.tables:
-                self.tables[int(key)].recorded = LINEAGE.decode(document)
+            if collection == TABLE_RECORDS.name and int(key) in self.tables:
+                self.tables[int(key)].recorded = TABLE_RECORDS.decode(document)
             elif collection == RESTORES.name and document.get("finished") and key not in self._reported:
                 self._reported.add(key)
                 if is_derived:
@@ -157,7 +157,7 @@ class TableScan:
         names[log_index] = name
         if log_index == max(names):
             seen.derived = seen.derived.named(str(name))
-            seen.recorded = LINEAGE.get(catalog, str(table.table_id)) or seen.recorded
+            seen.recorded = TABLE_RECORDS.get(catalog, str(table.table_id)) or seen.recorded
         elif str(name) not in seen.derived.names:
             seen.derived = replace(seen.derived, names=(str(name), *seen.derived.names))
         seen.is_new = seen.is_new or log_index > self._derived_index
@@ -244,7 +244,7 @@ class PastTables(NamedTuple):
 
     def records(self, catalog: Catalog) -> dict[int, TableRecord]:
         """Returns by ID all tables that the catalog or the history knows."""
-        records = {record.table_id: record for record in LINEAGE.all(catalog).values()}
+        records = {record.table_id: record for record in TABLE_RECORDS.all(catalog).values()}
         for seen in self.seen:
             known = records.get(seen.derived.table_id) or seen.recorded
             records[seen.derived.table_id] = seen.derived if known is None else _merge(known, seen)
@@ -259,7 +259,7 @@ class PastTables(NamedTuple):
 
     def effects(self, catalog: Catalog, records: Mapping[int, TableRecord]) -> Iterator[Effect]:
         """Stores the changes in `records`. Evicted records stay evicted."""
-        stored = {record.table_id: record for record in LINEAGE.all(catalog).values()}
+        stored = {record.table_id: record for record in TABLE_RECORDS.all(catalog).values()}
         derived = {seen.derived.table_id for seen in self.seen if seen.is_new and seen.recorded is None}
         for table_id, record in records.items():
             if record != stored.get(table_id) and (

@@ -1,4 +1,4 @@
-"""Decides from the lineage (`model/lineage`) which tables an erasure covers, and which it only names. No I/O.
+"""Decides from the provenance (`model/provenance`) which tables an erasure covers, and which it only names. No I/O.
 
 Invariant: rows are deleted only in the named table, and in the tables into which their keys were copied from there.
 Of any other covered table, only the past is left.
@@ -14,7 +14,7 @@ from enum import Enum, auto
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.erasure import Erasure, KeyDigests, keyed_digest
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.lineage import Provenance, Source, TableRecord
+from rewinddb.model.provenance import Provenance, Source, TableRecord
 from rewinddb.reql.context.historical_permissions import DROPPED_GRANTS, latest_successor
 
 Carries = Callable[[Source], bool]

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple, Protocol
 from uuid import uuid4
 
 from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings, grant_effects
-from rewinddb.backup.service.restore.lineage import restored_rows_effects, restored_table_effect
+from rewinddb.backup.service.restore.provenance import restored_rows_effects, restored_table_effect
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, check_names_free, find_table
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import replace
@@ -339,7 +339,7 @@ def put_documents(
 
     A dry run makes the same checks. Raises BadSetting if the table is missing or has another primary key.
     """
-    data.catalog_lock.acquire()  # a rename rewrites the table's lineage too
+    data.catalog_lock.acquire()  # a rename rewrites the table's provenance too
     try:
         return _put_documents(data, target, rows, query, job, row)
     finally:
@@ -369,6 +369,6 @@ def _put_documents(
     fill_batch(batch, rows)
     row = replace(row, opened=exposure_warnings(data.catalog, [table_copy(target, table.database, table.uuid)]))
     if rows:
-        lineage = restored_rows_effects(data.catalog, row, target, table, data.applied_index, dict(rows))
-        batch.commit(job=lambda catalog: [*lineage, *job.finish(row, catalog)])
+        provenance = restored_rows_effects(data.catalog, row, target, table, data.applied_index, dict(rows))
+        batch.commit(job=lambda catalog: [*provenance, *job.finish(row, catalog)])
     return row

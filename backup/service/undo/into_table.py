@@ -17,7 +17,7 @@ from rewinddb.backup.service.undo.request import check_table_permissions
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting, RewindError
-from rewinddb.model.lineage import Source, copy_effect
+from rewinddb.model.provenance import Source, copy_effect
 from rewinddb.model.selection import parse_name
 from rewinddb.model.table_definition import TableDefinition
 from rewinddb.model.users import current_grants
@@ -41,7 +41,7 @@ def create_into_table(
     Args:
         tables: those that the queries wrote to.
         count: returns a table's row count.
-        sources: for the table's lineage.
+        sources: for the table's provenance.
 
     Raises BadSetting.
     """

@@ -31,8 +31,8 @@ from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.field_selection import ALL_FIELDS, FieldSelection
-from rewinddb.model.lineage import Source
 from rewinddb.model.origin import QueryId, WritingQuery
+from rewinddb.model.provenance import Source
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.model.undo_rules import EVERYTHING, Reverted, RowHistory, UndoResult, undo_row
 from rewinddb.reql.context.commit import RowBatch, TableDropped

@@ -28,13 +28,19 @@ from rewinddb.model.effect_types import (
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.keys import key_json
-from rewinddb.model.lineage import TableRecord
+from rewinddb.model.provenance import TableRecord
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.context.disk import ScanChunk
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.prefetch import wait_for_load
 from rewinddb.reql.feeds.change_stream.entries import EntryReader
-from rewinddb.reql.feeds.change_stream.tables import PLACE_FIELDS, StreamTable, TableSet, database_gone, lineage_in
+from rewinddb.reql.feeds.change_stream.tables import (
+    PLACE_FIELDS,
+    StreamTable,
+    TableSet,
+    database_gone,
+    table_records_in,
+)
 from rewinddb.reql.feeds.hub import hub_of
 from rewinddb.reql.feeds.positions import refusal
 from rewinddb.reql.feeds.resume import erasure_list
@@ -75,7 +81,7 @@ class EventSource:
         self._current_erasures = erasure_list(env)
         self._erasures = self._current_erasures()
         self._names: dict[int, bytes] = {}  # as JSON, of the tables that have passed `require_table`
-        self._lineage: tuple[int, dict[int, TableRecord]] = 0, {}  # of the entry with this log index
+        self._table_records: tuple[int, dict[int, TableRecord]] = 0, {}  # of the entry with this log index
 
     def catalog_changed(self) -> None:
         """Makes the next event obey the current permissions and erasures."""
@@ -196,9 +202,9 @@ class EventSource:
 
     def _moved_in(self, log_index: int, table_id: int, name: str | None) -> StreamTable:
         """The catalog cannot identify the table, which may have been renamed or dropped since."""
-        if self._lineage[0] != log_index:
-            self._lineage = log_index, lineage_in(self.entries.effects_of(log_index))
-        record = self._lineage[1].get(table_id)
+        if self._table_records[0] != log_index:
+            self._table_records = log_index, table_records_in(self.entries.effects_of(log_index))
+        record = self._table_records[1].get(table_id)
         if record is None:
             raise refusal(f"an earlier version of RewindDB moved a table into database `{self._tables.database.name}`")
         return StreamTable.of(record, name or record.name.partition(".")[2])

@@ -16,7 +16,7 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import AlterTable, CreateTable, DatabaseEffect, DropTable, PutSystem, RowEffect, named
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlQueryLogicError
-from rewinddb.model.lineage import LINEAGE, TableRecord
+from rewinddb.model.provenance import TABLE_RECORDS, TableRecord
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.positions import FeedSource, Position, Progress, parse_position, position_text, refusal
 from rewinddb.reql.feeds.table_log import entry_effects
@@ -92,10 +92,10 @@ def require_database(catalog: Catalog, database: Db) -> None:
         raise database_gone(database)
 
 
-def lineage_in(effects: Iterable[Effect]) -> dict[int, TableRecord]:
-    """The lineage records that an entry writes, by table ID."""
+def table_records_in(effects: Iterable[Effect]) -> dict[int, TableRecord]:
+    """The provenance records that an entry writes, by table ID."""
     puts = PutSystem.among(effects)
-    return {int(put.key): LINEAGE.decode(put.document) for put in puts if put.collection == LINEAGE.name}
+    return {int(put.key): TABLE_RECORDS.decode(put.document) for put in puts if put.collection == TABLE_RECORDS.name}
 
 
 def tables_at(env: Env, position: StreamPosition, tables: TableSet, until: int) -> TableSet:
@@ -103,7 +103,7 @@ def tables_at(env: Env, position: StreamPosition, tables: TableSet, until: int) 
     log_index = position.in_log.log_index
     if tables.digest != position.tables_digest:
         _revert(env, tables, log_index + 1, until)
-    if tables.digest != position.tables_digest:  # the lineage keeps only so many dropped tables
+    if tables.digest != position.tables_digest:  # the provenance keeps only so many dropped tables
         with suppress(ReqlOpFailedError):
             tables = TableSet(tables.database, env.world.past_data(env, f"index:{log_index}").catalog)
     if tables.digest != position.tables_digest:
@@ -116,7 +116,7 @@ def _revert(env: Env, tables: TableSet, low: int, high: int) -> None:
     earlier: dict[int, tuple[TableRecord, str] | None] = {}
     for _, effects in entry_effects(env, (), low, high):
         changes = [named(effect) for effect in effects if effect[0] not in RowEffect.kinds]
-        records = lineage_in(changes) if changes else {}
+        records = table_records_in(changes) if changes else {}
         for change in changes:
             match change:
                 case DatabaseEffect(uuid) if uuid == tables.database.uuid:
@@ -127,7 +127,7 @@ def _revert(env: Env, tables: TableSet, low: int, high: int) -> None:
                     names = records[table_id].names  # a name in a scratch database is not among them
                     earlier.setdefault(table_id, (records[table_id], names[-2]) if len(names) > 1 else None)
                 case DropTable(table_id):
-                    record = records.get(table_id) or LINEAGE.get(env.data.catalog, str(table_id))
+                    record = records.get(table_id) or TABLE_RECORDS.get(env.data.catalog, str(table_id))
                     earlier.setdefault(table_id, (record, record.name) if record and record.names else None)
     prefix = f"{tables.database.name}."
     for table_id, found in earlier.items():

@@ -1,4 +1,4 @@
-"""The lineage that is derived from the log of an earlier release."""
+"""The provenance that is derived from the log of an earlier release."""
 
 import pytest
 
@@ -9,11 +9,11 @@ from rewinddb.backup.vaults.planning.recovery_target import DecodedEntry
 from rewinddb.model.effect import Kind
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.lineage import LINEAGE
 from rewinddb.model.origin import WritingQuery, catalog_mark
+from rewinddb.model.provenance import TABLE_RECORDS
 from rewinddb.model.scratch_databases import SCRATCH_UUID
 from rewinddb.server.jobs.documents import Timestamp
-from tests.lineage_kit import Tables
+from tests.provenance_kit import Tables
 
 JOB = {"name": "job", "requested": Timestamp.at(0), "requested_by": "admin"}
 
@@ -112,7 +112,7 @@ def test_result_is_stored_and_outlives_the_history():
     records = past.records(old.catalog)
     old.apply(*past.effects(old.catalog, records))
     assert PastTables([], 0, []).records(old.catalog) == records
-    assert LINEAGE.get(old.catalog, str(copy)).sources
+    assert TABLE_RECORDS.get(old.catalog, str(copy)).sources
     assert derived_index(old.catalog) == past.log_index
 
 

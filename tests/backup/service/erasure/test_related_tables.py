@@ -9,7 +9,7 @@ from rewinddb.backup.service.erasure.related_tables import Relation, TableGraph
 from rewinddb.model.erasure import Erasure, KeyDigests
 from rewinddb.model.errors import BadSetting
 from rewinddb.reql.context.historical_permissions import successor_effect
-from tests.lineage_kit import Tables
+from tests.provenance_kit import Tables
 
 OWN, COPY, SOURCE, NAMESAKE, RELATIVE, UNDECIDED = Relation
 KEYS = KeyDigests.of("secret", [b"key"])

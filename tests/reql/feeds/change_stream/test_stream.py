@@ -6,7 +6,7 @@ import orjson
 import pytest
 from rethinkdb import r
 
-from rewinddb.model import lineage
+from rewinddb.model import provenance
 from rewinddb.model.effect_types import AlterTable, PutRows, RenameDatabase
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQueryLogicError
 from rewinddb.model.keys import key_from_bytes, primary_key_bytes
@@ -187,7 +187,7 @@ def test_stalled_stream_releases_its_view_when_it_fails(world, cause):
 
 
 def test_name_that_the_lineage_has_evicted_comes_from_the_history(world, monkeypatch):
-    monkeypatch.setattr(lineage, "MAX_DROPPED_RECORDS", 1)
+    monkeypatch.setattr(provenance, "MAX_DROPPED_RECORDS", 1)
     world.run(DB.table_create("old"))
     position = world.current_position()
     world.run(DB.table_drop("old"))

@@ -2,7 +2,7 @@
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
-from rewinddb.model.lineage import Source, copy_effect, with_lineage_effects
+from rewinddb.model.provenance import Source, copy_effect, with_provenance_effects
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 
 
@@ -14,7 +14,7 @@ class Tables:
     def apply(self, *effects, is_recorded=True):
         """Without `is_recorded`, it writes as an earlier release does."""
         self.log_index += 1
-        for effect in with_lineage_effects(self.catalog, list(effects)) if is_recorded else effects:
+        for effect in with_provenance_effects(self.catalog, list(effects)) if is_recorded else effects:
             self.catalog.apply(effect)
 
     def create(self, name, primary_key="id", database="d", uuid="", is_recorded=True):

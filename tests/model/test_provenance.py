@@ -1,12 +1,12 @@
 """What the catalog records about tables."""
 
 from rewinddb.model.effect import Kind
-from rewinddb.model.lineage import LINEAGE, MAX_DROPPED_RECORDS, forget_keys_effects
-from tests.lineage_kit import Tables
+from rewinddb.model.provenance import MAX_DROPPED_RECORDS, TABLE_RECORDS, forget_keys_effects
+from tests.provenance_kit import Tables
 
 
 def record(tables, table_id):
-    return LINEAGE.get(tables.catalog, str(table_id))
+    return TABLE_RECORDS.get(tables.catalog, str(table_id))
 
 
 def test_names_follow_table_and_database_and_outlive_both():
@@ -26,7 +26,7 @@ def test_table_of_earlier_release_is_recorded_as_incomplete():
     renamed, dropped = (tables.create(name, is_recorded=False) for name in "ab")
     tables.rename(renamed, "c")
     tables.drop(dropped)
-    found = [(one.names, one.is_complete) for one in LINEAGE.all(tables.catalog).values()]
+    found = [(one.names, one.is_complete) for one in TABLE_RECORDS.all(tables.catalog).values()]
     assert found == [(("db.a", "db.c"), False), (("db.b",), False)]
 
 
@@ -39,7 +39,7 @@ def test_only_unrelated_dropped_tables_are_evicted():
     for _ in range(MAX_DROPPED_RECORDS + 10):
         temporary.append(tables.create("temporary"))
         tables.drop(temporary[-1])
-    kept = {one.table_id for one in LINEAGE.all(tables.catalog).values()}
+    kept = {one.table_id for one in TABLE_RECORDS.all(tables.catalog).values()}
     assert kept == {source, copy, *temporary[-MAX_DROPPED_RECORDS - 1 :]}
 
 

@@ -1,4 +1,4 @@
-"""Records where restored rows come from (`model/lineage`), for the entry that makes them visible."""
+"""Records where restored rows come from (`model/provenance`), for the entry that makes them visible."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, find_table
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect
-from rewinddb.model.lineage import Source, copy_effect
+from rewinddb.model.provenance import Source, copy_effect
 from rewinddb.reql.context.historical_permissions import latest_successor
 
 

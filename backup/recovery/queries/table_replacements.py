@@ -28,7 +28,7 @@ class TableFamily(NamedTuple):
     restores: tuple[InPlaceRestore, ...] = ()
 
 
-class TableLineage:
+class TableReplacements:
     """Collects the tables and in-place restores seen while reading the log."""
 
     def __init__(self) -> None:

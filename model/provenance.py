@@ -1,4 +1,4 @@
-"""The lineage of tables: the names that each had, the table that it replaced, and the tables that its rows came from.
+"""Records the provenance of each table: its former names, the table that it replaced, and where its rows came from.
 
 Invariant: a fact is recorded in the log entry that makes it true. Records outlive their tables, the recovery window and
 the rows of jobs. Earlier releases keep them, as they keep any system document, but add none.
@@ -107,15 +107,15 @@ class TableRecord(Document, frozen=True, kw_only=True, omit_defaults=True):
         return replace(self, sources=tuple(sources))
 
     def put(self, catalog: Catalog) -> Effect:
-        return LINEAGE.put(catalog, str(self.table_id), self)
+        return TABLE_RECORDS.put(catalog, str(self.table_id), self)
 
 
-LINEAGE: Final = Collection("table_lineage", TableRecord)  # by table ID
+TABLE_RECORDS: Final = Collection("table_lineage", TableRecord)  # by table ID
 
 
 def record_of(catalog: Catalog, table: Table) -> TableRecord:
     """Returns the record of a table that exists, or that the entry being built creates."""
-    record = LINEAGE.get(catalog, str(table.table_id))
+    record = TABLE_RECORDS.get(catalog, str(table.table_id))
     if record is not None and record.uuid == table.uuid:
         return record
     return TableRecord.of(table, table.table_id not in catalog.tables or table.database.startswith(SCRATCH_UUID))
@@ -134,21 +134,21 @@ def copy_effect(
 
 def forget_keys_effects(catalog: Catalog) -> Iterator[Effect]:
     """Removes the sources that list keys, for a copy of the data in which those may be masked."""
-    for record in LINEAGE.all(catalog).values():
+    for record in TABLE_RECORDS.all(catalog).values():
         if (sources := tuple(one for one in record.sources if one.keys is None)) != record.sources:
             yield replace(record, sources=sources).put(catalog)
 
 
-def with_lineage_effects(
+def with_provenance_effects(
     catalog: Catalog, effects: list[Effect], maybe_yield: MaybeYield = never_yield
 ) -> list[Effect]:
     """Extends an entry's effects with the records of the tables that it creates, renames or drops."""
     if any(isinstance(named(effect), CreateTable | AlterTable | DropTable | RenameDatabase) for effect in effects):
-        return [*effects, *_LineageEffects(catalog, effects, maybe_yield).additional_effects()]
+        return [*effects, *_ProvenanceEffects(catalog, effects, maybe_yield).additional_effects()]
     return effects
 
 
-class _LineageEffects:
+class _ProvenanceEffects:
     """Follows the names of tables through the effects of one entry."""
 
     def __init__(self, catalog: Catalog, effects: list[Effect], maybe_yield: MaybeYield) -> None:
@@ -169,8 +169,8 @@ class _LineageEffects:
                 self._tables = {table.table_id: table for table in database.tables.values()} | self._tables
         elif isinstance(effect, CreateTable):
             self._tables[effect.table_id] = Table(*effect.values)
-        elif isinstance(effect, PutSystem) and effect.collection == LINEAGE.name:
-            self._written[int(effect.key)] = LINEAGE.decode(effect.document)
+        elif isinstance(effect, PutSystem) and effect.collection == TABLE_RECORDS.name:
+            self._written[int(effect.key)] = TABLE_RECORDS.decode(effect.document)
         elif isinstance(effect, AlterTable | DropTable) and (
             table := self._tables.get(effect.table_id) or catalog.tables.get(effect.table_id)
         ):
@@ -187,7 +187,7 @@ class _LineageEffects:
             if table.database.startswith(SCRATCH_UUID):
                 continue
             before = catalog.tables.get(table_id)
-            stored = self._written.get(table_id) or LINEAGE.get(catalog, str(table_id))
+            stored = self._written.get(table_id) or TABLE_RECORDS.get(catalog, str(table_id))
             record = self._written.get(table_id) or record_of(catalog, before or table)
             if before is not None and not before.database.startswith(SCRATCH_UUID):
                 record = record.named(f"{catalog.databases_by_uuid[before.database].name}.{before.name}")
@@ -196,15 +196,15 @@ class _LineageEffects:
             if record != stored:
                 self._written[table_id] = record
                 yield record.put(catalog)
-        if self._dropped and len(catalog.documents(LINEAGE.name)) - len(catalog.tables) > MAX_DROPPED_RECORDS:
+        if self._dropped and len(catalog.documents(TABLE_RECORDS.name)) - len(catalog.tables) > MAX_DROPPED_RECORDS:
             yield from self._evict_oldest()
 
     def _evict_oldest(self) -> Iterator[Effect]:
         """The history still has an evicted record for as long as it has the table's rows."""
-        keys = paced(list(self._catalog.documents(LINEAGE.name)), self._maybe_yield)
-        records = {one.table_id: one for key in keys if (one := LINEAGE.get(self._catalog, key))} | self._written
+        keys = paced(list(self._catalog.documents(TABLE_RECORDS.name)), self._maybe_yield)
+        records = {one.table_id: one for key in keys if (one := TABLE_RECORDS.get(self._catalog, key))} | self._written
         kept: set[int | None] = {*self._catalog.tables, *self._written}
         for record in paced(records.values(), self._maybe_yield):
             kept.update((record.replaces, *(source.table_id for source in record.sources)))
         evictable = sorted(table_id for table_id in records if table_id not in kept)
-        yield from (LINEAGE.delete(str(table_id)) for table_id in evictable[:-MAX_DROPPED_RECORDS])
+        yield from (TABLE_RECORDS.delete(str(table_id)) for table_id in evictable[:-MAX_DROPPED_RECORDS])
