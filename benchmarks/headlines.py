@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from benchmarks.deployed import GETS, INSERTS
 from benchmarks.load.workloads import WORKLOADS
 from benchmarks.scale.serving import RETHINKDB, REWINDDB
 
@@ -25,6 +26,16 @@ def _rates(rows: Mapping[str, Mapping[str, str]]) -> str:
     text = " or ".join(f"{float(f'{_rate(row):.3g}'):,.0f} {name}" for name, row in rows.items()) + " per second"
     ratios = " and ".join(f"{float(row['ratio']):.1f}" for row in rows.values() if "ratio" in row)
     return f"{text}, {ratios} times RethinkDB's rate" if ratios else text
+
+
+def deployed(rows: Rows) -> str:
+    """The table's ratio is that of CPU times, so that of the rates is computed here."""
+
+    def by_rate(row: Mapping[str, str]) -> Mapping[str, str]:
+        return {**row, "ratio": str(_rate(row) / _rate(row, RETHINKDB))} if "ratio" in row else row
+
+    named = {"point gets": by_rate(rows[GETS.label]), "durable inserts": by_rate(rows[INSERTS.label])}
+    return f"Three members with TLS and an encrypted vault handle {_rates(named)}."
 
 
 def throughput(rows: Rows) -> str:
