@@ -15,6 +15,7 @@ from rewinddb.app.conversion.location import preview_location
 from rewinddb.app.initial_data import check_initial_password, initial_password, read_password_file
 from rewinddb.app.launch import FOREGROUND, Launch
 from rewinddb.app.new_cluster.bootstrap import bootstrap_vault_access
+from rewinddb.app.standby.role import check_role
 from rewinddb.backup.vaults.format.access import check_files
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import BadSetting, FolderInUse, RewindError
@@ -93,8 +94,10 @@ def _check_directory_and_ports(settings: Settings, own_files: list[Path]) -> Non
     try:
         check_data_directory(Path(settings.server.data_dir), own_files)
     except FolderInUse:
-        return  # presumably by the server with these settings, which also holds the ports
-    check_ports_free(settings)
+        pass  # presumably by the server with these settings, which also holds the ports
+    else:
+        check_ports_free(settings)
+    check_role(settings.bootstrap, Path(settings.server.data_dir))
 
 
 def _check_password(settings: Settings) -> None:

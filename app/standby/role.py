@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from rewinddb.app.standby.files import StandbyFiles
 from rewinddb.conf.settings import Bootstrap
 from rewinddb.model.errors import BadSetting
@@ -9,19 +11,29 @@ from rewinddb.server.host.data_directory import DataDirectory
 
 
 def is_standby(settings: Bootstrap, directory: DataDirectory) -> bool:
-    """Raises BadSetting if the settings contradict the directory. A promoted standby may keep its settings."""
-    has_files = StandbyFiles(directory.path).path.exists()
-    if settings.standby and directory.has_cluster and not has_files:
+    """Whether the server starts as a standby. Raises BadSetting if the settings contradict the directory."""
+    _check_role(settings, directory.path, directory.has_cluster)
+    return settings.standby and not directory.has_cluster
+
+
+def check_role(settings: Bootstrap, path: Path) -> None:
+    """Raises as `is_standby` does, without opening the directory, which a server may be using."""
+    _check_role(settings, path, has_cluster=any(path.glob("log/*")))
+
+
+def _check_role(settings: Bootstrap, path: Path, has_cluster: bool) -> None:
+    """A promoted standby may keep its settings."""
+    has_files = StandbyFiles(path).path.exists()
+    if settings.standby and has_cluster and not has_files:
         raise BadSetting(
-            f"{directory.path} holds the data of an ordinary server, which cannot become a standby.",
+            f"{path} holds the data of an ordinary server, which cannot become a standby.",
             "Give the standby an empty data directory.",
         )
-    if has_files and not directory.has_cluster and not settings.standby:
+    if has_files and not has_cluster and not settings.standby:
         raise BadSetting(
-            f"{directory.path} belongs to a standby.",
+            f"{path} belongs to a standby.",
             "Start it with --bootstrap-vault and --standby. To serve its data, then run `rewinddb standby promote`.",
         )
-    return settings.standby and not directory.has_cluster
 
 
 def finish_promotion(directory: DataDirectory) -> None:

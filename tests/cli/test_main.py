@@ -1,14 +1,17 @@
 """The entry point and `serve`: options reach the settings, and mistakes give exit code 2 with a reason."""
 
 import socket
+from contextlib import closing
 
 import pytest
 from click.testing import CliRunner
 
+from rewinddb.app.standby.files import StandbyFiles
 from rewinddb.cli.main import main
 from rewinddb.cli.serve import pop_password_variables
 from rewinddb.model.errors import BadSetting
 from rewinddb.server import VERSION
+from rewinddb.server.host.data_directory import DataDirectory
 
 
 def run(*arguments):
@@ -44,6 +47,27 @@ def test_shipped_settings_are_valid(request, tmp_path):
     result = run("serve", "--config", str(path), "--data-dir", str(tmp_path / "data"), *FREE_PORTS, "--check-config")
     assert (result.exit_code, result.output) == (0, f"{path}: valid.\n")
     assert not (tmp_path / "data").exists()
+
+
+@pytest.mark.parametrize(
+    ("has_log", "was_standby", "is_standby", "expected"),
+    [
+        (True, False, True, "cannot become a standby"),
+        (False, True, False, "belongs to a standby"),
+        (False, False, True, "valid"),
+        (False, True, True, "valid"),
+        (True, True, True, "valid"),
+        (True, True, False, "valid"),
+    ],
+)
+def test_check_config_compares_the_role_with_the_directory(tmp_path, has_log, was_standby, is_standby, expected):
+    with closing(DataDirectory(tmp_path / "data")) as directory:
+        if has_log:
+            (directory.log / "1.wal").touch()
+        if was_standby:
+            StandbyFiles(directory.path).path.mkdir()
+        flags = ["--standby", "--bootstrap-vault", f"file://{tmp_path}/vault"] if is_standby else []
+        assert expected in run("serve", "--data-dir", str(directory.path), *flags, *FREE_PORTS, "--check-config").output
 
 
 def test_check_config_reports_all_problems(tmp_path):
