@@ -1,7 +1,8 @@
 """Announces a standby's promotion in the vault.
 
-Two objects are written. The claim makes the old cluster read-only and defeats other standbys. The label of the new
-cluster's location tells restores where the log continues. `ends_with_demotion` shows whether any write can be lost.
+Two objects are written. The claim makes the old cluster read-only and keeps other standbys from being promoted. The
+label, which is the file `vault.json` in the new cluster's directory, tells restores where the log continues.
+`ends_with_demotion` shows whether any write can be lost.
 """
 
 from __future__ import annotations

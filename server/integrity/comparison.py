@@ -39,11 +39,11 @@ MAX_NAMED_TABLES: Final = 5
 class ComparisonDocument(Document, frozen=True, kw_only=True):
     """The replicated record of the latest comparison.
 
-    The entry that stores a new `id` is the one as of which the members are compared.
+    A log entry that stores a new `id` starts a comparison: each member computes digests of its rows at that entry.
 
     Attributes:
         completed_ms: The end of the last comparison in which all members took part.
-        undecided: The members that differ with no majority to decide, and `tables` in which they do.
+        undecided: The members that differ, if no majority shows which are right. `tables` names where they differ.
     """
 
     id: str = ""
@@ -75,7 +75,8 @@ class StorageReport(Struct):
 class Difference(NamedTuple):
     """Which members disagree, and in which tables.
 
-    `members` are those outside the majority if it `is_decided`, or else all. It is empty if they agree.
+    `is_decided` means that a majority agrees, and `members` are then the others. Without a majority, all members are
+    listed. If all agree, none is.
     """
 
     members: set[int]

@@ -1,4 +1,8 @@
-"""Sets damaged checkpoints and log segments aside on a running server. Its rows depend on neither, once flushed."""
+"""Sets damaged checkpoints and log segments aside on a running server.
+
+To set a file aside, or retire it, is to move it to `damaged/`. That loses only some history: the current rows never need
+a checkpoint, and need the log only until they are flushed.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +63,7 @@ class LocalHistory:
         return *retained, *((one.path, one.end) for one in self._unreleased() if one.end)
 
     async def still_present(self, damages: list[Damage]) -> list[Damage]:
-        """Returns the damage that still counts, without files that the server itself has removed during the check."""
+        """Filters out the reports about files that the server itself has deleted during the check."""
         while damages and self.checkpoints.is_deleting:
             await self._sleep(POLL_S)
         present = {path for path, _ in (*self.checkpoints.stored(), *self.segments())}
@@ -82,9 +86,9 @@ class LocalHistory:
             self._on_retired()
 
     async def _discard_log(self, number: int) -> None:
-        """Gives up the log up to the damaged segment `number`, once nothing depends on it.
+        """Sets aside the log up to the damaged segment `number`, once nothing depends on it.
 
-        For that, a new segment repeats the vote and the membership, and a flush covers the entries.
+        A new segment must first hold a copy of Raft's vote and membership, and the rows must be flushed past it.
         """
         store, node = self._server.log_store, self._server.node
         while store.segments[-1].number <= number:

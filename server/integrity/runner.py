@@ -1,4 +1,4 @@
-"""Runs checks for a server: in a worker process, or on the event loop if that costs less than starting one."""
+"""Checks a server's files for damage: in a worker process, or on the event loop if starting one would cost more."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class CheckRunner:
             scratch = Path(mkdtemp(prefix="made-check-", dir=request.scratch))
             try:
                 return await self._launcher.start(replace(request, scratch=scratch), on_position).done
-            finally:  # a killed worker leaves its links
+            finally:  # a killed worker leaves hard links to the files behind
                 deferToThread(shutil.rmtree, scratch, ignore_errors=True)
         with closing(Check(request)) as check:
             while (pause_s := check.step()) is not None:

@@ -41,7 +41,7 @@ class ScrubSchedule:
         return self.bytes_per_s > 0 and self._seconds() >= self._due_s
 
     def begin(self) -> Position:
-        """Notes the start of a pass, and returns its position. Unless it ends, it is due again after RETRY_S."""
+        """Notes the start of a pass, and returns its position. A pass that fails is retried after RETRY_S."""
         self._due_s = self._seconds() + RETRY_S
         return self._record.position
 
@@ -53,7 +53,7 @@ class ScrubSchedule:
     def ended(self, result: CheckResult) -> None:
         self._due_s = self._seconds() + INTERVAL_S
         self._record.position = Position()
-        if result.rows is None:
+        if result.rows is None:  # no damage was found in the rows
             self._record.completed_ms = time.time_ns() // 1_000_000
         self._record.write(self._directory)
 

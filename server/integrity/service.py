@@ -1,4 +1,4 @@
-"""Connects the checks, the findings and the repairs of storage to a server."""
+"""Makes a server check its storage for damage, record what it finds, and repair it."""
 
 from __future__ import annotations
 
@@ -203,7 +203,7 @@ class IntegrityService:
     # -- a stopped storage engine
 
     def _should_reopen(self) -> bool:
-        """Whether applying has failed, and may succeed with a new engine. It will not if it needs a damaged row."""
+        """Whether reopening the engine may let a failed log entry apply. It cannot if the entry needs a damaged row."""
         node, finding = self._server.node, self._health.damage
         if node.damage is None or node.is_refilling or node.flusher.in_progress is not None:
             return False
@@ -234,7 +234,7 @@ class IntegrityService:
                 health.rows_reopened(before)
                 node.resume_applying()
 
-    # -- the ports of the log's retention and of snapshots
+    # -- called by log retention and by the snapshot manager
 
     def keep_from(self) -> int | None:
         """The first entry that a repair could use."""

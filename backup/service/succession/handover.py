@@ -1,4 +1,4 @@
-"""Records what this cluster has taken over from its predecessor, and reports what is still open.
+"""Records what this cluster has taken over from its predecessor, and raises issues for what it could not.
 
 The leader keeps the `Handover` document up to date. It stores a copy of the cluster's claim, which other vaults need,
 and counts the hours of operation after which the predecessor's backups may expire.
@@ -29,7 +29,7 @@ if TYPE_CHECKING:  # a standby imports this module too
 UPTIME_STEP_S: Final = 3600
 ENDED_SOURCE_ISSUE_MS: Final = 7 * 86_400_000
 SOURCES: Final = "sources"  # a collection of `migration`, which is above this package
-REPLICAS: Final = "followed_tables"  # another
+REPLICAS: Final = "followed_tables"  # likewise
 EXTENDING_ERASURES: Final = (
     "If this cluster has replaced that one for good, `rewinddb promote` extends all its erasures there, and makes that "
     "cluster read-only. Do not run it on a copy."
@@ -44,7 +44,7 @@ def describe_ended_replication(url: str) -> str:
 
 
 class HandoverRecorder:
-    """Updates the `Handover` document while this server leads a current cluster. Call `tick` once per second."""
+    """Updates the `Handover` document while this server leads a writable cluster. Call `tick` once per second."""
 
     def __init__(self, backups: BackupService, fence: Fence, rivals: Rivals) -> None:
         self._backups = backups

@@ -27,7 +27,7 @@ class RoleChange(JobDocument, frozen=True, kw_only=True):
     Attributes:
         discard: the IDs of the clusters that a promotion may replace, or prefixes of them.
         claim: the number of the claim that a promotion has written.
-        resumed_source: the URL of the cluster that a promoted proxy replicates again.
+        resumed_source: the URL of the upstream cluster, if the promotion of a proxy has resumed replication from it.
     """
 
     action: str

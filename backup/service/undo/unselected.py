@@ -1,6 +1,7 @@
-"""Writes the warning that an undo leaves out writes of the same user and query text as those that it reverts.
+"""Warns when an operator may have selected too little for an undo.
 
-Such writes suggest that the operator has selected too little. `recovery/queries/unselected_writes` counts them.
+The sign is that the same user ran the same query text outside the selection.
+`recovery/queries/unselected_writes` counts those writes.
 """
 
 from __future__ import annotations

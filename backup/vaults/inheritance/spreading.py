@@ -3,8 +3,9 @@
 A standby writes its claim only into the vault that it follows. The other vaults need it too, so that their URLs lead to
 the new cluster, and so that the old cluster stays read-only whichever vault it can reach.
 
-Invariant: a copied claim never fences a cluster that is running. This protects production from a rehearsal that was
-promoted on a copy of one vault: the rehearsal holds a claim too, and has inherited the URLs of the real vaults.
+Invariant: a copied claim keeps a stopped cluster from resuming, but never fences one that is running. This protects
+production from a rehearsal that was promoted on a copy of one vault: the rehearsal holds a claim too, and has inherited
+the URLs of the real vaults.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ class Obstacle(NamedTuple):
 
 
 def spread_claim(vault: WritableVault, claim: NewestClaim, progress: Progress) -> Obstacle | None:
-    """Copies a claim into the vault in which its holder has the location `vault`.
+    """Copies a claim into a vault. `vault` is the promoted cluster's own directory in it.
 
     Returns None once the vault has the claim, or else what prevents that. Raises RewindError.
     """
