@@ -65,7 +65,6 @@ nav:
       - Running a server: docs/operations.md
       - Replication and failover: docs/cluster.md
       - Sizing: docs/sizing.md
-      - Reader processes: docs/readers.md
       - Scaling out: docs/scaling-out.md
       - Clocks: docs/clocks.md
       - Monitoring: docs/monitoring.md

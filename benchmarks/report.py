@@ -74,6 +74,8 @@ PARTS: Final = {
     "readers": Part(QUERIES, "readers --seconds 1 --rounds 3", "--rows 2000 --seconds 0.5 --rounds 1"),
     "mixed_load": Part(QUERIES, "mixed_load --rows 50000 --seconds 3", "--rows 2000 --seconds 0.5"),
     "memory": Part(QUERIES, "start_and_memory --rows 300000 --cache-mb 256", "--rows 10000"),
+    "container": Part(QUERIES, "container", "--megabytes 5"),
+    "many_tables": Part(QUERIES, "many_tables", "--tables 30"),
     "initial_copy": Part(QUERIES, "initial_copy --rows 30000", "--rows 5000"),
     "scale_out": Part(QUERIES, "scale_out", "--tables 3 --seconds 1 --rows 2000 --sizes 1,2 --rounds 1"),
     "conversion": Part(QUERIES, "conversion", "--megabytes 10"),

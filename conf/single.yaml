@@ -16,7 +16,7 @@ server:
   expect_data: false
   # How long running queries may continue after SIGTERM before they are cancelled.
   shutdown_timeout_ms: 10_000
-  # The number of reader processes, which serve reads on the driver port (docs/readers.md). `auto`: one
+  # The number of reader processes, which serve reads on the driver port (docs/sizing.md). `auto`: one
   # per additional core, as far as memory allows, started once reads have kept the server busy for a few seconds.
   readers: auto
 

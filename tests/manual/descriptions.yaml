@@ -25,7 +25,7 @@ system_tables:
   logs: Recent lines of the server log
   members: "[Cluster members](cluster.md#manage-members)"
   permissions: Grants
-  processes: "Each server's main process and [readers](readers.md). `resources` counts the feed subscriptions, snapshots and table reservations that their queries hold"
+  processes: "Each server's main process and [readers](sizing.md#readers). `resources` counts the feed subscriptions, snapshots and table reservations that their queries hold"
   query_stats: "[Statistics](query-statistics.md) for each shape of query. Users see their own"
   recovery_targets: "[Resolves a recovery target](time-travel-queries.md#pin-a-point-in-time) to a log index. Read with `get`"
   replica_states: "[Whether replicas are proved complete](fields.md#replica_states) at a recovery target. Read with `get`"

@@ -1,4 +1,4 @@
-"""Test steps for docs/readers.md."""
+"""Test steps for docs/sizing.md."""
 
-# %% Reader processes: after block 1
+# %% Readers: after block 1
 wait_until(lambda: ", reader" in (status := guide.sh("rewinddb status")) and "starting" not in status, "a ready reader")
