@@ -1,7 +1,7 @@
 """Sets damaged checkpoints and log segments aside on a running server.
 
-To set a file aside, or retire it, is to move it to `damaged/`. That loses only some history: the current rows never need
-a checkpoint, and need the log only until they are flushed.
+To set a file aside, or retire it, is to move it to `damaged/`. That loses only some history: the current rows never
+need a checkpoint, and need the log only until they are flushed.
 """
 
 from __future__ import annotations
