@@ -116,3 +116,18 @@ def test_predecessors_backup_is_lost_only_if_nobody_deleted_it(successor, tmp_pa
     assert (issue["info"]["vault"], issue["info"]["images"]) == ("main", [directory.name])
     command(successor, *re.search(r"`rewinddb (expire .*?)`", issue["description"])[1].split())
     assert not issues(conn, "backup_lost")
+
+
+@pytest.mark.extended
+def test_next_leader_reports_a_lost_backup_that_has_no_row(deployment):
+    with deployment.connect() as conn:
+        SYSTEM.table("vaults").update({"retention": {"keep_images": 5}}).run(conn)
+        image, _ = (done(conn, full=True)["images"][0]["image"] for _ in range(2))
+        done(conn, "backup_tasks", task="verify")
+        SYSTEM.table("backups").delete().run(conn)
+    survivor = deployment.followers()[0]
+    deployment.leader().kill()
+    shutil.rmtree(f"{deployment.vault_url.removeprefix('file://')}/images/{image}")
+    with survivor.connect() as conn:
+        [issue] = wait_until(lambda: issues(conn, "backup_lost"))
+    assert issue["info"]["images"] == [image]
