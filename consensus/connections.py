@@ -42,6 +42,7 @@ from rewinddb.consensus.snapshot_transfer import (
     SnapshotStore,
     decode_transfer_message,
 )
+from rewinddb.model.tls_signs import is_tls, tls_reasons
 
 _log = logging.getLogger("rewinddb.consensus")
 
@@ -146,17 +147,6 @@ class OutgoingLink(Protocol):
     def on_connected(self, connection: OutgoingConnection) -> None: ...
     def on_disconnected(self, problem: str) -> None: ...
     def tick(self) -> None: ...
-
-
-def is_tls(data: bytes) -> bool:
-    """Whether `data` starts like a TLS record. A handshake frame is too short to have such a length prefix."""
-    return len(data) >= 2 and 20 <= data[0] <= 23 and data[1] == 3
-
-
-def tls_reasons(error: BaseException | None) -> list[str]:
-    """The reasons that OpenSSL gives in an error of pyOpenSSL."""
-    details = error.args[0] if error is not None and error.args else []
-    return [reason for *_, reason in details] if isinstance(details, list) else [str(error)]
 
 
 def describe_tls_error(error: BaseException | None) -> str:

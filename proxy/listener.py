@@ -15,8 +15,8 @@ from typing import Any
 
 from twisted.internet import defer
 
-from rewinddb.consensus.connections import tls_reasons
 from rewinddb.model.listen_address import ListenAddress
+from rewinddb.model.tls_signs import tls_reasons
 from rewinddb.proxy.acceptor import Acceptor
 from rewinddb.proxy.connection import Connection
 from rewinddb.proxy.sockets import open_sockets

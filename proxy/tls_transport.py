@@ -18,7 +18,7 @@ from typing import Any, Protocol
 
 from OpenSSL import SSL
 
-from rewinddb.consensus.connections import is_tls
+from rewinddb.model.tls_signs import is_tls
 from rewinddb.proxy.tls_records import HEADER_BYTES, MAX_PLAIN_BYTES, records_of
 
 

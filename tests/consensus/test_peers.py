@@ -19,13 +19,13 @@ from rewinddb.consensus.connections import (
     LOCAL_TLS_MISSING,
     NO_TLS_BANNER,
     SLICE_BYTES,
-    is_tls,
 )
 from rewinddb.consensus.link_protocol import Channel, LinkHandshake, LinkIdentity, LinkLimits
 from rewinddb.consensus.messages import ConfState, Entry, Kind, Message, Snapshot, encode_message
 from rewinddb.consensus.peers import MAX_REFUSALS, NoSnapshotStore, PeerLinks
 from rewinddb.consensus.snapshot_transfer import SnapshotOffer, SnapshotStore, encode_transfer_message, transfer_id_of
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.tls_signs import is_tls
 from tests.consensus.file_snapshots import FileSnapshots, describe
 from tests.consensus.memory_network import MemoryNetwork, Pipe
 
