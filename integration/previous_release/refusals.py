@@ -44,6 +44,7 @@ REFUSALS = {
     ),
     "test_ready_standby_takes_over_both_vaults": (
         "A standby whose server could not start is failing, and refuses its promotion.",
+        "`--check-config` fails for a standby's settings on an ordinary data directory, and for the reverse.",
         "A promotion waits while a read error of the standby's disk is unconfirmed.",
         "Checks and drills fail for a successor's vault that lacks its predecessor's files.",
     ),

@@ -6,6 +6,7 @@ A check that compares two moving things, such as a listing and the log, can pass
 import json
 import os
 from contextlib import closing
+from functools import wraps
 
 import pytest
 from rethinkdb import r
@@ -36,6 +37,17 @@ def keys_in(conn, table=EVENTS, **options):
     return set(table["id"].run(conn, **options))
 
 
+def under_writes(test):
+    """Writes to `cluster` during a test. A fixture would not pause for the recovery check."""
+
+    @wraps(test)
+    def run(self, cluster, **fixtures):
+        with steady_writes(cluster.connect, EVENTS):
+            test(self, cluster, **fixtures)
+
+    return run
+
+
 class TestDeployment:
     """These tests share three members with TLS, and connect through a follower or the balancer."""
 
@@ -49,14 +61,15 @@ class TestDeployment:
 
     @pytest.fixture
     def conn(self, cluster):
-        with steady_writes(cluster.connect, EVENTS), cluster.followers()[0].connect() as conn:
+        with cluster.followers()[0].connect() as conn:
             yield conn
 
     @pytest.fixture
-    def cli(self, cluster, conn):
+    def cli(self, cluster):
         return lambda *words: run_cli(*words, *cluster.client_flags).stdout
 
-    def test_feeds_of_the_leaders_state_stay_open(self, conn, tmp_path):
+    @under_writes
+    def test_feeds_of_the_leaders_state_stay_open(self, cluster, conn, tmp_path):
         with ServerProcess(tmp_path / "source") as source:
             rows = {
                 "vaults": {"name": "watched", "url": (tmp_path / "watched").as_uri()},
@@ -71,7 +84,8 @@ class TestDeployment:
                 assert change["new_val"]["url"] == row["url"]
                 assert SYSTEM.table(name).filter({"url": row["url"]}).delete().run(conn)["deleted"] == 1
 
-    def test_follower_accepts_outdated_catalog_changes_and_soft_writes(self, conn):
+    @under_writes
+    def test_follower_accepts_outdated_catalog_changes_and_soft_writes(self, cluster, conn):
         outdated = {"read_mode": "outdated"}
         assert SYSTEM.table("users").insert({"id": "ann", "password": False}).run(conn, **outdated)["inserted"] == 1
         assert EVENTS.grant("ann", {"read": True}).run(conn, **outdated)["granted"] == 1
@@ -79,6 +93,7 @@ class TestDeployment:
         assert EVENTS.sync().run(conn, **outdated) == {"synced": 1}
         assert "events" in r.table_list().run(conn)
 
+    @under_writes
     def test_branches_and_views_are_found_from_every_member(self, cluster, conn, cli):
         def on(member, *words):
             return run_cli(*words, *cluster.client_flags, "-c", f"127.0.0.1:{member.driver_port}").stdout
@@ -95,6 +110,7 @@ class TestDeployment:
         cli("branch", "drop", "trial")
         assert SYSTEM.table("branches").is_empty().run(conn)
 
+    @under_writes
     def test_plain_vault_is_copied_into_an_encrypted_one(self, cluster, conn, cli, tmp_path):
         cli("vault", "add", "plain", tmp_path / "plain")
         [image] = done(conn, vaults=["plain"])["images"]
@@ -107,7 +123,8 @@ class TestDeployment:
         for name in ("plain", "sealed"):
             cli("vault", "remove", name)
 
-    def test_checks_pass_after_retention_has_deleted_backups(self, conn, cli):
+    @under_writes
+    def test_checks_pass_after_retention_has_deleted_backups(self, cluster, conn, cli):
         held, expired, _ = (done(conn, full=True)["images"][0]["image"] for _ in range(3))
         cli("hold", held)
         SYSTEM.table("vaults").update({"retention": {"keep_images": 1}}).run(conn)
@@ -116,7 +133,8 @@ class TestDeployment:
             cli(*check)
         assert "backup_lost" not in SYSTEM.table("current_issues")["type"].run(conn)
 
-    def test_value_selects_a_whole_atomic_query(self, conn, cli):
+    @under_writes
+    def test_value_selects_a_whole_atomic_query(self, cluster, conn, cli):
         CARTS.insert([{"id": n, "fee": 5} for n in range(3)]).run(conn)
         since = moment_between_writes(conn)
         CARTS.get_all(0, 1).update({"fee": None}).run(conn, atomic=True)
@@ -124,7 +142,8 @@ class TestDeployment:
         cli("undo", "--by", "admin", "--table", "test.carts", "--since", since, "--field", "fee", "--value", "null")
         assert CARTS.get_all(0, 1, 2).order_by("id")["fee"].run(conn) == [5, 5, 7]
 
-    def test_undo_reverts_an_array_item_that_was_edited_since(self, conn, cli):
+    @under_writes
+    def test_undo_reverts_an_array_item_that_was_edited_since(self, cluster, conn, cli):
         item = {"product_id": 17, "qty": 1, "total": 90, "status": "open", "discount": 5}
         later = {"qty": 2, "total": 180, "status": "shipped"}
         CARTS.insert({"id": "cart", "items": [item]}).run(conn)
@@ -135,6 +154,7 @@ class TestDeployment:
         cli("undo", "--by", "admin", "--table", "test.carts", "--since", since, "--until", until)
         assert CARTS.get("cart")["items"].run(conn) == [item | later]
 
+    @under_writes
     def test_login_files_come_from_variables_unless_flags_name_them(self, cluster, cli, monkeypatch, tmp_path):
         files = {"REWINDDB_CLIENT_PASSWORD_FILE": cluster.password_file, "REWINDDB_CLIENT_TLS_CERT": cluster.ca_file}
         for variable, file in files.items():
@@ -144,7 +164,7 @@ class TestDeployment:
             monkeypatch.setenv(variable, str(tmp_path / "missing"))
         assert cli("query", "1") == "1\n"
 
-    @pytest.mark.usefixtures("conn")
+    @under_writes
     def test_settings_of_a_running_member_pass_the_check(self, cluster, tmp_path):
         member, file = cluster.leader(), tmp_path / "settings.yaml"
         backup = {
@@ -228,9 +248,11 @@ def test_ready_standby_takes_over_both_vaults(start, tmp_path):
     done(conn)
     flags = "--config", str(file), "--secret-file", str(secret), "--cluster-port", str(free_port())
     with Standby(tmp_path / "standby", url, *flags) as standby:
+        check = "serve", "--check-config", "--standby", "--bootstrap-vault", url, "--data-dir", standby.directory
         with steady_writes(server.connect, EVENTS) as keys:
             standby.wait_for(SYSTEM.table("recovery_targets").get("latest")["log_index"].run(conn))
             run_cli("standby", "status", "--data-dir", standby.directory)
+            run_cli(*check, *flags)
         command(server, "demote")
         run_cli("standby", "promote", "--data-dir", standby.directory)
         conn = standby.connect()
@@ -239,6 +261,7 @@ def test_ready_standby_takes_over_both_vaults(start, tmp_path):
             for words in (["backup"], ["vault", "check"], ["verify"], ["drill", "--vault", "nas"]):
                 command(standby.process, *words)
             run_cli("backups", "--vault", url, "--vault-key", key)
+            run_cli(*check, *flags)
 
 
 def test_rebuilt_proxy_replicates_restores_and_undoes(tmp_path):

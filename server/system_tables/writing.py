@@ -64,7 +64,7 @@ class SystemTableWriter:
             if self._source.definition.changes_catalog:
                 stats.warnings += self._change_catalog(attempt)
             else:
-                attempt.make(self._env.data.catalog, None)
+                attempt.make(self._env.data.catalog, _allocate_no_id)
             if attempt.change is not None and attempt.change.after is not None:
                 self._notify_feeds()
                 attempt.result = attempt.change.after()
@@ -177,3 +177,7 @@ def _outcome(old: Any, new: Any) -> str:
     if new is None:
         return "deleted"
     return "unchanged" if order.equal(old, new) else "replaced"
+
+
+def _allocate_no_id() -> int:
+    raise AssertionError("only a system table that changes the catalog may allocate IDs")
