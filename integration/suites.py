@@ -37,7 +37,7 @@ EXTENDED = (
     "test_install.py*",
     "test_load_generator.py*",
     "test_many_feeds.py*",
-    "test_many_tables.py*",
+    "test_many_tables.py::test_no_operation*",
     "test_open_files.py*",
     "test_peers.py::test_many_starts*",  # CI founds a cluster from the Kubernetes manifest, once
     "test_peers.py::*of_compose]",
@@ -82,7 +82,7 @@ REAL_STARTS = (
     "test_install.py*",
     "test_lifecycle.py*",
     "test_many_feeds.py*",
-    "test_many_tables.py*",
+    "test_many_tables.py::test_no_operation*",
     "test_open_files.py*",
     "test_production.py*",
     "test_public_surface.py*",

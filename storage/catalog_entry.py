@@ -55,6 +55,7 @@ class CatalogEntry:
         effects: Those that are not obsolete.
         unreported: The same, for listeners. The first change of each system collection leads, since services
             such as the protection of replicated tables must learn of it at once.
+        retired: The state of dropped tables, which is freed in steps, since compiled indexes have many objects.
     """
 
     def __init__(
@@ -65,6 +66,7 @@ class CatalogEntry:
         self.changes = WriteSet()
         self.effects: list[RawEffect] = []
         self.unreported: deque[Effect] = deque()
+        self.retired: list[object] = []
         self.steps = _prepare(self, effects, before)
 
 

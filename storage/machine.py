@@ -206,8 +206,13 @@ class Machine:
 
     @property
     def has_partial_entry(self) -> bool:
-        """Whether `apply` was interrupted with parts still to be written."""
+        """Whether `apply` was interrupted within an entry."""
         return bool(self._parts) or self._large is not None
+
+    @property
+    def has_partial_write(self) -> bool:
+        """Whether the engine may hold a part of an entry. A `CatalogEntry` is written at once."""
+        return bool(self._parts) or isinstance(self._large, _LargeEntry)
 
     @property
     def staged_catalog(self) -> Catalog:
@@ -556,6 +561,7 @@ class Machine:
             if self._clock() >= until:
                 raise Unfinished("more effects are to be prepared")
         if self._staged_index < entry.log_index:
+            entry.retired = [self._tables[one] for one in self._tables.keys() - entry.catalog.tables.keys()]
             for effect in entry.effects:
                 self._apply_in_memory(effect)
             self.catalog.reuse_as_snapshot(entry.catalog)
@@ -563,6 +569,7 @@ class Machine:
             self._staged_index, self._touched = entry.log_index, set()
         self._write_parts()
         while entry.unreported:
+            del entry.retired[-STEP_EFFECTS:]
             for _ in range(min(STEP_EFFECTS, len(entry.unreported))):
                 self._report_catalog(entry.unreported.popleft())
             if entry.unreported and self._clock() >= until:
@@ -681,7 +688,7 @@ class Machine:
         """Writes a checkpoint to a new directory and returns its log index. Blocks, so run it in a thread."""
         if self.checkpoint_refusal:
             raise RewindError(self.checkpoint_refusal)
-        if self.has_partial_entry:
+        if self.has_partial_write:
             raise Overloaded("storage has entries to write before a checkpoint can be taken")
         return self.engine.checkpoint(directory)
 

@@ -21,10 +21,10 @@ from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.layout import omitted_key, prefix_end
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
-from rewinddb.storage.sindex import WRITE_ENTRIES, DeferredEntries
+from rewinddb.storage.sindex import WRITE_ENTRIES, DeferredEntries, Sindex
 
 MAX_DEFERRED_BYTES: Final = 64 << 20
-SWEPT_INDEXES: Final = 256  # per step
+STEP_INDEXES: Final = 256  # swept or completed in one step
 
 
 class IndexFiles(Struct, frozen=True):
@@ -46,14 +46,14 @@ class BulkIndexBuild:
         self._engine = cast(RocksEngine, machine.engine)
         self._builder = machine.index_builder
         self._deferred = DeferredEntries(max_deferred_bytes)
-        self._sindexes = [self._builder.defer(index_id, self._deferred) for index_id in index_ids]
+        self._sindexes = [self._builder.defer(index_id, self._deferred) for index_id in index_ids]  # until complete
         self._paths: deque[Path] = deque()
         self._unswept = self._sindexes.copy()
         self._lacking_omitted = {sindex.index_id for sindex in self._sindexes}
 
     @property
     def is_complete(self) -> bool:
-        return all(sindex.is_ready for sindex in self._sindexes)
+        return not self._sindexes
 
     @property
     def is_obsolete(self) -> bool:
@@ -101,31 +101,31 @@ class BulkIndexBuild:
     def _sweep(self) -> None:
         """Deletes what an earlier build left. A needless tombstone would keep the files out of the lowest level."""
         changes = WriteSet()
-        for sindex in self._unswept[-SWEPT_INDEXES:]:
+        for sindex in self._unswept[-STEP_INDEXES:]:
             if self._engine.scan_chunk(sindex.prefix, prefix_end(sindex.prefix), 1)[0]:
                 changes.delete_range(sindex.prefix, prefix_end(sindex.prefix))
         if changes.ranges:
             self._engine.write(changes, self._engine.applied_index)
-        del self._unswept[-SWEPT_INDEXES:]
+        del self._unswept[-STEP_INDEXES:]
 
     def _write_deferred(self) -> bool:
         changes = WriteSet()
         changes.rows = self._deferred.take(WRITE_ENTRIES)
-        is_last = not self._deferred.changes
-        markers = self._markers() if is_last else {}
+        completed = [] if self._deferred.changes else self._sindexes[:STEP_INDEXES]
+        markers = self._markers(completed)
         changes.rows.update(markers)
         try:
             self._engine.write(changes, self._engine.applied_index)
         except Overloaded:
             self._deferred.record({key: value for key, value in changes.rows.items() if key not in markers})
             raise
-        if is_last:
-            for sindex in self._sindexes:
-                self._builder.complete(sindex)
-                if sindex.index_id in self._lacking_omitted:
-                    self._machine.require_omitted_rows(sindex)
-        return not is_last
+        del self._sindexes[: len(completed)]
+        for sindex in completed:
+            self._builder.complete(sindex)
+            if sindex.index_id in self._lacking_omitted:
+                self._machine.require_omitted_rows(sindex)
+        return not self.is_complete
 
-    def _markers(self) -> dict[bytes, bytes | None]:
-        markers = {key: value for sindex in self._sindexes for key, value in sindex.markers.items()}
-        return markers | dict.fromkeys(map(omitted_key, self._lacking_omitted))
+    def _markers(self, sindexes: list[Sindex]) -> dict[bytes, bytes | None]:
+        markers = {key: value for sindex in sindexes for key, value in sindex.markers.items()}
+        return markers | {omitted_key(one.index_id): None for one in sindexes if one.index_id in self._lacking_omitted}

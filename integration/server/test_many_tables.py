@@ -1,11 +1,14 @@
-"""Three members with 3,000 indexed tables and 300 users stay responsive, whatever their operators do."""
+"""Servers with many tables stay responsive, and report changes that they apply in time slices completely."""
 
+import json
 from contextlib import closing
 
 import pytest
+from rethinkdb import r
 
 from integration.kit.customers import Customers, measure
 from integration.kit.deployed.deployment import Deployment
+from rewinddb.app.server_process import ServerProcess
 
 ELECTED = "is the leader in term"
 MAX_STALL_MS = 200  # of CPU time: a third of the default election timeout
@@ -24,3 +27,22 @@ def test_no_operation_stalls_a_member(tmp_path, record_property):
         record_property("costs", costs)
         assert {name: cost.stall_ms for name, cost in costs.items() if cost.stall_ms > MAX_STALL_MS} == {}
         assert deployment.output().count(ELECTED) == elections > 0
+
+
+def test_large_drop_is_audited_and_reported_as_one_change(tmp_path):
+    names = [f"t{number}" for number in range(150)]
+    audit, settings = tmp_path / "audit.log", tmp_path / "settings.yaml"
+    settings.write_text(f"logging: {{audit_file: {audit}}}")
+    with ServerProcess(tmp_path / "data", "--config", str(settings)) as server, server.connect() as conn:
+        r.expr(names).for_each(lambda name: r.table_create(name)).run(conn)
+        configs = r.db("rethinkdb").table("table_config").changes()["old_val"]["name"].run(conn)
+        rows = r.table(names[-1]).changes().run(conn)
+
+        assert r.db_drop("test").run(conn)["tables_dropped"] == len(names)
+
+        assert sorted(configs.next() for _ in names) == sorted(names)
+        with pytest.raises(r.ReqlOpFailedError):
+            rows.next()
+        assert server.stop() == 0
+    changes = json.loads(audit.read_text().splitlines()[-1])["changes"]
+    assert [change["name"] for change in changes] == [*(f"test.{name}" for name in names), "test"]

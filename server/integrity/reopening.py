@@ -36,7 +36,7 @@ async def reopen_rows(server: ServerContext, snapshots: SnapshotManager, open_ro
     Returns False if a snapshot is replacing the rows anyway. Raises RewindError or OSError.
     """
     node, old = server.node, server.directory.rows
-    last_index = server.machine.applied_index + server.machine.has_partial_entry  # the files may hold a part of that
+    last_index = server.machine.applied_index + server.machine.has_partial_write  # the files may hold a part of that
     rows = server.directory.new_rows(last_index)
 
     def open_copy() -> Machine:

@@ -140,7 +140,7 @@ class DriverService:
             self.clients.logins.tick,
             self.slices.update,
             lambda: COLLECTOR.tick(
-                len(self.clients.connections) + feeds.open_count + len(catalog.tables),
+                len(self.clients.connections) + feeds.open_count + len(catalog.tables) + len(catalog.index_tables),
                 memory.used_bytes() / memory.max_bytes,
                 prepare_pause,
             ),

@@ -26,7 +26,7 @@ URGENT_MEMORY_SHARE: Final = 0.9  # of the memory limit
 
 
 class GarbageCollector:
-    """The policy of one process. A client is a connection or a feed. A table counts as one too."""
+    """The policy of one process. A client is a connection or a feed. Each table and index counts as one too."""
 
     def __init__(self) -> None:
         self._is_started = False

@@ -10,6 +10,7 @@ from rewinddb.model import catalog as catalogs
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind, encode
 from rewinddb.model.errors import Overloaded, ReqlOpFailedError, Unfinished
+from rewinddb.storage import sindex_bulk
 from rewinddb.storage.catalog_documents import is_obsolete
 from rewinddb.storage.engine import scan
 from rewinddb.storage.machine import Machine
@@ -107,6 +108,27 @@ def test_large_drop_survives_a_stall_and_writes_few_ranges(monkeypatch):
     assert view.count(1) == 1 and view.index_ready(2) and not machine.store.view().index_ready(2)
     with pytest.raises(ReqlOpFailedError, match=r"test\.table1` was dropped"):
         machine.store.get(1, b"k")
+
+
+def test_checkpoint_need_not_wait_for_a_large_entry(monkeypatch, tmp_path):
+    machine = filled(MemoryEngine()).machine
+    monkeypatch.setattr(machine.engine, "checkpoint", lambda directory: machine.applied_index)
+    before = machine.applied_index
+    effects = [(Kind.PUT_SYSTEM, "notes", str(number), {}) for number in range(100)]
+    assert {machine.checkpoint(tmp_path) for _ in slices(machine, effects)} == {before}
+
+
+def test_bulk_build_completes_its_indexes_in_steps_while_rows_change(log, monkeypatch):
+    monkeypatch.setattr(sindex_bulk, "STEP_INDEXES", 2)
+    index_ids, store, ready = range(2, 7), log.machine.store, []
+    log.add(*(new_index(1, index_id, "n") for index_id in index_ids))
+    build = sindex_bulk.BulkIndexBuild(log.machine, index_ids)
+    build.supply(sindex_bulk.IndexFiles([], []))
+    while build.step():
+        ready.append(sum(map(store.index_ready, index_ids)))
+        log.add(put(1, b"k", n=len(ready)))
+    assert ready == [0, 0, 0, 2, 4] and build.is_complete
+    assert [store.scan_index_chunk(one, None, None, 9)[0] for one in index_ids] == [[b"N00000005\0k"]] * 5
 
 
 def test_build_step_compiles_only_what_it_builds_and_deletes_no_empty_range(monkeypatch):
