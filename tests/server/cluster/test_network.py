@@ -48,7 +48,9 @@ class Pair:
     def run_until(self, condition):
         async def wait():
             while not condition():
-                await asyncio.sleep(0.001)
+                iterated = self.loop.create_future()
+                self.loop.call_soon(iterated.set_result, None)
+                await iterated
 
         with ThreadPoolExecutor(1) as thread:  # the reactor's loop may be running in this one
             thread.submit(self.loop.run_until_complete, asyncio.wait_for(wait(), 30)).result()
