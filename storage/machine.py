@@ -561,7 +561,9 @@ class Machine:
             if self._clock() >= until:
                 raise Unfinished("more effects are to be prepared")
         if self._staged_index < entry.log_index:
-            entry.retired = [self._tables[one] for one in self._tables.keys() - entry.catalog.tables.keys()]
+            tables, copies = self.catalog.tables, self.catalog.snapshot().tables
+            dropped = tables.keys() - entry.catalog.tables.keys()
+            entry.retired = [(self._tables[one], tables[one], copies[one]) for one in dropped]
             for effect in entry.effects:
                 self._apply_in_memory(effect)
             self.catalog.reuse_as_snapshot(entry.catalog)

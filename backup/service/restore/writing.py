@@ -194,11 +194,11 @@ class TableRestore:
 
     def _build_indexes(self) -> None:
         self._data.change_catalog(self._declare_indexes, self._query)
-        before = self._job.row
-        while not all(map(self._data.index_ready, self._sindexes)):
+        before, index_ids = self._job.row, partial(paced, self._sindexes, self._fibers.maybe_yield)
+        while not all(map(self._data.index_ready, index_ids())):
             self._job.check_cancelled()
             self._scratch_tables(self._data.catalog)  # a dropped index is never ready
-            share = fmean(map(self._data.index_progress, self._sindexes))
+            share = fmean(map(self._data.index_progress, index_ids()))
             self._job.progress(before.percent + (100 - before.percent) * share, before.rows, before.bytes)
             pause(self._fibers, max(POLL_S, POLL_S_PER_INDEX * len(self._sindexes)))
 
