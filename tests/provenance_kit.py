@@ -29,12 +29,12 @@ class Tables:
     def rename(self, table_id, name):
         self.apply((Kind.ALTER_TABLE, table_id, {"name": name}))
 
-    def restore(self, source_id, name, as_of=None, keeps_uuid=False):
+    def restore(self, source_id, name, as_of=None, keeps_uuid=False, copied_after=None):
         """Restores a table under a name, replacing the table that has it. Returns the new ID."""
         catalog, as_of = self.catalog, as_of or self.log_index
         table_id = self.create(name, database=SCRATCH_UUID, uuid=self.uuids[source_id] if keeps_uuid else "")
         old = catalog.databases_by_uuid["d"].tables.get(name)
-        source = Source.of(source_id, self.uuids[source_id], as_of, self.log_index)
+        source = Source.of(source_id, self.uuids[source_id], as_of, copied_after or self.log_index)
         self.apply(
             *([] if old is None else [(Kind.DROP_TABLE, old.table_id)]),
             (Kind.ALTER_TABLE, table_id, {"database": "d", "name": name}),

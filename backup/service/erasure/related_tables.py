@@ -56,7 +56,14 @@ class TableGraph:
         self._sources: dict[int, list[tuple[int, Source]]] = {table_id: [] for table_id in records}
         self._copies: dict[int, list[tuple[int, Source]]] = {table_id: [] for table_id in records}
         by_uuid: dict[str, int] = {}
+        restores: dict[int, list[TableRecord]] = {}  # the tables of each restore, by the log index before its end
+        for record in records.values():
+            if record.sources and record.sources[0].keys is None:
+                restores.setdefault(record.sources[0].copied_after, []).append(record)
+        continued: dict[int, list[int]] = {}
         for table_id, record in sorted(records.items()):
+            if record.sources and record.sources[0].keys is None:
+                continued |= self._renamed_back(restores.pop(record.sources[0].copied_after, []))
             for source in record.sources:
                 known = records.get(source.table_id)
                 source_id = source.table_id if known and known.uuid == source.uuid else by_uuid.get(source.uuid)
@@ -67,8 +74,29 @@ class TableGraph:
             if not family and not record.is_fork and record.uuid in by_uuid:
                 undropped = self._families[by_uuid[record.uuid]]
                 family = [] if undropped[-1] in self.live else undropped
+            family = continued.get(table_id, family)
             family.append(table_id)
             self._families[table_id], by_uuid[record.uuid] = family, table_id
+
+    def _renamed_back(self, restored: list[TableRecord]) -> dict[int, list[int]]:
+        """Returns the families that restored tables continue, where these are not the ones that they replaced.
+
+        After an exchange of names, a restore replaces a table by another, and brings it back under its former name.
+        """
+        sources = {
+            one.table_id: self._families[source.table_id]
+            for one in restored
+            if (source := self.records.get(one.sources[0].table_id)) and source.table_id in self._families
+            if source.uuid == one.sources[0].uuid and one.names and one.names[0] in source.names
+        }
+        returned = {family[0]: table_id for table_id, family in sources.items()}
+        continued: dict[int, list[int]] = {}
+        for one in restored:
+            replaced = self._families.get(one.replaces or 0)
+            if replaced and replaced[0] in returned and sources.get(one.table_id) is not replaced:
+                continued[returned[replaced[0]]] = replaced
+                continued.setdefault(one.table_id, [])
+        return continued
 
     def latest(self, table_id: int) -> TableRecord:
         """Returns the table as it is now, or was when it was dropped."""

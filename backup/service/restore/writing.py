@@ -218,14 +218,14 @@ class TableRestore:
         self._check(catalog)
         tables = self._scratch_tables(catalog)
         places = place_tables(catalog, self._targets, [table.uuid for table in tables], maybe_yield)
-        effects = places.new_databases
+        effects, applied_index = places.new_databases, self._data.applied_index
         for target, table, copy in zip(paced(self._targets, maybe_yield), tables, places.copies, strict=True):
             if (old := find_table(catalog, target.name)) is not None:
                 effects.append(DropTable(old.table_id))
             definition = target.source.definition
             effects += definition.finish_effects(table, copy.database, str(target.name.table))
             effects += expect_effects(catalog, copy.name, Expected.of(definition, table.uuid))
-            effects.append(restored_table_effect(catalog, row, target, table, self._data.applied_index))
+            effects.append(restored_table_effect(catalog, row, target, table, applied_index))
         effects.append(DropDatabase(self.scratch_uuid))
         row = replace(row, opened=places.opened)
         return [*effects, *places.grants, *self._job.finish(row, live)], row

@@ -52,6 +52,18 @@ def test_table_is_followed_through_restores_and_renames(tables):
     assert plan(tables, "t") == ({new: OWN}, {1: NAMESAKE, second: NAMESAKE, undropped: NAMESAKE})
 
 
+def test_restore_that_reverts_an_exchange_of_names_keeps_the_tables_apart(tables):
+    ids = {"t": [1], "u": [tables.create("u")]}
+    for _ in range(2):
+        as_of = tables.log_index
+        for name, new_name in (("t", "x"), ("u", "t"), ("t", "u")):
+            tables.rename(ids[name][-1], new_name)
+        for name, own in ids.items():
+            own.append(tables.restore(own[-1], name, as_of, copied_after=as_of + 3))
+        for name, other in ("tu", "ut"):
+            assert plan(tables, name) == (dict.fromkeys(ids[name], OWN), dict.fromkeys(ids[other], NAMESAKE))
+
+
 def test_dropped_table_of_the_name_is_covered_but_not_its_copy(tables):
     copy = tables.restore(1, "archive")
     tables.drop(1)
