@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from msgspec import UNSET
+from twisted.internet.defer import ensureDeferred
 
 from rewinddb.backup.recovery.queries.activity import MAX_STEPS, FindActivity
 from rewinddb.backup.recovery.queries.diff import DiffPage
@@ -36,6 +37,7 @@ from rewinddb.backup.recovery.queries.write_search import (
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import time_to_text
 from rewinddb.backup.service.table_successors import readable_uuids, uuids_named
+from rewinddb.backup.service.vault_tasks import VaultTaskRunner
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, TABLE
@@ -67,7 +69,7 @@ WRITES_USAGE: Final = (
 )
 
 
-def history_tables(reader: HistoryReader) -> list[SystemTable]:
+def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[SystemTable]:
     def history(env: Env, key: Any) -> object:
         return env.fibers.wait(reader.run(parse_history_key(key)))
 
@@ -98,8 +100,11 @@ def history_tables(reader: HistoryReader) -> list[SystemTable]:
         return replace(report, writes=rows, unknown=unknown or UNSET)
 
     def vault_contents(env: Env, key: Any) -> object:
-        work = reader.list_vault(key)
-        return None if work is None else env.fibers.wait(work)
+        if (work := reader.list_vault(key)) is None:
+            return None
+        listing = env.fibers.wait(work)
+        env.fibers.wait(ensureDeferred(tasks.compare_listing(key, listing)))
+        return listing
 
     return [
         computed_table("vault_contents", vault_contents),

@@ -313,6 +313,17 @@ class VaultTaskRunner:
                 self._inventory.record(vault, None, began_ms)
         self._documents.changed()
 
+    async def compare_listing(self, name: str, listing: VaultListing) -> None:
+        """Refreshes the inventory if a listing for a client differs from it, so that the issues agree with both."""
+
+        def contents(one: VaultListing) -> object:
+            return {(image.image, image.damage) for image in one.images}, one.log.missing
+
+        for vault in self._documents.all(VAULTS).values():
+            known = self._inventory.listing(vault)
+            if vault.name == name and known is not None and contents(known) != contents(listing):
+                await self.refresh_listing(vault)
+
     async def _record_listing(self, vault: VaultDocument, listing: VaultListing, began_ms: int) -> None:
         """Records a listing, after the deliberate deletions in it, so that those never appear as losses."""
         recorded = self._inventory.unlisted(vault, listing) if self._context.succession.is_current else ()

@@ -88,8 +88,8 @@ def test_lost_backups_are_reported_until_nothing_covers_them(start, tmp_path):
 
     for directory in (f"images/{held}", f"images/{recent}", "holds"):
         shutil.rmtree(root / directory)
-    assert held in job(conn, "backup_tasks", task="verify")[1]
     assert "keeps its history: FAILED" in command(server, "vault", "check", expect=1)
+    assert held in job(conn, "backup_tasks", task="verify")[1]
     [issue] = issues(conn, "backup_lost")
     assert issue["critical"] and issue["info"]["images"] == [held, recent]
 
