@@ -39,7 +39,7 @@ def changes(
 
     file = None if output is None or output == "-" else Path(output)
     try:
-        with open_writer(file, None if position_file is None else Path(position_file)) as writer:
+        with open_writer(file, None if position_file is None else Path(position_file), initial=initial) as writer:
             copy_changes(server, database, writer, initial=initial, follow=follow, notify=notify)
     except KeyboardInterrupt:
         if not follow:  # which has no other end

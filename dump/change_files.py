@@ -30,7 +30,8 @@ SAMPLE_BYTES: Final = 4096  # at each end of the output, by which it is recogniz
 MAX_POSITION_BYTES: Final = 64 << 10
 MAX_HELD_BYTES: Final = 8 << 20  # of events that wait in memory for their commit
 _COMMIT: Final = b'{"type":"commit"'
-_OTHER_OUTPUT: Final = "Give the same --output as before, or start again with a new position file."
+_RESET: Final = b'{"type":"reset"'
+_OTHER_OUTPUT: Final = "Give the unchanged output of the last run, or start again with --initial and new files."
 
 
 class SavedOutput(msgspec.Struct, frozen=True):
@@ -51,11 +52,11 @@ class SavedPosition(msgspec.Struct, frozen=True):
 class _OutputFile:
     """A locked file that is open for appending."""
 
-    def __init__(self, path: Path, handle: int, saved: SavedOutput | None) -> None:
+    def __init__(self, path: Path, handle: int, position: SavedPosition | None) -> None:
         self._path = path
         self._handle = handle
         self.length = size = os.fstat(handle).st_size
-        if saved is None:
+        if position is None or (saved := position.output) is None:
             if size and os.pread(handle, 1, size - 1) != b"\n":
                 raise ToolFailed(f"{path} ends with an incomplete line.", "Remove that line, or give another --output.")
             return
@@ -65,7 +66,12 @@ class _OutputFile:
         is_unfinished = found.inode == saved.inode and os.pread(handle, 1, 0) in b"{\0"
         if found.digest != saved.digest or (size and not saved.length and not is_unfinished):
             raise ToolFailed(f"{path} is a different file than the position was saved for.", _OTHER_OUTPUT)
+        if position.position is not None and os.pread(handle, len(_RESET), saved.length) == _RESET:
+            raise ToolFailed(f"A run with another position file has appended a snapshot to {path}.", _OTHER_OUTPUT)
         self.truncate(saved.length)
+
+    def has_recent_commit(self) -> bool:
+        return _COMMIT in os.pread(self._handle, SAMPLE_BYTES, max(0, self.length - SAMPLE_BYTES))
 
     def append(self, data: bytes, may_hold: bool) -> None:
         with reporting_os_errors(self._path):
@@ -190,7 +196,7 @@ class ChangeWriter:
 
 
 @contextmanager
-def open_writer(path: Path | None, position_file: Path | None) -> Iterator[ChangeWriter]:
+def open_writer(path: Path | None, position_file: Path | None, *, initial: bool = False) -> Iterator[ChangeWriter]:
     """Locks the output, which is standard output without a `path`, and the position file. Raises RewindError."""
     with ExitStack() as stack:
         path, saved = path and check_file(path, overwrite=True), None
@@ -207,7 +213,12 @@ def open_writer(path: Path | None, position_file: Path | None) -> Iterator[Chang
         if path is None:
             output = _StandardOutput(stack.enter_context(SpooledTemporaryFile(MAX_HELD_BYTES)))
         else:
-            output = _OutputFile(path, stack.enter_context(locked_file(path, path)), before)
+            output = _OutputFile(path, stack.enter_context(locked_file(path, path)), saved)
+            if position_file is not None and saved is None and not initial and output.has_recent_commit():
+                raise ToolFailed(
+                    f"{path} has earlier changes, but {position_file} does not exist, so the file would get a gap.",
+                    "Give the position file of the last run, or --initial to append a new snapshot.",
+                )
         writer = ChangeWriter(output, position_file, saved)
         stack.callback(writer.roll_back)
         yield writer

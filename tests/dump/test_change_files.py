@@ -19,13 +19,13 @@ def files(tmp_path):
     return tmp_path / "out", tmp_path / "position"
 
 
-def run(files, *events, is_killed=False):
+def run(files, *events, is_killed=False, initial=False):
     """Returns the position from which the run has resumed."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(change_files, "SAVE_INTERVAL_S", 1e9)
         if is_killed:
             patch.setattr(ChangeWriter, "roll_back", lambda self: None)
-        with open_writer(*files) as writer:
+        with open_writer(*files, initial=initial) as writer:
             position = writer.position
             writer.write(list(events))
     return position
@@ -50,6 +50,17 @@ def test_other_output_is_refused_and_left_alone(files, events, content):
         with pytest.raises(ToolFailed, match=r"shorter|different"):
             run((output, files[1]))
     assert files[0].read_bytes() == content
+
+
+def test_second_position_file_causes_neither_a_gap_nor_a_loss(files, tmp_path):
+    run(files, PUT, commit(1))
+    mistyped = files[0], tmp_path / "other"
+    with pytest.raises(ToolFailed, match="would get a gap"):
+        run(mistyped, PUT, commit(3))
+    run(mistyped, RESET, PUT, commit(3), initial=True)
+    with pytest.raises(ToolFailed, match="another position file"):
+        run(files)
+    assert files[0].read_bytes().splitlines() == [PUT, commit(1), RESET, PUT, commit(3)]
 
 
 def test_both_files_are_locked(files, tmp_path):
