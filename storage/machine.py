@@ -278,9 +278,8 @@ class Machine:
         between_steps = self.between_steps
         if between_steps is not None:
             between_steps()
-        effects: list[RawEffect]
         time_ms, effects = self._decoded(log_index, payload) if self._proposed else decode_stored(payload)
-        if effects and effects[0][0] >= PUT_ROWS:  # one comparison for ordinary writes
+        if effects and effects[0][0] >= PUT_ROWS:  # type: ignore[operator]  # one comparison for ordinary writes
             if effects[0][0] == PUT_ROWS:
                 if self._put_new_rows(log_index, effects[0]):
                     return
