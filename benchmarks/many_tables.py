@@ -1,6 +1,7 @@
 """Costs and stalls with a database for each customer: python -m benchmarks.many_tables.
 
 Three members have TLS and an encrypted vault. A customer has a user, and ten tables with two indexes and three rows.
+The election timeout is the default one, and an election fails the run.
 """
 
 from __future__ import annotations
@@ -19,11 +20,15 @@ from integration.kit.deployed.deployment import Deployment
 def _measure_all(tables: int) -> dict[str, Cost]:
     with (
         tempfile.TemporaryDirectory() as scratch,
-        closing(Deployment(Path(scratch), is_proxied=False, has_web=True)) as deployment,
+        closing(Deployment(Path(scratch), is_proxied=False, has_web=True, election_timeout_ms=None)) as deployment,
     ):
         customers = Customers(deployment.deploy())
         customers.grow(tables)
-        return {name: measure(deployment.members, action) for name, action in customers.operations().items()}
+        elections = customers.elections()
+        costs = {name: measure(deployment.members, action) for name, action in customers.operations().items()}
+        if customers.elections() != elections:
+            raise click.ClickException(f"The operations on {tables} tables caused an election.")
+        return costs
 
 
 @click.command(help=__doc__)

@@ -92,6 +92,9 @@ class Customers:
             sign_up(self.conn, f"c{self.count}")
             self.count += 1
 
+    def elections(self):
+        return self.deployment.output().count("is the leader in term")
+
     def operations(self):
         """The operations by name, to be run in this order. Each checks its result."""
         return {

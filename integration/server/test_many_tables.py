@@ -10,7 +10,6 @@ from integration.kit.customers import Customers, measure
 from integration.kit.deployed.deployment import Deployment
 from rewinddb.app.server_process import ServerProcess
 
-ELECTED = "is the leader in term"
 MAX_STALL_MS = 200  # of CPU time: a third of the default election timeout
 
 
@@ -20,13 +19,13 @@ def test_no_operation_stalls_a_member(tmp_path, record_property):
     with closing(Deployment(tmp_path, is_proxied=False, has_web=True)) as deployment:
         customers = Customers(deployment.deploy())
         customers.grow(3000)
-        elections = deployment.output().count(ELECTED)
+        elections = customers.elections()
 
         costs = {name: measure(deployment.members, action) for name, action in customers.operations().items()}
 
         record_property("costs", costs)
         assert {name: cost.stall_ms for name, cost in costs.items() if cost.stall_ms > MAX_STALL_MS} == {}
-        assert deployment.output().count(ELECTED) == elections > 0
+        assert customers.elections() == elections > 0
 
 
 def test_large_drop_is_audited_and_reported_as_one_change(tmp_path):
