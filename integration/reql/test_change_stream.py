@@ -1,5 +1,7 @@
 """A change stream retains a bounded log, and fails whenever its server cannot keep it complete."""
 
+import json
+import shutil
 from contextlib import closing
 
 import pytest
@@ -7,7 +9,7 @@ from rethinkdb import errors, r
 
 from integration import DEADLINE_S
 from integration.kit.cli import run_cli
-from integration.kit.clusters import Cluster
+from integration.kit.clusters import Cluster, branch_port_flags
 from integration.kit.releases import Release
 from integration.kit.waiting import wait_until
 
@@ -116,3 +118,23 @@ def test_stream_needs_a_leader_after_version_0_6_0(tmp_path):
         position = read_puts(DB.changes().run(older.connect()), 0)["position"]
         fill(older.connect(), 1)
         assert read_puts(DB.changes(resume_after=position).run(older.connect()), 10)["position"] != position
+
+
+def test_expiry_is_reported_and_other_histories_refuse_the_position(start, tmp_path):
+    with (server := start()).connect() as conn:
+        r.expr([r.table_create("t"), TABLE.index_create("until"), TABLE.index_wait()]).run(conn)
+        assert TABLE.config().update({"expiry": {"index": "until"}}).run(conn)["replaced"]
+    assert server.stop() == 0
+    shutil.copytree(tmp_path / "data", tmp_path / "rolled-back")
+    conn = start(*branch_port_flags(tmp_path)).connect()
+    stream = DB.changes().run(conn)
+    TABLE.insert({"id": 1, "until": r.now()}).run(conn)
+    assert next(event for event in stream if event["type"] == "delete")["key"] == 1
+    resumed = DB.changes(resume_after=next(stream)["position"])
+
+    branch = json.loads(run_cli("branch", "create", "copy", "--json", "-c", f"127.0.0.1:{conn.port}").stdout)
+    for other in r.connect("127.0.0.1", branch["port"]), start(data_dir=tmp_path / "rolled-back").connect():
+        for _ in range(20):
+            TABLE.insert({}).run(other)
+        with pytest.raises(errors.ReqlRuntimeError, match=r"^Cannot resume the changefeed"):
+            resumed.run(other)
