@@ -208,7 +208,8 @@ def test_image_is_complete_or_not_listed(tmp_path, history, kind):
             listed = [image.image for image in list_contents(OfflineVault(url)).images]
             is_killed = kind.startswith("kill")  # no process was left to clean up
             assert f"i{number}" not in listed or is_killed
-            assert is_killed or not [file for file in (tmp_path / "vault").rglob("*") if file.is_file()]
+            left = {file.parent.name for file in (tmp_path / "vault").rglob("*") if file.is_file()}
+            assert is_killed or left <= {"deleted"}  # the record that a listed backup was withdrawn, not lost
             continue
         break
     assert failures
