@@ -44,7 +44,9 @@ def serve() -> None:
     """Runs the command line. The server prints the bytecodes from each query with `TRACED_TOKEN` to the next query."""
     from rewinddb.cli.main import main as command_line
     from rewinddb.proxy.connection import Connection
+    from rewinddb.server.host.loop_lag import LoopLag
 
+    LoopLag.start = lambda self: None  # on a slow machine, its timer would fire during every traced write
     receive = Connection.data_received
     counts: Counter[str] = Counter()
 

@@ -118,7 +118,7 @@ def _rethinkdb_flags(model: Deployment) -> list[str]:
 
 
 @click.command(help=__doc__)
-@click.option("--rows", default=20_000, help="Rows of 1.3 KB in the table.")
+@click.option("--rows", default=10_000, help="Rows of 1.3 KB in the table.")
 @click.option("--seconds", default=1.0, help="Length of one measurement.")
 @click.option("--rounds", default=5, help="Measurements of each cluster; the median is printed.")
 @click.option("--baseline", type=click.Path(exists=True), help="The `rewinddb` program of a build to compare with.")
