@@ -37,6 +37,7 @@ from rewinddb.dump.formats.codec import get_codec
 from rewinddb.dump.formats.tar_writer import TarWriter
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.pacing import never_yield
 from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import TableDefinition, dumped_fields
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
@@ -75,6 +76,7 @@ class _CatalogEnv:
 
     def __init__(self, catalog: Catalog) -> None:
         self.data = self
+        self.maybe_yield = never_yield
         self.catalog = catalog
 
 
