@@ -70,7 +70,7 @@ PARTS: Final = {
     "live_queries": Part(QUERIES, "live_queries", "--rows 2000 --queries 200 --rounds 1 --seconds 1"),
     "change_stream": Part(QUERIES, "change_stream --sizes 50,500", "--sizes 5 --rounds 1"),
     "followers": Part(QUERIES, "scale cluster --seconds 1 --clients 64", f"--rows 1000 {BRIEFLY}"),
-    "soft_writes": Part(QUERIES, "soft_writes --rows 2000 --rows 10000", "--rounds 1"),
+    "soft_writes": Part(QUERIES, "soft_writes --rows 1000 --rows 4000", "--rounds 1"),
     "readers": Part(QUERIES, "readers --seconds 1 --rounds 3", "--rows 2000 --seconds 0.5 --rounds 1"),
     "mixed_load": Part(QUERIES, "mixed_load --rows 50000 --seconds 3", "--rows 2000 --seconds 0.5"),
     "memory": Part(QUERIES, "start_and_memory --rows 300000 --cache-mb 256", "--rows 10000"),
