@@ -85,6 +85,8 @@ def _load(data: Dataset, servers: Servers) -> None:
         r.expr(["ref", "created"]).for_each(lambda name: TABLE.index_create(name)).run(conn)
         TABLE.index_wait().run(conn)
     _generate(servers, LEADER, expecting(data.inserts("hard"), "inserted", BATCH), count=data.count // BATCH)
+    for at in range(len(servers.endpoints)):  # otherwise the first workload would pay for filling the caches
+        _generate(servers, slice(at, at + 1), *_gets(data), connections=48, count=2 * data.count)
     for endpoint in servers.endpoints:
         endpoint.wait_until_idle()
 
