@@ -183,7 +183,7 @@ class RowLoader:
                 session.close()
                 if attempt == MAX_ATTEMPTS - 1:
                     raise ToolFailed(f"Connection error while writing to {table.name}: {error.message}") from error
-                conflict = self._retry_conflict_option(table, rows)
+                conflict = self._retry_conflict_option(table, rows, error)
             except ReqlError as error:
                 raise ToolFailed(f"Error when importing into table '{table.name}': {error.message}") from error
         done = result["inserted"] + result["replaced"] + result["unchanged"]
@@ -217,7 +217,7 @@ class RowLoader:
             self._label = {}  # RethinkDB and earlier versions reject the option before writing anything
             return self._insert(session, table, rows, conflict)
 
-    def _retry_conflict_option(self, table: LoadedTable, rows: list[bytes]) -> Any:
+    def _retry_conflict_option(self, table: LoadedTable, rows: list[bytes], cause: ReqlError) -> Any:
         """Returns the conflict option for a retry, which tolerates rows that the first attempt wrote."""
         try:
             have_keys = all(table.primary_key in orjson.loads(row) for row in rows)
@@ -226,7 +226,7 @@ class RowLoader:
         if not have_keys:
             raise ToolFailed(
                 f"Connection error while importing. A row for {table.name} does not have the primary key "
-                f"({table.primary_key}), so a retry could duplicate it."
+                f"({table.primary_key}), so a retry could duplicate it. The error was: {cause.message}"
             )
         if self._options.force:
             return "replace"

@@ -32,6 +32,7 @@ OPT_OUTS = {
         "test_standby.py*",
     ),
     "it is about the disk of one server": (
+        "test_change_stream.py::test_stalled_stream_retains_the_log_up_to_the_limit",
         "test_branch_history.py*",
         "test_branches.py*",
         "test_checkpoints.py::*key_filters*",
