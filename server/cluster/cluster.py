@@ -98,7 +98,7 @@ WRITE_DRAIN_TIMEOUT_S: Final = 1.0  # no new write starts during this time
 class LeadershipTransfer:
     """Delays a leadership transfer until running writes have finished. Other writes wait for the next leader.
 
-    A query that writes for longer than WRITE_DRAIN_TIMEOUT_S fails with an error that says that it was partly applied.
+    A query that writes for longer than `drain_s` fails with an error that says that it was partly applied.
     """
 
     def __init__(self, node: Node, replica: Replica, reactor: Any) -> None:
@@ -106,21 +106,23 @@ class LeadershipTransfer:
         self._replica = replica
         self._reactor = reactor
         self._successor = 0
+        self._until_s = 0.0
         self._is_waiting = False
 
-    def transfer_to(self, member_id: int) -> None:
+    def transfer_to(self, member_id: int, drain_s: float = WRITE_DRAIN_TIMEOUT_S) -> None:
         """Transfers leadership as soon as that interrupts no query. A later call replaces an earlier one."""
         self._successor = member_id
+        until_s = self._reactor.seconds() + drain_s
+        self._until_s = min(self._until_s, until_s) if self._is_waiting else until_s
         if not self._is_waiting:
             self._is_waiting = True
             Deferred.fromCoroutine(self._transfer()).addErrback(lambda failure: log.error("%s", failure.getTraceback()))
 
     async def _transfer(self) -> None:
         def has_writers() -> bool:
-            return self._node.is_leader and self._replica.has_active_writers
+            return self._node.is_leader and self._replica.has_active_writers and self._reactor.seconds() < self._until_s
 
-        until_s = self._reactor.seconds() + WRITE_DRAIN_TIMEOUT_S
-        async with draining_writers(self._replica.holds, WriteHold(), self._reactor, until_s, has_writers):
+        async with draining_writers(self._replica.holds, WriteHold(), self._reactor, self._until_s, has_writers):
             self._is_waiting = False
             self._node.transfer_leadership(self._successor)  # the node rejects proposals from now on
 
@@ -529,7 +531,9 @@ class Cluster:
         if reason and self._node.is_leader:
             self.step_down(reason)
 
-    def step_down(self, reason: str, candidates: Collection[int] | None = None) -> None:
+    def step_down(
+        self, reason: str, candidates: Collection[int] | None = None, drain_s: float = WRITE_DRAIN_TIMEOUT_S
+    ) -> None:
         """Transfers leadership to another member, or to one of `candidates`, if a suitable one exists."""
         now = self._reactor.seconds()
         if now - self._stepped_down_s < STEP_DOWN_INTERVAL_S:
@@ -538,7 +542,7 @@ class Cluster:
         if successor is not None:
             self._stepped_down_s = now
             log.info("transferring leadership to member %d: %s", successor, reason)
-            self.transfer_to(successor)
+            self._leadership_transfer.transfer_to(successor, drain_s)
         elif now - self._found_no_successor_s >= STEP_DOWN_INTERVAL_S:
             self._found_no_successor_s = now
             log.warning("this member should step down (%s), but no other member can be the leader", reason)

@@ -15,6 +15,7 @@ WINDOW_S: Final = 20
 MAX_SLOW_S: Final = 14  # slow seconds within WINDOW_S that trigger a transfer
 HISTORY_S: Final = 60
 STALL_MS: Final = 250.0  # a second is slow if it has a longer event loop stall or fsync
+DRAIN_S: Final = 10.0  # for running writes to finish, which on a slow leader takes even ordinary batches seconds
 MIN_ADVANTAGE: Final = 3  # the leader has this many times the slow seconds of its successor
 MAX_SUCCESSOR_STALL_MS: Final = 1000.0  # longer stalls skip ticks, so the slow seconds understate them
 
@@ -50,7 +51,7 @@ class SlowLeaderDetector:
             return
         if faster := [member for member in self._cluster.active()[1:] if self._is_much_faster(member)]:
             self._slow_as_leader.clear()
-            self._cluster.step_down("it is slow most of the time", candidates=faster)
+            self._cluster.step_down("it is slow most of the time", candidates=faster, drain_s=DRAIN_S)
 
     def _is_much_faster(self, member: int) -> bool:
         status = self._cluster.status_of(member)

@@ -56,3 +56,13 @@ def test_follower_forwards_the_transfer_at_once(leader, clock, leadership_transf
     leader.is_leader = False
     leadership_transfer.transfer_to(2)
     assert (leader.transfers, bool(leader.holds)) == ([(2, True)], False)
+
+
+def test_longer_wait_is_cut_short_by_an_urgent_transfer(leadership_transfer, leader, clock):
+    usual_wait = [DRAIN_POLL_S] * int(WRITE_DRAIN_TIMEOUT_S / DRAIN_POLL_S + 2)
+    leadership_transfer.transfer_to(2, drain_s=10 * WRITE_DRAIN_TIMEOUT_S)
+    clock.pump(usual_wait * 2)
+    assert not leader.transfers
+    leadership_transfer.transfer_to(3)
+    clock.pump(usual_wait)
+    assert leader.transfers

@@ -24,7 +24,7 @@ class Cluster:
     def status_of(self, member):
         return MemberStatus(stall_ms=self.other_ms, sync_ms=self.other_sync_ms, slow_seconds=self.slow_seconds[member])
 
-    def step_down(self, reason, candidates):
+    def step_down(self, reason, candidates, drain_s):
         self.candidates = candidates
         self.reasons.append(reason)
 
