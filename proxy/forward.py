@@ -121,6 +121,8 @@ class Forwarder:
         silent_ms: Returns the time since a leader was last heard from.
         pool: Runs the queries forwarded by other members.
         catalog: The applied catalog. A forwarded query runs only while its login is valid there.
+        noreply_in_flight: Receives the number of unanswered `noreply` queries by connection ID. `local` forwards the
+            reads of those connections too, so that the leader starts them in order.
     """
 
     def __init__(
@@ -135,9 +137,11 @@ class Forwarder:
         catalog: Catalog,
         seconds: MonotonicClock = monotonic_seconds,
         feed_order: FeedOrder | None = None,
+        noreply_in_flight: dict[int, int] | None = None,
     ) -> None:
         self.feed_order = feed_order
         self._catalog = catalog
+        self._noreply_in_flight = {} if noreply_in_flight is None else noreply_in_flight
         self.seconds = seconds
         self._local = local
         self.try_inline = local.try_inline
@@ -199,11 +203,16 @@ class Forwarder:
         query = _ForwardedQuery(self, leader, self._last_number, context)
         flags = RETURNS_EMPTY * context.returns_empty_batches | NOREPLY * context.noreply | REPORTS_READS
         host, port = context.address
+        if context.noreply:
+            self._count_noreply(context.connection_id, 1)
         try:
             response = query.exchange((START, query.number, context.user, host, port, flags, body, *checked))
         except ReqlError:  # it may have written before it failed
             self._wait_for_feeds(query.changed_index, body)
             raise
+        finally:
+            if context.noreply:
+                self._count_noreply(context.connection_id, -1)
         if query.changed_index:
             try:
                 self._wait_for_feeds(query.changed_index, body)
@@ -211,6 +220,10 @@ class Forwarder:
                 query.close()
                 raise
         return response
+
+    def _count_noreply(self, connection_id: int, change: int) -> None:
+        if count := self._noreply_in_flight.pop(connection_id, 0) + change:
+            self._noreply_in_flight[connection_id] = count
 
     def _wait_for_feeds(self, log_index: int, body: bytes) -> None:
         order = self.feed_order

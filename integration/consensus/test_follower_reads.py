@@ -1,10 +1,14 @@
 """Followers of a real cluster answer consistent reads themselves."""
 
+from contextlib import closing
+
 import pytest
 from rethinkdb import errors, r
 
 from integration.kit.clusters import Cluster
+from integration.kit.faults.patches import patched
 from integration.kit.waiting import wait_until
+from rewinddb.app.server_process import COMMAND
 
 TABLE = r.table("t")
 
@@ -53,11 +57,16 @@ def test_read_sees_acknowledged_writes(cluster, durability):
             assert TABLE.get_all(value, index="n").count().run(other) == 1
 
 
-def test_read_sees_the_soft_noreply_writes_of_its_connection(cluster):
-    with cluster.followers()[0].connect() as conn:
-        for number in range(30):
-            TABLE.get(2).update({"n": number}, durability="soft").run(conn, noreply=True)
-            assert TABLE.get(2)["n"].run(conn) == number
+def test_read_sees_the_soft_noreply_writes_of_its_connection(tmp_path):
+    """A leader whose disk is slower than its followers' delays the admission of each write."""
+    with closing(Cluster(tmp_path, commands=(patched(COMMAND, "slow_sync"), COMMAND, COMMAND))) as cluster:
+        with cluster.grow(3).leader().connect() as conn:
+            r.table_create("t").run(conn)
+        for member in cluster.members[::-1]:
+            with member.connect() as conn:
+                for number in range(10):
+                    TABLE.get(2).replace({"id": 2, "n": number}, durability="soft").run(conn, noreply=True)
+                    assert TABLE.get(2).run(conn) == {"id": 2, "n": number}
 
 
 def test_read_sees_acknowledged_catalog_changes(cluster):

@@ -269,6 +269,7 @@ class ClusterService:
             silent_ms=lambda: node.silent_ms,
             pool=fibers,
             feed_order=feeds,
+            noreply_in_flight=on_follower.noreply_in_flight,
             catalog=self._machine.catalog,
         )
         probe = LatencyProbe(node, self._timers)

@@ -116,20 +116,12 @@ class ReaderForwarder(Forwarder):
             silent_ms=lambda: 0,
             pool=pool,
             catalog=catalog,
+            noreply_in_flight=evaluator.noreply_in_flight,
         )
-        self._noreply_in_flight = evaluator.noreply_in_flight
         self._on_forwarded = on_forwarded
 
     def forward(self, leader: int, body: bytes, context: QueryContext) -> Response:
+        answer = super().forward(leader, body, context)
         if not context.noreply:
-            answer = super().forward(leader, body, context)
             self._on_forwarded(context.connection_id)
-            return answer
-        noreply_in_flight, connection = self._noreply_in_flight, context.connection_id
-        noreply_in_flight[connection] = noreply_in_flight.get(connection, 0) + 1
-        try:
-            return super().forward(leader, body, context)
-        finally:
-            noreply_in_flight[connection] -= 1
-            if not noreply_in_flight[connection]:
-                del noreply_in_flight[connection]
+        return answer
