@@ -74,7 +74,9 @@ def test_rebuilt_proxy_warns_until_it_replicates(shop, way):
     else:
         assert f"replicates {proxy.url} again" in proxy.cli("promote")
     if way == "promote and insert":
-        follow(proxy.conn, proxy.link, id="other", replace=True)
+        follow(proxy.conn, proxy.link, id="other", url=f"rethinkdb://localhost:{proxy.link.port}", replace=True)
+        again = SYSTEM.table("sources").insert({"id": "third", "url": proxy.url, "replace": True}).run(proxy.conn)
+        assert "only one source" in again["first_error"]
     backup = done(proxy.conn, "backups")
     assert (backup["rows"], backup["warnings"]) == (6, [])
     with proxy.server.connect(user="app") as app, pytest.raises(ReqlPermissionError):

@@ -37,6 +37,7 @@ class SourceDocument(SourceSettings, frozen=True, kw_only=True):
         databases, servers: The IDs of those that it had. Any one of them identifies the cluster.
         configured: The settings at the last start, if they named this source.
         replace: Whether local tables with the source's names become replicas. Reset once applied.
+        is_resumed: A promotion has added it. An insert with `replace` takes its place, also under another address.
     """
 
     id: str
@@ -46,6 +47,7 @@ class SourceDocument(SourceSettings, frozen=True, kw_only=True):
     configured: SourceSettings | UnsetType = UNSET
     compare: ComparisonRequest | None = None
     replace: bool = False
+    is_resumed: bool = False
 
     @property
     def settings(self) -> SourceSettings:

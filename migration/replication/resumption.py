@@ -67,7 +67,7 @@ def resuming_effects(catalog: Catalog, now_ms: int) -> Iterator[Effect]:
     """Yields the effects that make the same tables and users replicas again."""
     if (ended := resumable_replication(catalog)) is None:
         return
-    source = replace(ended.source, added=Timestamp.at(now_ms))
+    source = replace(ended.source, added=Timestamp.at(now_ms), is_resumed=True)
     yield ENDED_REPLICATION.delete(ONLY_KEY)
     yield SOURCES.put(catalog, source.id, source)
     for key, link in ended.tables.items():

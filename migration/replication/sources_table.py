@@ -50,7 +50,7 @@ def sources_table(statuses: Callable[[], Iterable[SourceStatus]], now_ms: Callab
             )
             if change.old is not None and change.new.get("compare") == change.old.get("compare"):
                 source = replace(source, compare=old.compare)
-        elif change.new.get("replace") is True and change.new.get("url") == old.url:  # a promotion may have resumed it
+        elif change.new.get("replace") is True and old.is_resumed:
             source = replace(_parse_source(change.key, change.new, now_ms()), added=Timestamp.at(now_ms()))
             source = replace(source, databases=old.databases, servers=old.servers, configured=old.configured)
             change.effects.append(SOURCES.delete(old.id))
