@@ -314,14 +314,14 @@ class VaultTaskRunner:
         self._documents.changed()
 
     async def compare_listing(self, name: str, listing: VaultListing) -> None:
-        """Refreshes the inventory if a listing for a client differs from it, so that the issues agree with both."""
+        """Refreshes the inventory unless it equals a listing for a client, so that the issues agree with both."""
 
         def contents(one: VaultListing) -> object:
             return {(image.image, image.damage) for image in one.images}, one.log.missing
 
         for vault in self._documents.all(VAULTS).values():
             known = self._inventory.listing(vault)
-            if vault.name == name and known is not None and contents(known) != contents(listing):
+            if vault.name == name and (known is None or contents(known) != contents(listing)):
                 await self.refresh_listing(vault)
 
     async def _record_listing(self, vault: VaultDocument, listing: VaultListing, began_ms: int) -> None:

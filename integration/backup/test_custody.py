@@ -77,7 +77,8 @@ def test_promotion_confirms_a_new_place_and_the_base_url_can_be_added_again(succ
         assert restored_rows(tmp_path / directory, tmp_path / f"from {name}") == ROWS
 
 
-def test_lost_backups_are_reported_until_nothing_covers_them(start, tmp_path):
+@pytest.mark.parametrize("restarts", [False, pytest.param(True, marks=pytest.mark.extended)])
+def test_lost_backups_are_reported_until_nothing_covers_them(start, tmp_path, restarts):
     server, root = start(), tmp_path / "vault"
     conn = server.connect()
     add_vault(conn, root.as_uri())
@@ -86,8 +87,13 @@ def test_lost_backups_are_reported_until_nothing_covers_them(start, tmp_path):
     SYSTEM.table("vaults").update({"retention": {"keep_images": 2}}).run(conn)
     command(server, "vault", "check")
 
+    if restarts:
+        server.stop()
     for directory in (f"images/{held}", f"images/{recent}", "holds"):
         shutil.rmtree(root / directory)
+    if restarts:
+        server = start()
+        conn = server.connect()
     assert "keeps its history: FAILED" in command(server, "vault", "check", expect=1)
     assert held in job(conn, "backup_tasks", task="verify")[1]
     [issue] = issues(conn, "backup_lost")
