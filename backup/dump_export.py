@@ -37,17 +37,17 @@ from rewinddb.dump.formats.codec import get_codec
 from rewinddb.dump.formats.tar_writer import TarWriter
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.pacing import never_yield
 from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import TableDefinition, dumped_fields
+from rewinddb.model.users import USERS
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
 from rewinddb.reql.terms.indexes import index_status_row, write_hook_row
 from rewinddb.server import VERSION
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.server.monitoring.listed_tables import listed_system_tables
-from rewinddb.server.system_tables.permissions import permissions_table
+from rewinddb.server.system_tables.permissions import permission_rows
 from rewinddb.server.system_tables.table import system_table_uuid
-from rewinddb.server.system_tables.users import credentials_table, derive_inline, users_table
+from rewinddb.server.system_tables.users import credential_fields, user_row
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 DOC_COUNT: Final = "doc_count_estimates"
@@ -69,15 +69,6 @@ class DumpExportOptions:
     threads: int
     temp_dir: Path | None
     overwrite: bool = False
-
-
-class _CatalogEnv:
-    """The minimal query environment for formatting system table rows: only a catalog."""
-
-    def __init__(self, catalog: Catalog) -> None:
-        self.data = self
-        self.maybe_yield = never_yield
-        self.catalog = catalog
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,15 +198,9 @@ def encode_table_info(catalog: Catalog, rebuilt: RebuiltTable) -> bytes:
 
 def _accounts(catalog: Catalog) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
     """Users with their credentials, and permissions, as `dump` reads them from a server."""
-    env = _CatalogEnv(catalog)
-    credentials = {row["id"]: row for row in _table_rows(credentials_table().rows(env, "name"))}
-    users = [dict(row) for row in users_table(derive_inline).rows(env, "name")]
-    for user in users:
-        if user["id"] in credentials:
-            user["credentials"] = {key: value for key, value in credentials[user["id"]].items() if key != "id"}
+    users = [
+        user_row(name, user) | ({"credentials": credential_fields(user)} if user.has_password else {})
+        for name, user in USERS.all(catalog).items()
+    ]
     names = {system_table_uuid(name): name for name in listed_system_tables()}
-    return users, _table_rows(permissions_table(names.get).rows(env, "name"))
-
-
-def _table_rows(rows: Any) -> list[dict[str, Any]]:
-    return [dict(row) for row in rows]
+    return users, list(permission_rows(catalog, names.get, "name"))

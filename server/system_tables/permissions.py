@@ -36,9 +36,7 @@ def permissions_table(name_of: SystemTableName) -> SystemTable:
     """`name_of` resolves grants on system tables, which are not in the catalog."""
 
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
-        names = _IdentifierFormatter(env.data.catalog.snapshot(), name_of, identifier_format)
-        users = {ADMIN, *names.catalog.documents(USERS.name)}
-        return paced((_row(names, user, *grant) for user in users for grant in _grants(names, user)), env.maybe_yield)
+        return paced(permission_rows(env.data.catalog.snapshot(), name_of, identifier_format), env.maybe_yield)
 
     def row(env: Env, key: object, identifier_format: str) -> Row | None:
         if not isinstance(key, list) or not key or not isinstance(user := key[0], str):
@@ -50,6 +48,12 @@ def permissions_table(name_of: SystemTableName) -> SystemTable:
         return _write(change, _IdentifierFormatter(change.catalog, name_of, change.identifier_format))
 
     return SystemTable("permissions", rows, row, write=write, is_listed=True, changes_catalog=True)
+
+
+def permission_rows(catalog: Catalog, name_of: SystemTableName, identifier_format: str) -> Iterator[Row]:
+    names = _IdentifierFormatter(catalog, name_of, identifier_format)
+    users = {ADMIN, *catalog.documents(USERS.name)}
+    return (_row(names, user, *grant) for user in users for grant in _grants(names, user))
 
 
 @dataclass(frozen=True, slots=True)

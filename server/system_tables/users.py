@@ -55,12 +55,12 @@ def derive_in_thread(env: Env, password: str, iterations: int | None) -> Credent
 def users_table(make: MakeCredential) -> SystemTable:
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         return (
-            _user_row(name, document) for name, document in paced(USERS.all(env.data.catalog).items(), env.maybe_yield)
+            user_row(name, document) for name, document in paced(USERS.all(env.data.catalog).items(), env.maybe_yield)
         )
 
     def row(env: Env, key: Any, identifier_format: str) -> Row | None:
         document = USERS.get(env.data.catalog, key) if key.__class__ is str else None
-        return None if document is None else _user_row(key, document)
+        return None if document is None else user_row(key, document)
 
     def write(change: RowChange) -> Row | None:
         return _write_user(change, make)
@@ -68,7 +68,7 @@ def users_table(make: MakeCredential) -> SystemTable:
     return SystemTable("users", rows, row, write, is_listed=True, changes_catalog=True)
 
 
-def _user_row(name: str, user: User) -> Row:
+def user_row(name: str, user: User) -> Row:
     row: UserRow = {"id": name, "password": None if user.is_locked else user.has_password}
     return dict(row) | {field: limit for field in LIMITS if (limit := getattr(user, field)) is not None}
 
@@ -88,7 +88,7 @@ def _write_user(change: RowChange, make: MakeCredential) -> Row | None:
     changed = _updated_document(change, document, make)
     if changed != document:
         change.effects.append(USERS.put(change.catalog, name, changed))
-    return _user_row(name, changed)
+    return user_row(name, changed)
 
 
 def _updated_document(change: RowChange, document: User | None, make: MakeCredential) -> User:
@@ -176,7 +176,7 @@ def credentials_table() -> SystemTable:
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         for name, document in paced(USERS.all(env.data.catalog).items(), env.maybe_yield):
             if document.has_password:
-                yield {"id": name, **to_datum(Credential.from_document(document).to_document())}
+                yield {"id": name, **credential_fields(document)}
 
     def write(change: RowChange) -> Row | None:
         document = USERS.get(change.catalog, change.key) if change.key.__class__ is str else None
@@ -189,6 +189,11 @@ def credentials_table() -> SystemTable:
         return change.new
 
     return SystemTable("user_credentials", rows, write=write, changes_catalog=True, admin_only=True)
+
+
+def credential_fields(user: User) -> Row:
+    """Returns a row of `user_credentials` without its `id`."""
+    return dict(to_datum(Credential.from_document(user).to_document()))
 
 
 def _credential(new: Row) -> Credential:
