@@ -30,6 +30,7 @@ EXTENDED = (
     "test_cutover_command.py::*-follow]",
     "test_cutover_faults.py::*later seeds]",
     "test_drivers_js.py*",
+    "test_feed_positions.py::*0_5_0*",  # CI installs only the last release
     "test_guides.py*",
     "test_healthy_cases.py*",
     "test_histories.py::test_server_agrees_with_model?[02-9]]",  # CI runs one seed on a new server, and every rule

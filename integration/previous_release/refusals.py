@@ -12,6 +12,7 @@ REFUSALS = {
     "test_follower_accepts_outdated_catalog_changes_and_soft_writes": (
         "`grant`, `sync` and writes to system tables need the leader even with read_mode='outdated'.",
         "A leader that is cut off acknowledges no soft write, and does not answer from its catalog.",
+        "A change of the catalog that was prepared across an election is not proposed, but starts again or fails.",
     ),
     "test_branches_and_views_are_found_from_every_member": (
         "A command refuses a branch name that several other members have.",

@@ -32,7 +32,6 @@ OPT_OUTS = {
         "test_standby.py*",
     ),
     "it is about the disk of one server": (
-        "test_change_stream.py::test_stalled_stream_retains_the_log_up_to_the_limit",
         "test_branch_history.py*",
         "test_branches.py*",
         "test_checkpoints.py::*key_filters*",
@@ -71,6 +70,7 @@ OPT_OUTS = {
 
 OWN_VAULTS = (
     "test_backup*",
+    "test_change_stream.py::*retains_the_log*",  # a follower retains up to 64 MB of archived log for a vault
     "test_checkpoints.py*",
     "test_erasure.py*",
     "test_hanging_vault.py*",
