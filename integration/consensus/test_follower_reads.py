@@ -57,16 +57,22 @@ def test_read_sees_acknowledged_writes(cluster, durability):
             assert TABLE.get_all(value, index="n").count().run(other) == 1
 
 
-def test_read_sees_the_soft_noreply_writes_of_its_connection(tmp_path):
-    """A leader whose disk is slower than its followers' delays the admission of each write."""
+def test_noreply_writes_start_at_once_on_a_leader_with_a_slow_disk(tmp_path):
+    """So the connection's next read sees a soft one, and a disconnect does not cancel it."""
     with closing(Cluster(tmp_path, commands=(patched(COMMAND, "slow_sync"), COMMAND, COMMAND))) as cluster:
         with cluster.grow(3).leader().connect() as conn:
             r.table_create("t").run(conn)
         for member in cluster.members[::-1]:
             with member.connect() as conn:
-                for number in range(10):
-                    TABLE.get(2).replace({"id": 2, "n": number}, durability="soft").run(conn, noreply=True)
-                    assert TABLE.get(2).run(conn) == {"id": 2, "n": number}
+                for number in range(5):
+                    script = member.connect()
+                    for value in (number, None):
+                        TABLE.get(2).replace({"id": 2, "n": value}, durability="soft").run(conn, noreply=True)
+                        assert TABLE.get(2).run(conn) == {"id": 2, "n": value}
+                    TABLE.insert({}).run(script, noreply=True)
+                    script.close(noreply_wait=False)
+        with cluster.leader().connect() as conn:
+            wait_until(lambda: TABLE.count().run(conn) == 16, "the writes of the closed connections")
 
 
 def test_read_sees_acknowledged_catalog_changes(cluster):

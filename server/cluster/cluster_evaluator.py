@@ -15,9 +15,10 @@ from rewinddb.consensus.messages import UNLIMITED
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import NotLeader, ReqlOpIndeterminateError
 from rewinddb.proxy.forward import RETRY_INTERVAL_S
-from rewinddb.proxy.query_analysis import CHANGES_MARKER, accepts_outdated, rewrite_for_any_member
+from rewinddb.proxy.query_analysis import CHANGES_MARKER, accepts_outdated, rewrite_for_any_member, root_has_trait
 from rewinddb.reql.context.noreply_order import NoreplyOrder, connection_of
 from rewinddb.reql.context.responses import DeferredResponse, Evaluator, QueryContext, Response
+from rewinddb.reql.syntax.traits import WRITES_ROWS
 from rewinddb.server.data.replica import Replica
 
 _LEADER: Final = Role.LEADER
@@ -46,6 +47,7 @@ class ClusterEvaluator:
         self._leads = leads
         self._writers = replica.writers
         self._holds = replica.holds
+        self._catalog_lock = replica.catalog_lock
         self._fibers = fibers
         self._is_local = is_local
         self._confirm_leadership = replica.confirm_leadership
@@ -58,7 +60,9 @@ class ClusterEvaluator:
             return self._try_inline(body, context)
         if self._core.role is not _LEADER:
             return self._try_inline_on_follower(body, context)
-        if not self._leads.can_read() or (self._waiting and connection_of(context) in self._waiting):
+        if not (self._leads.can_read() or self._admits_by_lease(context)):
+            return None
+        if self._waiting and connection_of(context) in self._waiting:
             return None
         return self._try_inline(body, context)
 
@@ -67,7 +71,7 @@ class ClusterEvaluator:
             if accepts_outdated(body, self._fibers.maybe_yield, self._is_local):
                 if self._leads.is_paused and not self._leads.can_serve and rewrite_for_any_member(body) is None:
                     raise NotLeader("this member's rows are damaged")
-            elif not (self._leads.can_serve and self._wait_for_quorum(context)):
+            elif not (self._leads.can_serve and self._wait_for_quorum(body, context)):
                 return self._start_on_follower(body, context)
         fiber = self._fibers.current
         self._writers.discard(fiber)  # an internal task may have written before it runs a query
@@ -86,12 +90,21 @@ class ClusterEvaluator:
             self._writers.discard(fiber)  # the fiber may go on to wait for a changefeed
         return self._start_on_follower(body, context)  # a feed is current even in "outdated" mode
 
-    def _wait_for_quorum(self, context: QueryContext) -> bool:
-        """Returns whether this member is confirmed as the leader. No query overtakes an earlier `noreply` one."""
+    def _admits_by_lease(self, context: QueryContext) -> bool:
+        """Whether a leader may start a query although its followers have applied more than it has.
+
+        Reads of rows wait by themselves, so only an unapplied change of the catalog could make an answer outdated. A
+        `noreply` query has no answer, and its client may disconnect at once, which would cancel it while it waits.
+        """
+        return self._leads.can_serve and self._core.has_lease and (context.noreply or not self._catalog_lock.is_locked)
+
+    def _wait_for_quorum(self, body: bytes, context: QueryContext) -> bool:
+        """Returns whether this member is confirmed as the leader. No query overtakes a write of its connection."""
         connection = connection_of(context)
-        turn = self._order.enter(connection) if context.noreply or connection in self._waiting else None
+        is_ordered = context.noreply or connection in self._waiting or root_has_trait(body, WRITES_ROWS)
+        turn = self._order.enter(connection) if is_ordered else None
         try:
-            if not self._leads.can_read():
+            if not (self._leads.can_read() or self._admits_by_lease(context)):
                 self._confirm_leadership()
             if turn is not None:
                 self._order.wait(turn, self._fibers)

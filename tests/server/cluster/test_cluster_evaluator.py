@@ -34,7 +34,7 @@ class FakeServer:
     """Stands in for the node, the replica and the fiber pool."""
 
     can_serve = True
-    core = None
+    core = catalog_lock = None
     is_paused = False
     current = "fiber"
 
@@ -115,7 +115,8 @@ class LeaderWithoutLease:
         self.clock, rows = Clock(), NoRows()
         self.pool = FiberPool(self.clock, self.clock.seconds)
         self.log = log = SlowLog(rows.catalog, self.pool)
-        log.has_lease, log.is_paused, log.core = False, False, SimpleNamespace(lease_until=0, role=Role.LEADER)
+        log.has_lease = log.is_paused = False
+        log.core = SimpleNamespace(lease_until=0, role=Role.LEADER, has_lease=False)
         self.replica = Replica(log, rows, FakePendingWrites(), self.pool, lambda: 0, require_feature=str)
         inner = SimpleNamespace(start=lambda body, context: body, try_inline=lambda body, context: body)
         self.evaluator = ClusterEvaluator(inner, Forwarding(), log, self.replica, self.pool, lambda name: False)
@@ -131,15 +132,16 @@ class LeaderWithoutLease:
         self.clock.advance(0)
 
 
-def test_queries_wait_for_a_quorum_and_for_earlier_noreply_queries():
+@pytest.mark.parametrize("first", [b"first", b'[1,[56,[[15,["t"]],{}]],{}]'], ids=["noreply", "insert"])
+def test_queries_wait_for_a_quorum_and_for_earlier_writes(first):
     leader = LeaderWithoutLease()
-    leader.send(b"first")
+    leader.send(first)
     leader.log.has_lease = True
     leader.send(b"second")
     assert leader.outcomes == []
     leader.log.reads.pop()(None)
     leader.clock.advance(0)
-    assert leader.outcomes == [b"first", b"second"]
+    assert leader.outcomes == [first, b"second"]
     assert leader.evaluator.try_inline(b"third", CONTEXT) == b"third"
 
 
@@ -150,3 +152,15 @@ def test_waiting_query_is_forwarded_as_soon_as_the_term_ends():
     leader.replica.drop()
     leader.clock.advance(0)
     assert leader.outcomes == [NotLeader]
+
+
+def test_leader_behind_its_followers_delays_only_answers_that_its_catalog_could_outdate():
+    leader = LeaderWithoutLease()
+    leader.log.core.has_lease = True  # but it still may not read
+    assert leader.evaluator.try_inline(b"query", CONTEXT) == b"query"
+    leader.replica.catalog_lock.acquire()
+    leader.send(b"query")
+    leader.send(b"first")
+    assert leader.outcomes == [b"first"]
+    leader.log.reads.pop()(None)
+    assert leader.outcomes == [b"first", b"query"]
