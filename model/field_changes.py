@@ -46,10 +46,15 @@ class FieldChangeKind(IntEnum):
 
 
 class FieldChange(NamedTuple):
-    """A change of one field. items: the JSON of the array items that were added, removed, changed or moved."""
+    """A change of one field.
+
+    items: the JSON of the array items that were added, removed, changed or moved.
+    replaced: the positions of an edited array that another item may have taken.
+    """
 
     kind: FieldChangeKind
     items: frozenset[bytes] = frozenset()
+    replaced: frozenset[int] = frozenset()
 
 
 REPLACED: Final = FieldChange(FieldChangeKind.REPLACED)
@@ -68,9 +73,10 @@ def changes_between(old: Any, new: Any, path: Path) -> Iterator[tuple[Path, Fiel
     elif old.__class__ is new.__class__ is list:
         begin, old_end, new_end = _changed_part(old, new)
         items = frozenset(map(d.dumps, (*old[begin:old_end], *new[begin:new_end])))
-        is_edited = have_same_positions(old, new)
-        yield path, FieldChange(FieldChangeKind.EDITED if is_edited else FieldChangeKind.RESHAPED, items)
-        for at in range(begin, old_end) if is_edited else ():
+        edited = range(begin, old_end) if have_same_positions(old, new) else ()
+        replaced = frozenset(at for at in edited if is_replacement(old[at], new[at], len(old) == 1))
+        yield path, FieldChange(FieldChangeKind.EDITED if edited else FieldChangeKind.RESHAPED, items, replaced)
+        for at in edited:
             yield from changes_between(old[at], new[at], (*path, str(at)))
     else:
         yield path, COUNTED if _is_number(old) and _is_number(new) else REPLACED
@@ -87,7 +93,9 @@ def add_changes(changed: dict[Path, FieldChange], more: Iterable[tuple[Path, Fie
 
 
 def combine_changes(one: FieldChange | None, other: FieldChange) -> FieldChange:
-    both = other if one is None else FieldChange(max(one.kind, other.kind), one.items | other.items)
+    both = other
+    if one is not None:
+        both = FieldChange(max(one.kind, other.kind), one.items | other.items, one.replaced | other.replaced)
     return REPLACED if both.kind == FieldChangeKind.REPLACED or len(both.items) > MAX_ITEMS else both
 
 
@@ -179,7 +187,10 @@ def _changed_part(one: list[Any], other: list[Any]) -> tuple[int, int, int]:
 
 
 def have_same_positions(*arrays: Any) -> bool:
-    """Whether these are arrays of the same objects in the same order: some field identifies each, in all arrays."""
+    """Whether these are arrays of objects in the same order: some field tells them apart, and no identifier differs.
+
+    That field can be equal by chance, so see `is_replacement` before writing into an item.
+    """
     first = arrays[0]
     if not all(array.__class__ is list and len(array) == len(first) for array in arrays) or not first:
         return False
@@ -190,11 +201,11 @@ def have_same_positions(*arrays: Any) -> bool:
         is_key = all(value.__class__ in (str, int, float) for value in values) and len(set(values)) == len(values)
         if is_key and all(is_same(values, other) for other in others):
             pairs = (pair for old, new in pairwise(arrays) for pair in zip(old, new, strict=True))
-            return not any(_is_replacement(old, new, len(first) == 1) for old, new in pairs)
+            return all(is_same(old[key], new[key]) for old, new in pairs if (key := _identifier(old, new)))
     return False
 
 
-def _is_replacement(old: dict[str, Any], new: dict[str, Any], is_single: bool) -> bool:
+def is_replacement(old: dict[str, Any], new: dict[str, Any], is_single: bool) -> bool:
     """Whether another item has evidently taken this one's position."""
     if (identifier := _identifier(old, new)) is not None:
         return not is_same(old[identifier], new[identifier])
@@ -205,8 +216,8 @@ def _is_replacement(old: dict[str, Any], new: dict[str, Any], is_single: bool) -
         return True
     equal = (old.keys() & new.keys()) - changed
     is_named = any(_can_name(name, old[name]) for name in equal)
-    has_other_name = any(_can_name(name, old[name]) and _can_name(name, new[name]) for name in changed)
-    return len(changed) > 1 and (has_other_name or (is_single and not is_named))
+    has_other_label = any(_can_name(name, old[name]) and _can_name(name, new[name]) for name in changed)
+    return len(changed) > 1 and (has_other_label or (is_single and not is_named))
 
 
 def is_still_the_item(before: dict[str, Any], after: dict[str, Any], now: dict[str, Any], is_single: bool) -> bool:
@@ -226,8 +237,18 @@ def is_still_the_item(before: dict[str, Any], after: dict[str, Any], now: dict[s
     if "name" in equal and _can_name("name", now["name"]):
         return True
     is_named = any(_can_name(name, now[name]) for name in equal)
-    has_other_name = any(_can_name(name, after[name]) for name in after.keys() - equal - reverted)
-    return is_named and not has_other_name and len(changed) <= 1 and (len(equal) > 1 or not is_single)
+    has_other_label = any(_can_name(name, after[name]) for name in after.keys() - equal - reverted)
+    return is_named and not has_other_label and len(changed) <= 1 and (len(equal) > 1 or not is_single)
+
+
+def mixes_items(base: dict[str, Any], source: dict[str, Any], merged: dict[str, Any], is_single: bool) -> bool:
+    """Whether `merged`, the item `base` with some fields of `source`, may hold the values of two items."""
+    return is_replacement(base, source, is_single) and not (is_same(source, merged) or _keeps_identity(source, merged))
+
+
+def has_other_name(one: dict[str, Any], other: dict[str, Any]) -> bool:
+    """Whether two items differ in a field such as `name` or `product_id`."""
+    return any(map(_NAME.fullmatch, _changed_names(one, other)))
 
 
 def _keeps_identity(old: dict[str, Any], new: dict[str, Any], ignored: Collection[str] = ()) -> bool:

@@ -10,7 +10,17 @@ from collections.abc import Collection, Iterator
 from typing import Any, Final
 
 from rewinddb.model import datum as d
-from rewinddb.model.field_changes import MISSING, Path, have_same_positions, is_plain_object, is_same, value_at
+from rewinddb.model.field_changes import (
+    MISSING,
+    Path,
+    has_other_name,
+    have_same_positions,
+    is_plain_object,
+    is_replacement,
+    is_same,
+    mixes_items,
+    value_at,
+)
 
 MISSING_TEXT: Final = "missing"  # in place of the JSON of a field that a write removed
 
@@ -43,7 +53,8 @@ class FieldSelection:
         is_row_missing = not path and (base is MISSING or source is MISSING)
         if self.divides(path) and not is_row_missing:
             if have_same_positions(base, source):
-                return [self.merge(one, other, (*path, name)) for name, (one, other) in _children(base, source)]
+                items = _children(base, source)
+                return [self._merge_item(one, other, (*path, name), len(base) == 1) for name, (one, other) in items]
             fields = {
                 name: self.merge(one, other, (*path, name)) for name, (one, other) in _children(*_objects(base, source))
             }
@@ -52,6 +63,16 @@ class FieldSelection:
             if fields:
                 return base if not is_plain_object(base) else {} if is_plain_object(source) else source
         return source if self.includes(path) else base
+
+    def _merge_item(self, base: Any, source: Any, path: Path, is_single: bool) -> Any:
+        """Like `merge`, but does not combine the fields of an array item with those of one that replaced it.
+
+        In doubt, the field is left as it is: an ignored one is kept, and a selected one is not taken.
+        """
+        merged = self.merge(base, source, path)
+        if self.includes(path):
+            return source if has_other_name(base, merged) and is_replacement(base, source, is_single) else merged
+        return base if mixes_items(base, source, merged, is_single) else merged
 
     def differs(self, one: Any, other: Any, path: Path = ()) -> bool:
         """Whether two values differ in a selected field."""

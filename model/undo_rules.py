@@ -31,6 +31,7 @@ from rewinddb.model.field_changes import (
     have_same_positions,
     holds_old_value,
     is_plain_object,
+    is_replacement,
     is_same,
     is_still_the_item,
     merge_array,
@@ -559,9 +560,7 @@ class _RowUndo:
                 return rest or self._revert(path, MISSING)
             if self._is_counter(path) and (number := subtract_delta(before, after, now)) is not None:
                 return self._revert(path, number)
-            if (change is None or change.kind == FieldChangeKind.EDITED) and self._has_same_items(
-                before, after, now, path
-            ):
+            if self._has_same_items(before, after, now, path, change):
                 items = enumerate(zip(before, after, now, strict=True))
                 return [self._value(*values, (*path, str(at))) for at, values in items]
             if change is not None and not any(_is_prefix(path, other) for other in self._conflicts):
@@ -592,13 +591,25 @@ class _RowUndo:
         )
         return now
 
-    def _has_same_items(self, before: Any, after: Any, now: Any, path: Path) -> bool:
+    def _has_same_items(self, before: Any, after: Any, now: Any, path: Path, later: FieldChange | None) -> bool:
         """Whether these are arrays in which each item to revert is still at its position."""
-        return have_same_positions(before, after, now) and all(
-            is_same(old, written)
-            or is_still_the_item(whole if is_plain_object(whole) else old, written, present, len(now) == 1)
-            for at, (old, written, present) in enumerate(zip(before, after, now, strict=True))
-            for whole in [value_at(self._before, (*path, str(at)))]
+        if (later is not None and later.kind != FieldChangeKind.EDITED) or not have_same_positions(before, after, now):
+            return False
+        is_single = len(now) == 1
+
+        def is_in_place(at: int, old: Any, written: Any, present: Any) -> bool:
+            if later is not None and at in later.replaced:
+                return False
+            if is_same(written, present):
+                return True
+            if is_replacement(old, written, is_single) or is_replacement(written, present, is_single):
+                return False
+            whole = value_at(self._before, (*path, str(at)))
+            return is_still_the_item(whole if is_plain_object(whole) else old, written, present, is_single)
+
+        items = enumerate(zip(before, after, now, strict=True))
+        return all(
+            is_same(old, written) or is_in_place(at, old, written, present) for at, (old, written, present) in items
         )
 
     def _overwrite_field(self, after: Any, now: Any, path: Path) -> Any:

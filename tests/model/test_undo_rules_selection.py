@@ -76,3 +76,31 @@ def test_named_item_may_change_in_anything_but_a_reference(name):
     item = {name: "a", "shelf": "B4", "weeks": 1, "variant_id": 1}
     assert undone_discount(item, {"shelf": "C1", "weeks": 2}, []) == ([], 5)
     assert undone_discount(item, {"variant_id": 2}, []) == (["items"], 0)
+
+
+def test_doubt_about_one_item_does_not_block_another():
+    task, line = {"title": "a", "owner_id": 1}, {"title": "b", "price": 5, "qty": 1}
+    handed_on = task | {"owner_id": 2}
+    log = log_of("items", [task, line], [task, line | {"price": 0}], [handed_on, line | {"price": 0, "qty": 2}])
+    assert log.undo(1) == [] and log.row["items"] == [handed_on, line | {"qty": 2}]
+
+
+def test_item_that_was_replaced_and_added_again_is_a_conflict():
+    desk, pen = {"product_id": 1, "qty": 1, "off": 0}, {"product_id": 2, "qty": 1, "off": 0}
+    assert log_of("items", [desk | {"off": 5}], [desk], [pen], [desk]).undo(1) == ["items"]
+
+
+@pytest.mark.parametrize(
+    ("written", "only", "ignore", "kept"),
+    [
+        ({"owner_id": 2, "price": 0}, ["items.0.owner_id"], [], ["price"]),
+        ({"owner_id": 2, "price": 0}, [], ["items.0.owner_id"], ["owner_id"]),
+        ({"name": "pen", "price": 2}, ["items.0.price"], [], ["name", "price"]),
+        ({"name": "pen", "price": 2}, [], ["items.0.price"], []),
+    ],
+)
+def test_selection_divides_an_item_unless_that_would_mix_two(written, only, ignore, kept):
+    item = {"name": "desk", "owner_id": 1, "price": 90, "qty": 1}
+    log = log_of("items", [item], [item | written])
+    assert log.undo(1, fields=FieldSelection(only, ignore)) == []
+    assert log.row["items"] == [item | {name: written[name] for name in kept}]
