@@ -138,10 +138,14 @@ class VaultInventory:
         ]
 
     def vanished(self, vault: VaultDocument) -> list[ImageOutline]:
-        """Like `lost`, but includes the backups that no row of `backups` describes."""
+        """Returns the missing backups that a vault has had since it was added, with or without a row of `backups`."""
         if (listing := self.listing(vault)) is None or self.is_missing(vault):
             return []
-        found = {image.image: job_outline(job, image) for job, image in self.lost(vault)}
+        found = {
+            image.image: job_outline(job, image)
+            for job, image in self.lost(vault)
+            if job.finished and job.finished.epoch_time >= vault.added_s
+        }
         found |= {one.outline.image: one.outline for one in self.unlisted(vault, listing) if one.is_lost}
         return list(found.values())
 

@@ -317,7 +317,7 @@ class VaultTaskRunner:
         """Refreshes the inventory unless it equals a listing for a client, so that the issues agree with both."""
 
         def contents(one: VaultListing) -> object:
-            return {(image.image, image.damage) for image in one.images}, one.log.missing
+            return {(image.image, image.damage) for image in one.outlines()}, one.log.missing, one.damaged
 
         for vault in self._documents.all(VAULTS).values():
             known = self._inventory.listing(vault)

@@ -38,6 +38,7 @@ def successor(start, tmp_path):
         r.table_create("t").run(conn)
         r.table("t").insert(ROWS[0]).run(conn)
         done(conn)
+        r.table_create("after_the_backup").run(conn)
     lost.stop()
     (tmp_path / "nas").rename(tmp_path / "volume")
     (tmp_path / "nas").mkdir(0o700)
@@ -117,11 +118,33 @@ def test_predecessors_backup_is_lost_only_if_nobody_deleted_it(successor, tmp_pa
 
     [directory] = (tmp_path / "main/images").iterdir()
     shutil.rmtree(directory)
+    assert "keeps its history: FAILED" in command(successor, "vault", "check", "main", expect=1)
     command(successor, "verify", expect=1)
     [issue] = issues(conn, "backup_lost")
     assert (issue["info"]["vault"], issue["info"]["images"]) == ("main", [directory.name])
     command(successor, *re.search(r"`rewinddb (expire .*?)`", issue["description"])[1].split())
     assert not issues(conn, "backup_lost")
+
+
+@pytest.mark.extended
+def test_lost_log_of_a_predecessor_is_reported_until_it_is_back(successor, tmp_path):
+    command(successor, "promote")
+    SYSTEM.table("vaults").update({"retention": {"window_days": 14}}).run(successor.connect())
+    command(successor, "vault", "check", "main")
+    (tmp_path / "main/log").rename(tmp_path / "moved")
+    assert "the log entries" in command(successor, "vault", "check", "main", expect=1)
+    (tmp_path / "moved").rename(tmp_path / "main/log")
+    command(successor, "vault", "check", "main")
+
+
+@pytest.mark.extended
+def test_vault_that_is_started_afresh_has_lost_nothing(start, tmp_path):
+    server, root = start(), tmp_path / "vault"
+    for _ in range(2):
+        command(server, "vault", "add", "main", root, "--window-days", 14)
+        for words in (["backup"], ["verify"], ["vault", "check"], ["vault", "remove", "main"]):
+            command(server, *words)
+        shutil.rmtree(root)
 
 
 @pytest.mark.extended

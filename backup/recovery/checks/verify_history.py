@@ -4,19 +4,16 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial
-from itertools import pairwise
 from pathlib import Path
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.checks.verify import VerifyReport, verify
-from rewinddb.backup.vaults.format.plan import missing_entries
 from rewinddb.backup.vaults.format.sealing import UnknownKey
-from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
-from rewinddb.backup.vaults.format.vault_contents import IMAGES, expired_index, list_contents
+from rewinddb.backup.vaults.format.vault_contents import IMAGES, list_contents
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.inheritance.predecessors import Predecessors, find_predecessors
 from rewinddb.backup.vaults.lifecycle.concurrent_deletion import repeat_after_deletions
-from rewinddb.backup.vaults.planning.forks import with_predecessors
+from rewinddb.backup.vaults.planning.forks import history_gaps, with_predecessors
 from rewinddb.backup.vaults.planning.lineage import Inherited
 
 
@@ -67,19 +64,9 @@ def _check_forks(predecessors: Predecessors, report: VerifyReport) -> None:
     """Reports the gaps that no single location shows."""
     vault, parts = predecessors.vault, predecessors.lineage.log_parts(predecessors.own)
     joined = with_predecessors(vault, list_contents(vault))
-    full = [one.log_index for one in joined.images if one.is_whole_server]
-    expired, never_kept = [], []
-    for archive, _, last_index in parts:
-        index = expired_index(vault.at(archive.url))
-        expired.append(index if last_index is None else min(index, last_index))
-    for _, (newer, first_index, _) in pairwise(parts):
-        if newer.predecessor_index is not None:  # this vault was behind when the predecessor was lost
-            never_kept.append((newer.predecessor_index + 1, first_index - 1))
-        else:  # the retention of earlier versions has deleted log after the fork without a record
-            never_kept.append((first_index, min((one for one in full if one >= first_index), default=0)))
-    for first, last in missing_entries(joined.images, joined.segments, joined.marks, max(expired)):
+    for first, last, is_lost in history_gaps(vault, joined, parts):
         gap = f"the log lacks the entries {first} to {last}: points in time in between cannot be restored"
-        if max(full) >= last and not IndexRanges(never_kept).gaps(first, last):
+        if not is_lost:
             report.notes.append(gap)
         elif not any(gap in problem for problem in report.problems):
             report.add(gap)

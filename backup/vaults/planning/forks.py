@@ -6,18 +6,20 @@ backup. The result is only for reading: whatever writes or deletes works on one 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import dropwhile
+from itertools import dropwhile, pairwise
 from typing import Final
 
+from rewinddb.backup.vaults.format.access import VaultMissing
 from rewinddb.backup.vaults.format.manifest import SliceName
-from rewinddb.backup.vaults.format.plan import IdleMark, StopPoint
+from rewinddb.backup.vaults.format.plan import IdleMark, StopPoint, missing_entries
 from rewinddb.backup.vaults.format.sealing import UnknownKey
+from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.format.vault import Vault
-from rewinddb.backup.vaults.format.vault_contents import InheritedLog, VaultContents, list_contents
+from rewinddb.backup.vaults.format.vault_contents import InheritedLog, VaultContents, expired_index, list_contents
 from rewinddb.backup.vaults.planning.history_choice import common_prefix
-from rewinddb.backup.vaults.planning.lineage import Inherited
+from rewinddb.backup.vaults.planning.lineage import Inherited, LogPart
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget
 from rewinddb.backup.vaults.planning.successors import (
     base_url,
@@ -100,6 +102,36 @@ def _joined(older: VaultContents, newer: VaultContents, part: InheritedLog) -> V
         sizes={**older.sizes, **newer.sizes},
         inherited=(part, *newer.inherited),
     )
+
+
+def history_gaps(vault: Vault, joined: VaultContents, parts: Sequence[LogPart]) -> Iterator[tuple[int, int, bool]]:
+    """Yields (first, last, is_lost) for each gap in a joined log that retention does not explain.
+
+    A gap is no loss if this vault never had those entries, and a base backup follows it.
+    """
+    full = [one.log_index for one in joined.images if one.is_whole_server]
+    expired, never_kept = [], []
+    for archive, _, last_index in parts:
+        index = expired_index(vault.at(archive.url))
+        expired.append(index if last_index is None else min(index, last_index))
+    for _, (newer, first_index, _) in pairwise(parts):
+        if newer.predecessor_index is not None:  # this vault was behind when the predecessor was lost
+            never_kept.append((newer.predecessor_index + 1, first_index - 1))
+        else:  # the retention of earlier versions has deleted log after the fork without a record
+            never_kept.append((first_index, min((one for one in full if one >= first_index), default=0)))
+    for first, last in missing_entries(joined.images, joined.segments, joined.marks, max(expired)):
+        yield first, last, max(full) < last or bool(IndexRanges(never_kept).gaps(first, last))
+
+
+def lost_inherited_entries(vault: Vault, joined: VaultContents) -> list[tuple[int, int]]:
+    """Returns the lost ranges of a joined log that begin at a predecessor's location."""
+    if not joined.inherited:
+        return []
+    lineage = read_lineage(vault.url, vault.at)
+    if (own := lineage.at(vault.url)) is None:
+        raise VaultMissing(vault)
+    gaps = history_gaps(vault, joined, lineage.log_parts(own))
+    return [(first, last) for first, last, is_lost in gaps if is_lost and first <= joined.inherited[-1].last_index]
 
 
 def cut_segments(segments: Iterable[SliceName], last: int) -> list[SliceName]:

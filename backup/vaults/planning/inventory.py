@@ -18,7 +18,7 @@ from rewinddb.backup.vaults.format.plan import IdleMark, RestorableRange, missin
 from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import DamagedLabel, Vault
 from rewinddb.backup.vaults.format.vault_contents import list_contents, lost_holds
-from rewinddb.backup.vaults.planning.forks import with_predecessors
+from rewinddb.backup.vaults.planning.forks import lost_inherited_entries, with_predecessors
 from rewinddb.backup.vaults.planning.restorable import Restorable, survey
 from rewinddb.model.documents import Document
 from rewinddb.server.host.disks import disks_of
@@ -103,18 +103,20 @@ def list_vault(vault: Vault, known_mark: IdleMark | None = None) -> VaultListing
     contents, label = restorable.contents, None
     with suppress(DamagedLabel):  # the backups may still be intact; `verify` reports the label
         label = vault.label()
+    directory, joined = local_directory(vault.url), restorable
+    if label is not None and "fork_index" in label:
+        with suppress(UnknownKey):
+            joined = replace(restorable, contents=with_predecessors(vault, contents))
     readable = (one for one in contents.segments if one.name not in contents.archived)
+    missing = lost_inherited_entries(vault, joined.contents)
+    missing += missing_entries(contents.images, readable, (), contents.expired_index)
     log = ListedLog(
         len(contents.segments),
         sum(segment.stored_bytes for segment in contents.segments),
         min((segment.first_index for segment in contents.segments), default=None),
         max((segment.last_index for segment in contents.segments), default=None),
-        missing_entries(contents.images, readable, (), contents.expired_index) or UNSET,
+        missing or UNSET,
     )
-    directory, joined = local_directory(vault.url), restorable
-    if label is not None and "fork_index" in label:
-        with suppress(UnknownKey):
-            joined = replace(restorable, contents=with_predecessors(vault, contents))
     damaged = [*restorable.unreadable_objects(), *lost_holds(vault, contents)]
     for part in joined.contents.inherited:
         damaged += lost_holds(part.vault, replace(joined.contents, held=part.held))
