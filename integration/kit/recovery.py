@@ -56,7 +56,7 @@ def read_state(conn):
 def replicated_part(state):
     """A proxy's drivers read its source. A replica has other IDs, no passwords, and grants with the same effect.
 
-    For a minute, it keeps dropped databases without their tables, and deleted users without their permissions.
+    For a minute, it keeps dropped databases without their tables, and deleted users.
     Indexes and write hooks are compared by their `query`, because RethinkDB's `function` also has backtrace IDs.
     """
     part = {key: value for key, value in state.items() if key[0] == "row"}
@@ -95,6 +95,12 @@ def _is_forwarding(conn):
     return set(servers.run(conn)) != set(_locally(servers).run(conn))
 
 
+def _deleted_grantees(conn):
+    """The users that a proxy's source no longer has, and that still have permissions on its replicas."""
+    grants = SYSTEM.table("permissions").filter(lambda row: row["database"] != "rethinkdb")
+    return set(_locally(grants["user"].distinct()).run(conn)) - set(SYSTEM.table("users")["id"].run(conn))
+
+
 def check_recovery(server, conn, password=""):
     """Restores each healthy vault and compares it with the server. Returns how many it has checked."""
     if not healthy_vaults(conn):
@@ -103,6 +109,7 @@ def check_recovery(server, conn, password=""):
     if _is_forwarding(conn):
         compared, tables = replicated_part, SYSTEM.table("table_config").pluck("db", "name").distinct()
         wait_until(lambda: _locally(tables).run(conn) == tables.run(conn), "the replication of the source's catalog")
+        wait_until(lambda: not _deleted_grantees(conn), "the replication of the source's deleted users")
         password = password if _locally(SYSTEM.table("users").get("admin")["password"]).run(conn) else ""
 
     def compare():

@@ -2,6 +2,7 @@
 
 from contextlib import ExitStack
 
+import pytest
 from rethinkdb import r
 
 from integration.kit.replication import in_sync, rewinddb, rows, same
@@ -12,6 +13,7 @@ from integration.kit.waiting import wait_until
 TABLES = {"shop": r.db("shop").table("items"), "logs": r.db("logs").table("items")}
 
 
+@pytest.mark.no_recovery_check("each vault has only a part of what its proxy serves, and the test restores both")
 def test_each_server_backs_up_and_restores_its_part(start, tmp_path):
     with ExitStack() as stack:
         first = RethinkDB(tmp_path / "first")
