@@ -15,7 +15,7 @@ MAX_STALL_MS = 200  # of CPU time: a third of the default election timeout
 
 @pytest.mark.timeout(3600)
 @pytest.mark.no_recovery_check("it runs a drill and restores every table")
-def test_no_operation_stalls_a_member(tmp_path, record_property):
+def test_no_operation_stalls_a_member(tmp_path):
     with closing(Deployment(tmp_path, is_proxied=False, has_web=True)) as deployment:
         customers = Customers(deployment.deploy())
         customers.grow(3000)
@@ -23,7 +23,6 @@ def test_no_operation_stalls_a_member(tmp_path, record_property):
 
         costs = {name: measure(deployment.members, action) for name, action in customers.operations().items()}
 
-        record_property("costs", costs)
         assert {name: cost.stall_ms for name, cost in costs.items() if cost.stall_ms > MAX_STALL_MS} == {}
         assert customers.elections() == elections > 0
 
