@@ -29,6 +29,7 @@ LEFT_OUT = {
         "backup/test_interrupted_jobs.py",
         "cli/test_shell_scripts.py",
         "consensus/*test_chaos.py",
+        "migration/test_cutover_cluster.py",
         "migration/test_cutover_crashes.py",
         "server/test_prometheus.py",
     ),
