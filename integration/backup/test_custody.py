@@ -117,6 +117,7 @@ def test_predecessors_backup_is_lost_only_if_nobody_deleted_it(successor, tmp_pa
     assert "inherited" not in vault(conn, "nas")["inventory"] and not issues(conn, "backup_lost")
 
     [directory] = (tmp_path / "main/images").iterdir()
+    assert [one["image"] for one in vault(conn, "main")["inventory"]["inherited"]] == [directory.name]
     shutil.rmtree(directory)
     assert "keeps its history: FAILED" in command(successor, "vault", "check", "main", expect=1)
     command(successor, "verify", expect=1)
