@@ -766,6 +766,7 @@ export interface SourceDocument {
   configured?: SourceSettings;
   compare: ComparisonRequest | null;
   replace: boolean;
+  is_resumed: boolean;
 }
 
 export interface SourceSettings {
