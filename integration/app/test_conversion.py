@@ -51,6 +51,7 @@ def refusal(directory, *flags, command=COMMAND):
     return done.stderr
 
 
+@pytest.mark.no_recovery_check("the cluster has no quorum once the converted server has stopped")
 def test_converted_server_answers_as_rethinkdb_did_and_has_every_feature(start, tmp_path):
     recording = Recording("clean", tmp_path / "volume")
     before = digests(recording.path)
