@@ -59,11 +59,13 @@ def test_stalled_stream_retains_the_log_up_to_the_limit(start, short_log, tmp_pa
     fill(conn, 5)
     wait_until(lambda: is_refused(conn, before), "a trimmed log")
     assert "--initial" in run_cli(*command, "--follow", expect=1).stderr
-    position = read_puts(stream, 50)["position"]
-    fill(conn, 14)
-    wait_until(lambda: is_refused(conn, position), "a trimmed log")
+    read_puts(stream, 50)
+    fill(conn, 4)  # more than the stream reads ahead of its client
+    unread = next(DB.changes().limit(1).run(conn))["position"]
+    fill(conn, 12)
+    wait_until(lambda: is_refused(conn, unread), "a trimmed log")
     with pytest.raises(errors.ReqlOpFailedError, match=r"^Cannot resume"):
-        read_puts(stream, 140)
+        read_puts(stream, 160)
 
 
 def test_purge_ends_a_stalled_snapshot_but_not_a_current_stream(start):
