@@ -10,6 +10,7 @@ answers, the test fails. It opts out with a reason:
 import sys
 import time
 from collections import Counter
+from functools import wraps
 from inspect import signature
 from pathlib import Path
 
@@ -40,6 +41,7 @@ def pytest_configure(config):
         return
     plain, parameters = net.Connection.__init__, signature(net.Connection.__init__)
 
+    @wraps(plain)  # `--deployed` reads the signature too
     def record_login(*arguments, **options):
         given = parameters.bind(*arguments, **options).arguments
         login = {"password": given["password"] or given["auth_key"] or "", "ssl": given["ssl"]}
