@@ -16,15 +16,13 @@ from integration.kit.clusters import branch_port_flags
 from integration.kit.console import browser, page, people  # noqa: F401  (fixtures
 from integration.kit.deployed import stand_in
 from integration.kit.deployed.deployment import Deployment
-from integration.kit.forking.servers import ForkedServers
+from integration.kit.forking.servers import FORKED_SERVERS, ForkedServers
 from integration.kit.readers import BY_READERS
 from integration.kit.replication import impatient, source, there  # noqa: F401  (fixtures
 from integration.kit.server_watch import pytest_runtest_teardown, watch_servers  # noqa: F401  (a hook and a fixture
 from integration.kit.upstream import behind, front  # noqa: F401  (fixtures
 from integration.suites import is_extended, is_left_to_upgrades, missing_requirement, needs_real_starts
 from rewinddb.app.server_process import COMMAND
-
-FORKED_SERVERS = pytest.StashKey[ForkedServers]()
 
 
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects

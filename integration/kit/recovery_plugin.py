@@ -10,6 +10,7 @@ answers, the test fails. It opts out with a reason:
 import sys
 import time
 from collections import Counter
+from contextlib import nullcontext
 from functools import wraps
 from inspect import signature
 from pathlib import Path
@@ -19,6 +20,7 @@ import pytest
 from rethinkdb import errors, net, r
 
 from integration.kit.clusters import Cluster
+from integration.kit.forking.servers import FORKED_SERVERS
 from integration.kit.recovery import check_recovery
 from integration.kit.server_watch import running_servers
 from integration.kit.vaults import SYSTEM
@@ -64,7 +66,8 @@ def pytest_runtest_call(item):
         return (yield)
 
     def check(servers):
-        item.user_properties.extend((PROPERTY, outcome) for outcome in _check_servers(servers))
+        with nullcontext() if item.config.getoption("--real-starts") else item.config.stash[FORKED_SERVERS].enabled():
+            item.user_properties.extend((PROPERTY, outcome) for outcome in _check_servers(servers))
 
     def check_before(close, servers_of):
         def checked(owner, *arguments):

@@ -9,6 +9,8 @@ environment, working directory and resource limits, and its workers are its chil
                        ├─ workers, and the fork servers of jobs and branches
                        └─ readers    always new interpreters
 
+`restore --to latest` is forked too, since every recovery check runs it.
+
 A fork differs from a new interpreter in these ways:
 
 - It has imported more modules. Tests of startup, memory and file descriptors therefore need real starts, and

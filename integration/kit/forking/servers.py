@@ -5,6 +5,9 @@ import subprocess
 import sys
 import threading
 from collections import Counter
+from contextlib import contextmanager
+
+import pytest
 
 from integration import ROOT
 from integration.kit.forking.client import fork_from, intercept_starts
@@ -18,6 +21,8 @@ FORKABLE_PROGRAMS = (
     ("integration.kit.faults.pausing_server",),
 )
 """What follows `python -m`. These also work if all modules have been imported before them."""
+FORKABLE_RESTORE = ("-m", "rewinddb", "restore", "--to", "latest")
+"""How tests read back a vault. The imports are nine tenths of its cost."""
 FORKABLE_PATCHES = {
     "fast_aging",
     "fast_compaction",
@@ -27,7 +32,19 @@ FORKABLE_PATCHES = {
     "small_caches",
 }
 """The patches that do the same in every process: on import, they read no arguments and set no signal handlers."""
-STARTUP_VARIABLES = ("PYTHON", "SERVER_PATCHES", "LANG", "LC_", "TZ", "MALLOC_", "OPENSSL_", "SSL_", "HOME", "TMPDIR")
+STARTUP_VARIABLES = (
+    "PYTHON",
+    "SERVER_PATCHES",
+    "LANG",
+    "LC_",
+    "TZ",
+    "MALLOC_",
+    "OPENSSL_",
+    "SSL_",
+    "HOME",
+    "TMPDIR",
+    "FSSPEC_",
+)
 """The prefixes of variables that take effect before or during the imports. A template has its forks' values."""
 HASH_SEEDS = 2
 MAX_TEMPLATES = 6  # of about 100 MB each
@@ -63,6 +80,15 @@ class ForkedServers:
         if sys.platform == "linux":
             intercept_starts(self._fork)
 
+    @contextmanager
+    def enabled(self):
+        """Forks even in a test that needs real starts: for processes that are not its subject."""
+        was_enabled, self.is_enabled = self.is_enabled, True
+        try:
+            yield
+        finally:
+            self.is_enabled = was_enabled
+
     def close(self):
         self.is_enabled = False
         while self._templates:
@@ -81,11 +107,14 @@ class ForkedServers:
             return fork_from(template.control, request)
 
 
+FORKED_SERVERS = pytest.StashKey[ForkedServers]()
+
+
 def _is_forkable(request):
     words, variables = tuple(request.command[1:]), request.environment
+    is_server = "serve" in words[:5] and any(words[: len(one) + 1] == ("-m", *one) for one in FORKABLE_PROGRAMS)
     return (
-        any(words[: len(program) + 1] == ("-m", *program) for program in FORKABLE_PROGRAMS)
-        and "serve" in words[:5]
+        (is_server or words[: len(FORKABLE_RESTORE)] == FORKABLE_RESTORE)
         and len(request.descriptors) == 3
         and not variables.keys() & {"LD_PRELOAD", "PYTHONSAFEPATH"}
         and FORKABLE_PATCHES.issuperset(variables.get("SERVER_PATCHES", "").split())

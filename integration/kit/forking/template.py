@@ -27,6 +27,7 @@ READER = "rewinddb.app.reader"
 PRELOADED = (
     "rewinddb.cli.main",
     "rewinddb.cli.serve",
+    "rewinddb.cli.restore",
     "rewinddb.app.daemon",
     "rewinddb.app.assembly",
     "rewinddb.app.lifecycle",
@@ -183,7 +184,7 @@ def main():
     os.write(reply, str(os.getpid()).encode())
     os.close(reply)
     place_descriptors(list(request.descriptors), received)
-    if not of_worker:
+    if not of_worker and "serve" in request.command:
         unshare_memory()
     run(request.command)
 

@@ -11,7 +11,7 @@ import psutil
 import pytest
 from rethinkdb import r
 
-from integration.conftest import FORKED_SERVERS
+from integration.kit.forking.servers import FORKED_SERVERS
 from integration.kit.forking.template import WORKER
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import StartupFailed
