@@ -173,9 +173,15 @@ def _run_job_on_stdio() -> int:
 
 
 def _preload(kind: str) -> None:
-    load_handler(kind)
-    for module in LAZY_IMPORTS.get(kind, ()):
-        import_module(module)
+    tag, _, scheme = kind.partition(" ")
+    load_handler(tag)
+    with gc_paused_for_imports():
+        for module in LAZY_IMPORTS.get(tag, ()):
+            import_module(module)
+        if scheme:
+            from rewinddb.backup.stores.factory import import_client
+
+            import_client(f"{scheme}://")
 
 
 def _lower_priority(niceness: int) -> None:

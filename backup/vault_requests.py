@@ -9,6 +9,7 @@ from pathlib import Path
 
 from msgspec import UNSET, Struct, UnsetType
 
+from rewinddb.backup.stores.factory import BUCKET_SCHEMES, SSH_SCHEMES
 from rewinddb.backup.vaults.archiving.writers import ServerJob, Writer
 from rewinddb.backup.vaults.format.access import VaultRef
 from rewinddb.backup.vaults.format.claims import NewestClaim
@@ -315,6 +316,10 @@ class SyncReport(Struct, frozen=True):
 
 class VaultRequest(SimpleRequest[ResultT], frozen=True, kw_only=True):
     vault: VaultRef
+
+    def store_scheme(self) -> str:
+        scheme = self.vault.access.url.partition("://")[0]
+        return scheme if scheme in BUCKET_SCHEMES | SSH_SCHEMES else ""  # another client might start a thread on import
 
 
 class WriteRequest(VaultRequest[ResultT], frozen=True, kw_only=True):

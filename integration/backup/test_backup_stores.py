@@ -15,7 +15,7 @@ from rewinddb.backup.vaults.format.sealing import key_id, new_key
 from rewinddb.backup.vaults.format.vault import VaultUnavailable
 from tests.backup.sftp_server import PASSWORD
 
-pytestmark = pytest.mark.timeout(400)  # each child process imports the store's client again
+pytestmark = pytest.mark.timeout(400)  # a test runs every kind of job
 
 
 def test_vault_on_s3(start, tmp_path, s3):  # noqa: F811

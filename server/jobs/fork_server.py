@@ -4,8 +4,9 @@ Starting Python and importing a job's modules costs far more than most previews 
 
 The protocol has two kinds of Unix stream sockets:
 
-    control   from the server: the job kind, padded to KIND_BYTES, with four file descriptors attached (the
-              child's stdin, stdout and stderr, and its status socket). End of file stops the fork server.
+    control   from the server: the job kind (its tag and its store's scheme), padded to KIND_BYTES, with four file
+              descriptors attached (the child's stdin, stdout and stderr, and its status socket). End of file stops
+              the fork server.
     status    from the server: end of file kills the child. To the server: the exit code in decimal, then end of file.
 
 Only the fork server signals and reaps its children, so a signal cannot reach a process that has reused a PID. It never

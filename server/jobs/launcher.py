@@ -221,7 +221,7 @@ class WorkerLauncher:
 
     async def _spawn(self, worker: Worker[Any, Any], request: AnyRequest) -> None:
         environment = {**MALLOC_ENVIRONMENT, **os.environ, "PYTHONUNBUFFERED": "1"}
-        kind = str(request.__struct_config__.tag)
+        kind = f"{request.__struct_config__.tag} {request.store_scheme()}".rstrip()
         try:
             if request.is_long_running or self._is_stopped:
                 await spawn(self._loop, worker, self._command, environment)

@@ -38,6 +38,10 @@ class WorkerRequest(msgspec.Struct, Generic[ResultT, EventT, CommandT], tag_fiel
     is_long_running: ClassVar[bool] = False
     """Such a worker is not forked, because it would keep the fork server in memory."""
 
+    def store_scheme(self) -> str:
+        """The URL scheme of the job's remote store, if any. The fork server imports its client for all later jobs."""
+        return ""
+
 
 AnyRequest = WorkerRequest[Any, Any, Any]
 

@@ -9,11 +9,12 @@ import time
 from queue import SimpleQueue
 from typing import Never, NoReturn, get_args, get_type_hints
 
+import psutil
 import pytest
 import pytest_twisted
 
 from rewinddb.app import worker
-from rewinddb.backup.vault_requests import CaptureImage, ListVault
+from rewinddb.backup.vault_requests import CaptureImage, ListVault, ProbeVault
 from rewinddb.backup.vaults.archiving.writers import ServerJob
 from rewinddb.backup.vaults.format.access import VaultMissing, VaultRef, access_for_url
 from rewinddb.server.jobs.launcher import COMMAND, WorkerFailed, WorkerLauncher
@@ -80,3 +81,20 @@ def test_worker_is_niced_ignores_signals_and_exits_with_its_input(tmp_path):
             process.send_signal(number)
         process.stdin.close()
         assert process.wait(60) == worker.EXIT_ORPHANED
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("url", "client"), [("s3://bucket/vault", "s3fs"), ("sftp://127.0.0.1/vault", "asyncssh")])
+@pytest_twisted.ensureDeferred
+async def test_jobs_share_one_import_of_a_stores_client(url, client, tmp_path, capfd, caplog):
+    """The jobs fail on their missing options, after they have asked for the client and before any request."""
+    request = ProbeVault(vault=VaultRef(access_for_url(url, options_file=str(tmp_path / "missing"))))
+    launcher = WorkerLauncher(asyncio.get_event_loop(), time.monotonic, (COMMAND[0], "-X", "importtime", *COMMAND[1:]))
+    others = set(psutil.Process().children())
+    for _ in range(2):
+        with pytest.raises(WorkerFailed, match="cannot be read"):
+            await launcher.start(request).done
+    [fork_server] = set(psutil.Process().children()) - others
+    assert fork_server.num_threads() == 1
+    launcher.stop()
+    assert f" {client}." in capfd.readouterr().err and f" {client}." not in caplog.text
