@@ -187,7 +187,7 @@ def _changed_part(one: list[Any], other: list[Any]) -> tuple[int, int, int]:
 
 
 def have_same_positions(*arrays: Any) -> bool:
-    """Whether these are arrays of objects in the same order: some field tells them apart, and no identifier differs.
+    """Whether these are arrays of objects in the same order: some field distinguishes them, and no identifier differs.
 
     That field can be equal by chance, so see `is_replacement` before writing into an item.
     """

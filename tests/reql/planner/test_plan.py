@@ -90,6 +90,7 @@ def queries(rng, is_stable):
     yield table.filter({"b": 1}).order_by(r.desc("t")).limit(3)
     yield table.order_by(r.desc("id")).limit(3)
     yield table.filter(r.row["s"].match("^abb") | (r.row["id"] == 1))
+    yield table.filter(r.row["tags"].default([]).contains(20))  # in no row, so no sample makes a scan look cheaper
     yield table.order_by("a").count()
     yield table.filter(r.expr([B, A]) > [0, 1]).order_by("b", "a").without("s").limit(3)
     yield table.pluck("id", "a").filter({"a": 1})
