@@ -73,7 +73,7 @@ class Bench:
                 expected = tables(proxy.conn)["shop.orders"]["changes"] + rows
                 began_s, cpu_s = time.monotonic(), cpu_seconds(proxy.server.pid) + self._source_cpu_s()
                 ORDERS.update({"at": began_s}, durability="soft").run(self.there)
-                wait_until(lambda: tables(proxy.conn)["shop.orders"]["changes"] == expected)
+                wait_until(lambda: tables(proxy.conn)["shop.orders"]["changes"] == expected, pause_s=0.05)
                 cpu_us.append(1e6 * (cpu_seconds(proxy.server.pid) + self._source_cpu_s() - cpu_s) / rows)
                 return rows / (time.monotonic() - began_s)
 

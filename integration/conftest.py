@@ -21,7 +21,7 @@ from integration.kit.readers import BY_READERS
 from integration.kit.replication import impatient, source, there  # noqa: F401  (fixtures
 from integration.kit.server_watch import pytest_runtest_teardown, watch_servers  # noqa: F401  (a hook and a fixture
 from integration.kit.upstream import behind, front  # noqa: F401  (fixtures
-from integration.suites import is_extended, is_left_to_upgrades, missing_requirement, needs_real_starts
+from integration.suites import is_extended, is_left_to_upgrades, missing_requirement, needs_real_starts, starts_first
 from rewinddb.app.server_process import COMMAND
 
 
@@ -34,6 +34,7 @@ def pytest_collection_modifyitems(config, items):
             item.add_marker(pytest.mark.extended)
         if is_left_to_upgrades(item):
             item.add_marker(pytest.mark.release)
+    items.sort(key=starts_first, reverse=True)
     if config.getoption("--by-readers"):
         own = [item for item in items if item.get_closest_marker("own_placement")]
         config.hook.pytest_deselected(items=own)

@@ -72,6 +72,9 @@ The only test of a guarantee about data does not belong here. A single case can 
 PROMISES = (f"test_released_data.py::*{RELEASES[-1]}*]", "test_guides.py::*quick-start]", "test_public_surface.py*")
 """Exceptions that CI runs, so that what worked with the previous release keeps working."""
 
+LONGEST = ("test_guides.py::*on_one_server", "test_sharded_recovery.py*", "test_change_stream_model.py*")
+"""These start first. At the end of a run, they would leave all other workers idle for minutes."""
+
 REAL_STARTS = (
     # Startup, shutdown, packaging, and the resources of a process
     "test_conversion.py::test_probes*",
@@ -171,6 +174,10 @@ def is_extended(item):
 
 def is_left_to_upgrades(item):
     return matches(item, ("test_released_data.py*",)) and not matches(item, PROMISES)
+
+
+def starts_first(item):
+    return matches(item, LONGEST)
 
 
 def needs_real_starts(item):

@@ -256,7 +256,9 @@ def test_hanging_vault_times_out_and_blocks_no_other(start, tmp_path):
     r.table_create("t").run(conn)
     r.table("t").insert([{"text": os.urandom(300).hex()} for _ in range(300)]).run(conn)
     SYSTEM.table("backups").insert({"id": "b", "max_bytes_per_s": 60_000}).run(conn)
-    first, second = wait_until(lambda: len(workers := children_of(server, "/backup/checkpoint-")) == 2 and workers)
+    first, second = wait_until(
+        lambda: len(workers := children_of(server, "/backup/checkpoint-")) == 2 and workers, pause_s=0.05
+    )
     os.kill(first, signal.SIGSTOP)
     wait_until(lambda: not psutil.pid_exists(second))
     assert SYSTEM.table("backups").get("b")["state"].run(conn) == "running"

@@ -361,6 +361,7 @@ class Cluster:
         wait_until(
             lambda: sum(row["role"] == "voter" and row["health"] == "ok" for row in self.rows()) == count,
             f"{count} voters",
+            pause_s=0.2,  # each poll logs in
         )
 
     def leader(self, deadline_s=DEADLINE_S):

@@ -49,6 +49,7 @@ EXPECTED_FAILURES = {
 }
 """The tests that expect a wrong result, each with that result. They may pass by chance."""
 
+LONGEST_FILE = "test_sharded_recovery.py"  # starts first, so that no worker waits for it at the end
 EXPECTED_FAILURE_TIMEOUT_S = 120  # such a test may wait for the wrong result, which never comes
 
 
@@ -63,6 +64,7 @@ def pytest_ignore_collect(collection_path, config):
 def pytest_collection_modifyitems(config, items):
     config.hook.pytest_deselected(items=[item for item in items if is_left_out(item.nodeid)])
     items[:] = [item for item in items if not is_left_out(item.nodeid)]
+    items.sort(key=lambda item: item.path.name != LONGEST_FILE)
     for item in items:
         if wrong_result := EXPECTED_FAILURES.get(item.nodeid.removeprefix("integration/")):
             item.add_marker(pytest.mark.xfail(reason=wrong_result))
