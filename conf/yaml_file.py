@@ -13,6 +13,7 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
 
 MAX_NUMBER_CHARACTERS = 100
+MAX_BRACKET_DEPTH = 50
 
 
 def read_yaml(path: Path) -> dict[str, Any]:
@@ -38,6 +39,12 @@ def read_yaml(path: Path) -> dict[str, Any]:
 
 class _StrictLoader(yaml.SafeLoader):
     """A YAML loader that rejects duplicate keys and reports a line number with every error."""
+
+    def fetch_flow_collection_start(self, token_class: type[yaml.Token]) -> None:
+        """Limits the open brackets, because the scanner visits all of them for each token."""
+        if self.flow_level >= MAX_BRACKET_DEPTH:
+            raise RecursionError
+        super().fetch_flow_collection_start(token_class)  # type: ignore[no-untyped-call]
 
     def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
         try:
