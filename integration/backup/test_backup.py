@@ -330,12 +330,11 @@ def test_reported_backups_survive_random_kills(start, tmp_path, rng):
         wait_until(lambda conn=conn: SYSTEM.table("backups").filter(r.row["finished"].eq(None)).is_empty().run(conn))
         assert done(conn, "backup_tasks", task="verify", depth="rows")["result"]["main"]["problems"] == []
         for row in SYSTEM.table("backups").get_all(f"{round_number}-0", f"{round_number}-1").run(conn):
+            assert row["state"] == "successful" or "interrupted" in row["error"]
             if row["state"] == "successful":  # retention keeps both backups of the newest round
                 [stored] = row["images"]
                 assert (tmp_path / "vault" / "images" / stored["image"] / "manifest").exists()
                 assert row["rows"] == len(rows)
-            else:
-                assert "interrupted" in row["error"]
     last = done(conn)
     shipped(conn)
     report = done(conn, "backup_tasks", task="verify", depth="rows")["result"]["main"]

@@ -211,7 +211,7 @@ def test_no_duplicate_survives_a_build_beside_plain_and_atomic_writes(seed):
     server = unique_server([{"id": key, "u": -key} for key in range(100, 140)])
     build, calls = server.start(T.index_create("u", unique=True)), []
     for step in range(150):
-        if step > 2 * seed and rng.random() < 0.4:
+        if step > 2 * (seed % 20) and rng.random() < 0.4:
             writes = [random_write(rng) for _ in range(rng.randint(1, 2))]
             calls.append(server.start(r.expr(writes), atomic=rng.random() < 0.5))
         server.step()
@@ -221,6 +221,7 @@ def test_no_duplicate_survives_a_build_beside_plain_and_atomic_writes(seed):
             stored = [row for _, row in server.world.machine.store.scan(1)]
             assert len({row.partition(b'"u"')[2] for row in stored}) == len(stored)
     server.run_until(lambda: all(call.is_done for call in [build, *calls]))
+    assert calls
     assert all(call.error is None or isinstance(call.error, ReqlOpFailedError) for call in [build, *calls])
     assert ("u" in server.run(T.index_list())) == (build.error is None)
     assert build.error is not None or server.run(T["u"].distinct().count().eq(T.count()))

@@ -65,7 +65,7 @@ def test_each_object_is_read_once_in_any_order_within_the_limit(vault, monkeypat
     with prefetching(vault, [ListedObject(name, len(content)) for name, content in unread.items()]) as ahead:
         vault.get_stored = lambda name: fetched.append(name) or get(name)
         while unread:
-            name = rng.choice(list(unread)[: seed + 1])
+            name = rng.choice(list(unread)[: seed % 10 or None])
             assert ahead.get_stored(name) == unread.pop(name)
             assert sum(len(unread.get(name, b"")) for name in fetched) <= 100
     assert len(fetched) == 40
