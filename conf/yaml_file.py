@@ -44,7 +44,7 @@ class _StrictLoader(yaml.SafeLoader):
         """Limits the open brackets, because the scanner visits all of them for each token."""
         if self.flow_level >= MAX_BRACKET_DEPTH:
             raise RecursionError
-        super().fetch_flow_collection_start(token_class)  # type: ignore[no-untyped-call]
+        super().fetch_flow_collection_start(token_class)
 
     def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
         try:

@@ -239,3 +239,9 @@ def test_existing_data_in_literal_tilde_directory_is_detected(monkeypatch, tmp_p
     (tmp_path / "home").mkdir()
     before.rename(tmp_path / "home" / "data")
     assert load(None, {"server.data_dir": "~/data"}).server.data_dir == f"{tmp_path}/home/data"
+
+
+def test_deep_nesting_is_refused_before_the_rest_is_scanned(tmp_path):
+    (path := tmp_path / "deep.yaml").write_text("[" * 60 + "@")
+    with pytest.raises(BadSetting, match="nested too deeply"):
+        load(path)
