@@ -59,7 +59,10 @@ OPT_OUTS = {
         "test_drivers.py::*twisted]",
     ),
     "it configures TLS itself": ("test_replication_faults.py::test_source_with_tls", "test_tls.py*"),
-    "its server is a proxy, so the logins are those of another server": ("test_older_source.py::test_proxy_relays*",),
+    "its server is a proxy, so the logins are those of another server": (
+        "test_older_source.py::test_proxy_relays*",
+        "test_sharded_source.py*",
+    ),
     "its client cannot be given the certificate and the password": (
         "test_beside_rethinkdb.py::*requires_empty_servers",
         "test_drivers_js.py*",
