@@ -21,7 +21,7 @@ from rewinddb.reql.syntax.ids import Term
 
 FEEDS: Final = 3
 CHANGES: Final = 6
-TIMEOUT_S: Final = 1.0
+TIMEOUT_S: Final = 5.0
 QUIET_S: Final = 0.03
 STOP: Final = b"[3]"
 _PARTIAL: Final = 3
@@ -129,11 +129,13 @@ class Listener:
         self.received: dict[int, list[str]] = {}
 
     def open(self, feeds: list[Any]) -> None:
-        """Opens the feeds, using their indexes as tokens."""
+        """Opens the feeds, using their indexes as tokens. A feed is subscribed once its first response arrives."""
         self.received = {number: [] for number in range(len(feeds))}
         self._is_open = set(self.received)
         for number, feed in enumerate(feeds):
             self._driver.send(number, _start(feed))
+        while not all(self.received.values()) and self.receive(TIMEOUT_S):
+            pass
 
     def ask(self, query: Any) -> None:
         """Runs a query and waits for its response."""
@@ -187,7 +189,7 @@ def difference(program: Program, ports: tuple[int, int]) -> tuple[int, list[list
             listener.ask(RESET_QUERY)
         for listener in listeners:
             listener.open(program.feeds)
-        _receive_all(listeners)  # there is no signal that a feed is subscribed
+        _receive_all(listeners)
         for write in program.writes:
             for listener in listeners:
                 listener.ask(write)
