@@ -3,8 +3,8 @@
 Every write passes the commit gate (`server/data/commit`), which the fence closes. It learns the cluster's role from two
 sources: the `Succession` document in the log, and the claims that this server reads in the vaults.
 
-Invariant: once this server has read a claim that fences its cluster, it accepts no further write. It closes the commit
-gate first, and then commits the document that closes it on all members.
+Invariant: once this server has read a fencing claim in a vault that is not paused, it accepts no further write. It
+closes the commit gate first, and then commits the document that closes it on all members.
 """
 
 from __future__ import annotations
@@ -57,6 +57,7 @@ class Fence:
         self._server = server
         self._on_change = on_change
         self._seen: Replacement | None = None  # the newest claim of another cluster that this server has read
+        self._postponed: dict[str, NewestClaim | None] = {}  # by vault ID: what was read after its pause
         self._is_demoting = False
         self.recording = document_update_task("recording the cluster's role")
         self._refusal = ""
@@ -92,6 +93,14 @@ class Fence:
                 self._on_change(state)
 
     def tick(self) -> None:
+        """Obeys the postponed claims of vaults that were resumed. Call once per second."""
+        postponed, self._postponed = self._postponed, {}
+        for vault_id, claim in postponed.items():
+            if self._server.documents.get(VAULTS, vault_id) is not None:
+                self.on_claim(vault_id, claim)
+        self._start_recording()
+
+    def _start_recording(self) -> None:
         """On the leader, writes a role that only this server knows into the log. A failure is retried."""
         if self._server.documents.is_leader() and self.state != self.stored:
             self.recording.start(self._server.documents.change, self._record)
@@ -99,13 +108,20 @@ class Fence:
     # -- claims
 
     def on_claim(self, vault_id: str, claim: NewestClaim | None) -> None:
-        """Records the newest claim in a vault, and stops writes at once if that claim replaces this cluster."""
+        """Records the newest claim in a vault, and stops writes at once if that claim replaces this cluster.
+
+        A read can return after its vault was paused, and find a rehearsal. That claim waits until the vault is resumed.
+        """
+        if (vault := self._server.documents.get(VAULTS, vault_id)) is not None and vault.pause:
+            self._postponed[vault_id] = claim
+            return
+        self._postponed.pop(vault_id, None)
         self.claims[vault_id] = claim
         if claim is not None and not claim.problem and self.stored.is_fenced_by(claim.number, claim.cluster_id):
             if self._seen is None or claim.number > self._seen.number:
                 self._seen = Replacement(number=claim.number, cluster_id=claim.cluster_id, vault_id=vault_id)
             self.sync()
-            self.tick()
+            self._start_recording()
 
     def read_fencing_claim(
         self, vault: VaultDocument, on_request: Callable[[], object] = lambda: None
