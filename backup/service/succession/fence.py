@@ -57,7 +57,7 @@ class Fence:
         self._server = server
         self._on_change = on_change
         self._seen: Replacement | None = None  # the newest claim of another cluster that this server has read
-        self._postponed: dict[str, NewestClaim | None] = {}  # by vault ID: what was read after its pause
+        self._postponed: dict[str, tuple[str, NewestClaim | None]] = {}  # by paused vault: its URL and late claim
         self._is_demoting = False
         self.recording = document_update_task("recording the cluster's role")
         self._refusal = ""
@@ -95,8 +95,8 @@ class Fence:
     def tick(self) -> None:
         """Obeys the postponed claims of vaults that were resumed. Call once per second."""
         postponed, self._postponed = self._postponed, {}
-        for vault_id, claim in postponed.items():
-            if self._server.documents.get(VAULTS, vault_id) is not None:
+        for vault_id, (url, claim) in postponed.items():
+            if (vault := self._server.documents.get(VAULTS, vault_id)) is not None and vault.url == url:
                 self.on_claim(vault_id, claim)
         self._start_recording()
 
@@ -112,8 +112,10 @@ class Fence:
 
         A read can return after its vault was paused, and find a rehearsal. That claim waits until the vault is resumed.
         """
-        if (vault := self._server.documents.get(VAULTS, vault_id)) is not None and vault.pause:
-            self._postponed[vault_id] = claim
+        if (vault := self._server.documents.get(VAULTS, vault_id)) is None:
+            return
+        if vault.pause:
+            self._postponed[vault_id] = vault.url, claim
             return
         self._postponed.pop(vault_id, None)
         self.claims[vault_id] = claim

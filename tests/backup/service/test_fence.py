@@ -37,7 +37,7 @@ def test_claim_stops_writes_at_once():
     assert server.fence.stored.replaced_by.cluster_id == "rehearsal"
 
 
-@pytest.mark.parametrize("ending", ["resumed", "promoted and resumed", "removed"])
+@pytest.mark.parametrize("ending", ["resumed", "promoted and resumed", "moved and resumed", "removed"])
 def test_claim_that_is_read_after_a_pause_waits_for_the_vault(ending):
     server = Server()
     server.change_vault(pause=True)
@@ -46,8 +46,11 @@ def test_claim_that_is_read_after_a_pause_waits_for_the_vault(ending):
     assert not server.refusals
     if "promoted" in ending:
         server.apply(*server.fence.promotion_effects(2, server.catalog))
+    if "moved" in ending.split():
+        server.change_vault(url="file:///elsewhere")
     if ending == "removed":
         server.apply(VAULTS.delete("main"))
+        server.fence.on_claim("main", REHEARSAL)
     else:
         server.change_vault(pause=False)
     server.fence.tick()
