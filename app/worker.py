@@ -181,7 +181,10 @@ def _preload(kind: str) -> None:
         if scheme:
             from rewinddb.backup.stores.factory import import_client
 
-            import_client(f"{scheme}://")
+            try:
+                import_client(f"{scheme}://")
+            except Exception as error:  # the job repeats the import, and reports its error to the user
+                sys.stderr.write(f"The client of {scheme}:// vaults cannot be imported: {error!r}\n")
 
 
 def _lower_priority(niceness: int) -> None:
