@@ -111,6 +111,7 @@ REAL_STARTS = (
     "test_replaced_members.py*",
     "test_replication_stress.py*",
     "test_runbooks.py*",
+    "test_time_travel.py::test_killed_restore_leaves_nothing_and_can_be_repeated",
 )
 """The tests whose servers start as new interpreters. The others fork them: see `forking/`."""
 

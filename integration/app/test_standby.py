@@ -95,7 +95,7 @@ def test_standby_survives_key_rotation_failover_and_crashes_and_replaces_the_clu
         hint = command(standby, "promote", "--to", passed, expect=1)["hint"]
         run_cli(*shlex.split(hint.partition(": rewinddb ")[2]), cwd=tmp_path)
         with subprocess.Popen([*COMMAND, "standby", "promote", "--data-dir", standby.directory]):
-            wait_until(standby.files.promotion.read, "the start of the promotion")
+            wait_until(standby.files.promotion.read, "the start of the promotion", pause_s=0.05)
             standby.crash()
         with standby.connect() as conn:
             assert by_index(conn) == expected and TABLE.insert({"id": "new"}).run(conn)["inserted"] == 1

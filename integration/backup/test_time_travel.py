@@ -165,7 +165,7 @@ def test_killed_restore_leaves_nothing_and_can_be_repeated(server, conn, shop, t
     killed, building = 0, tmp_path / "restored.restoring"
     for attempt in range(6):  # the first is killed at once, the others progressively later
         process = subprocess.Popen(flags, cwd=ROOT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        wait_until(lambda p=process: building.exists() or p.poll() is not None, "the restore begins")
+        wait_until(lambda p=process: building.exists() or p.poll() is not None, "the restore begins", pause_s=0.05)
         time.sleep(rng.random() * 0.1 * attempt)
         process.kill()
         process.wait()

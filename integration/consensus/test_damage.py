@@ -201,8 +201,8 @@ def test_writes_resume_after_a_failed_compaction_and_a_purge_deletes_the_old_fil
         damage_rows(member)
         servers.configure(storage=SETTINGS["storage"] | {"flush_interval_ms": 100})
         with member.start().connect() as conn:
-            wait_until(lambda: servers.damage_issues() or servers.write(conn))
-            wait_until(lambda: servers.write(conn) or "reopened the rows" in member.process.output)
+            wait_until(lambda: servers.damage_issues() or servers.write(conn), pause_s=0.05)
+            wait_until(lambda: servers.write(conn) or "reopened the rows" in member.process.output, pause_s=0.05)
             for _ in range(20):
                 servers.write(conn)
             [issue] = servers.damage_issues()

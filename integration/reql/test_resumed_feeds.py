@@ -35,7 +35,7 @@ def test_rows_older_than_the_log_leave_a_filter_after_a_crash(start, tmp_path):
         r.table("filler").insert({"text": os.urandom(150_000).hex()}).run(conn)
         return is_refused(first)
 
-    wait_until(trim, "a trimmed log")
+    wait_until(trim, "a trimmed log", pause_s=0.05)
     [now] = OPEN_CARDS.changes(heartbeat=1).limit(1).run(conn)
     assert any(not is_refused(item["position"]) for item in itertools.islice(feed, 5))
     CARDS.get(0).delete().run(conn)

@@ -303,7 +303,7 @@ class Drill:
         if self.rng.random() < 0.5:
             self.events.append("a kill during the demotion")
             leader, interrupted = site.leader(), site.command("demote")
-            wait_until(lambda: interrupted.poll() is not None or self._has_started(site), "the demotion")
+            wait_until(lambda: interrupted.poll() is not None or self._has_started(site), "the demotion", pause_s=0.05)
             time.sleep(self.rng.uniform(0, 0.3))
             leader.kill()
             leader.start()
