@@ -280,7 +280,7 @@ def test_diverged_writes_are_rescued_where_the_successor_has_not_changed_the_row
     r.table_create("new").run(conn)
     r.table("new").insert({"id": r.binary(b"\0")}).run(conn)
     SYSTEM.table("erasures").insert({"table": "test.t", "key": "same"}).run(conn)
-    wait_until(lambda: SYSTEM.table("erasure_list").count().run(conn), "the erasure")
+    wait_until(lambda: SYSTEM.table("erasure_list").count().run(conn), "the erasure", pause_s=0.05)
     primary.kill()
     remount(away, directory)
 

@@ -286,7 +286,7 @@ def test_cancelled_or_crashed_restore_leaves_nothing(start, from_vaults, tmp_pat
         wait_until(lambda: not begins_to_write(), "nothing is left")
         assert r.table_list().run(conn) == ["big"]
         restores.insert({**request, "id": "two"}).run(conn)
-        wait_until(lambda: has_written("two"), "rows are being written")
+        wait_until(lambda: has_written("two"), "rows are being written", pause_s=0.05)
         server.kill()
     server = start(*from_vaults)
     conn = server.connect()

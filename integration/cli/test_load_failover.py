@@ -26,7 +26,7 @@ def test_forced_import_through_a_follower_is_complete_or_fails(tmp_path):
             r.table_create("t", durability="soft").run(conn)
             flags = ["-c", f"127.0.0.1:{conn.port}", "--table", "test.t", "--force", "--batch-size", "20"]
             with subprocess.Popen([*COMMAND, "import", "-f", file, *flags], stderr=subprocess.PIPE, text=True) as load:
-                wait_until(lambda: r.table("t").get(100).run(conn), "the first rows")
+                wait_until(lambda: r.table("t").get(100).run(conn), "the first rows", pause_s=0.05)
                 leader.kill()
                 _, errors = load.communicate(timeout=DEADLINE_S)
         with cluster.leader().connect() as conn:

@@ -84,7 +84,9 @@ def test_dropped_database_is_restored_after_interruption(
     flags = ["--to", moment, "--into", f"rethinkdb://127.0.0.1:{source.port}", "-c", f"127.0.0.1:{server.port}"]
     command = [sys.executable, "-m", "rewinddb", "restore", *flags, "-i", "shop"]
     running = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    wait_until(lambda: r.db_list().contains("shop").run(there) and SHOP.table_list().contains("users").run(there))
+    wait_until(
+        lambda: r.db_list().contains("shop").run(there) and SHOP.table_list().contains("users").run(there), pause_s=0.05
+    )
     running.send_signal(signal.SIGINT)
     output, _ = running.communicate(timeout=DEADLINE_S)
     assert (running.returncode == 1 and "same command" in output) or "successful" in output
