@@ -6,11 +6,13 @@ from base64 import b64encode
 
 import boto3
 import pytest
+import requests
 from gcp_storage_emulator.server import create_server
 from moto.server import ThreadedMotoServer
 from rethinkdb import r
 
 import rewinddb  # noqa: F401  (adds `backup` and `restore` to the driver)
+from integration import DEADLINE_S
 from integration.kit.clusters import free_port
 from integration.kit.vaults import SYSTEM, done, shipped, vault
 from integration.kit.waiting import wait_until
@@ -27,6 +29,8 @@ def s3():
     server.start()
     host, port = server.get_host_and_port()
     options = {"key": "hunter-key", "secret": "hunter-secret", "endpoint_url": f"http://{host}:{port}"}
+    # All moto servers of a process share their buckets, so an earlier file's vault may still be there.
+    requests.post(f"{options['endpoint_url']}/moto-api/reset", timeout=DEADLINE_S).raise_for_status()
     client = boto3.client(
         "s3",
         endpoint_url=options["endpoint_url"],
