@@ -58,7 +58,9 @@ class FileCertificate(CertificateOptions):
             )
             self.expires_s = min(link.not_valid_after_utc.timestamp() for link in chain)
             current_file = f"{certificate_file} with {key_file}"
-            self.getContext()  # fail now, not when the first peer connects
+            # Building the context fails now, not when the first peer connects. No port negotiates a protocol, and
+            # Twisted's own callback would abort the handshake of a client that offers one, as browsers do.
+            self.getContext().set_alpn_select_callback(lambda _connection, _offered: SSL.NO_OVERLAPPING_PROTOCOLS)
         except (OSError, ValueError, TypeError) as error:
             raise BadSetting(f"tls: {current_file} cannot be used: {error}") from error
         except SSL.Error as error:

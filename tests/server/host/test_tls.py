@@ -1,8 +1,10 @@
 """Loading and reloading TLS certificates."""
 
+import contextlib
 import datetime
 
 import pytest
+from OpenSSL import SSL
 
 from rewinddb.model.errors import BadSetting
 from rewinddb.server.host.tls import certificate_issues, load_certificate, reload_certificates
@@ -41,6 +43,20 @@ def test_certificate_and_key(files):
     options = load_certificate(str(files / "server.pem"), str(files / "server.key"), "")
     assert options.getContext() is not None
     assert options.verify is False
+
+
+def test_client_may_offer_application_protocols(files):
+    options = load_certificate(str(files / "server.pem"), str(files / "server.key"), "")
+    server, client = SSL.Connection(options.getContext()), SSL.Connection(SSL.Context(SSL.TLS_METHOD))
+    server.set_accept_state()
+    client.set_connect_state()
+    client.set_alpn_protos([b"h2", b"http/1.1"])
+    for sender, receiver in ((client, server), (server, client)):
+        with contextlib.suppress(SSL.WantReadError):
+            sender.do_handshake()
+        receiver.bio_write(sender.bio_read(65536))
+    client.do_handshake()
+    assert client.get_alpn_proto_negotiated() == b""
 
 
 def test_ca_file_requires_peer_certificates(files):
