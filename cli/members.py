@@ -23,7 +23,7 @@ from rewinddb.cli.suggested_commands import complete_commands
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import format_size, format_time
 from rewinddb.model.suggestions import did_you_mean
-from rewinddb.server.cluster.health import DAMAGED, DISK_LOW, UNREACHABLE
+from rewinddb.server.cluster.health_labels import DAMAGED, DISK_LOW, UNREACHABLE
 
 MAX_CLOCK_SKEW_MS: Final = 5000
 MAX_ISSUES_PER_TYPE: Final = 5

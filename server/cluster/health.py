@@ -5,16 +5,13 @@ Only current reports are shown, so an unreachable member has no metrics.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
 from rewinddb.consensus.messages import ConfState
 from rewinddb.consensus.tracker import Flow, Progress
+from rewinddb.server.cluster.health_labels import DAMAGED, DISK_LOW, UNREACHABLE
 from rewinddb.server.cluster.member_status import MemberStatus
 from rewinddb.server.cluster.members import Member, role_of
-
-UNREACHABLE: Final = "unreachable"
-DISK_LOW: Final = "disk nearly full"
-DAMAGED: Final = "damaged"
 
 
 def member_health(

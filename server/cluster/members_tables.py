@@ -23,7 +23,7 @@ from rewinddb.model.features_in_use import features_in_use
 from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.reql.context.env import Env
 from rewinddb.server.cluster.cluster import Cluster
-from rewinddb.server.cluster.health import DAMAGED
+from rewinddb.server.cluster.health_labels import DAMAGED
 from rewinddb.server.cluster.invitations import STORED_INVITATIONS
 from rewinddb.server.cluster.members import (
     LEARNER,

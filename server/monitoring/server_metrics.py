@@ -23,7 +23,7 @@ from rewinddb.proxy.web.pages import HttpContent
 from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.cluster import Cluster
-from rewinddb.server.cluster.health import UNREACHABLE
+from rewinddb.server.cluster.health_labels import UNREACHABLE
 from rewinddb.server.cluster.members import role_of
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.live.registry import LiveQueries

@@ -1,0 +1,7 @@
+"""The values of a member's `health` that mean a problem. Commands import them without loading the query engine."""
+
+from typing import Final
+
+UNREACHABLE: Final = "unreachable"
+DISK_LOW: Final = "disk nearly full"
+DAMAGED: Final = "damaged"
