@@ -12,7 +12,7 @@ def run(code):
     return done.stdout
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "imports",
     [

@@ -167,6 +167,7 @@ def test_commands_agree_on_what_is_left(original, kind, harm):
         assert len(list_contents(vault).images) == 2 + vault.exists(original.kinds["holds"])  # the last chain
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("harm", HARMS)
 def test_damaged_index_entries_cost_only_a_rebuild(original, harm, tmp_path):
     vault = original.harmed("entries 2", harm)

@@ -122,6 +122,7 @@ def test_restore_plan(vault: Vault, tmp_path: Path) -> None:
     assert plan_from_vault(vault, parse_recovery_target("latest", 0)).as_plain()["until_time"] is None
 
 
+@pytest.mark.slow
 def test_verification_and_drill_reports(vault: Vault, tmp_path: Path) -> None:
     stored = bytes_in(vault, "images") + bytes_in(vault, "log")
     names = [name for folder in ("images", "log") for name, _ in vault.names(folder)]

@@ -18,6 +18,7 @@ def run(*arguments):
     return CliRunner().invoke(main, list(arguments))
 
 
+@pytest.mark.slow
 def test_version():
     assert run("version").output == run("--version").output
     assert run("version").output.startswith(f"rewinddb {VERSION} ")

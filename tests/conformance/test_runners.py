@@ -82,6 +82,7 @@ def test_answers_differ_by_json_type_and_kind():
     assert answers.difference(0.1 + 0.2, 0.3, approximate=True) == ""
 
 
+@pytest.mark.slow
 def test_every_query_has_a_recorded_answer_and_every_answer_a_query():
     queries = {path.stem: [case.query for case in corpus.load(path).cases] for path in recorded.QUERIES.iterdir()}
     assert queries == {path.stem: list(corpus.read_answers(path)) for path in recorded.ANSWERS.iterdir()}

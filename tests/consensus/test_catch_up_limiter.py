@@ -45,6 +45,7 @@ def test_a_gigabyte_takes_less_than_a_minute_and_a_half() -> None:
     assert 78 < took < 85
 
 
+@pytest.mark.slow
 @given(st.floats(0, 3000), st.sampled_from([1 << 10, 64 << 10, 256 << 10, 1 << 20, 4 << 20]))
 def test_member_catches_up_at_any_write_rate(growth_mb_s: float, entry_bytes: int) -> None:
     """This holds up to half of the link's bandwidth of 2 GB/s."""

@@ -48,6 +48,7 @@ def quorums(membership: Membership) -> list[frozenset[int]]:
     return [first | second for first in majorities(membership.voters) for second in majorities(membership.outgoing)]
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(300))
 @given(st.lists(STEP, max_size=8))
 def test_consecutive_memberships_have_overlapping_quorums(steps: list[tuple[str, list[MemberChange], bool]]) -> None:
@@ -65,6 +66,7 @@ def test_consecutive_memberships_have_overlapping_quorums(steps: list[tuple[str,
             assert list(tracker.progress) == sorted(tracker.progress)
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(300))
 @given(st.lists(STEP, max_size=8))
 def test_a_configuration_survives_a_snapshot(steps: list[tuple[str, list[MemberChange], bool]]) -> None:

@@ -173,6 +173,7 @@ def test_catch_up_is_throttled_without_delaying_others() -> None:
     assert [message for message in servers.ears[2].messages if message.kind is Kind.APPEND] == [*old, new]
 
 
+@pytest.mark.slow
 def test_new_entries_are_never_throttled() -> None:
     servers = Servers(limits=replace(LIMITS, frame_bytes=8 << 20, buffer_bytes=64 << 20))
     servers.open()
@@ -183,6 +184,7 @@ def test_new_entries_are_never_throttled() -> None:
     assert servers.ears[2].messages == sent
 
 
+@pytest.mark.slow
 def test_needed_member_is_not_throttled() -> None:
     servers = Servers(limits=replace(LIMITS, frame_bytes=8 << 20, buffer_bytes=64 << 20))
     servers.open()
@@ -501,6 +503,7 @@ def test_each_new_link_is_logged_with_its_member(caplog: pytest.LogCaptureFixtur
     ]
 
 
+@pytest.mark.slow
 def test_refusals_are_logged_with_decreasing_frequency(caplog: pytest.LogCaptureFixture) -> None:
     links = Servers().links[1]
     for _ in range(100):

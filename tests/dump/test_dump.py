@@ -91,6 +91,7 @@ def test_old_server_is_not_queried_for_hooks(tmp_path):
     assert "GetWriteHook" not in server.kinds()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [ReqlOpFailedError("Not now."), ReqlDriverError("Connection is closed.")])
 def test_any_query_failure_leaves_complete_archive_or_none(tmp_path, error):
     server, file = populated_server(), tmp_path / "shop.tar"
@@ -205,6 +206,7 @@ def test_unwritable_destination_is_reported(tmp_path, folder, why):
     assert done.stderr == f"Error: Cannot write {tmp_path / folder}/all.tar: {why}.\n"
 
 
+@pytest.mark.slow
 def test_unpacked_dump_is_imported_and_its_missing_tables_are_named(tmp_path):
     source, target = populated_server(), FakeServer()
     source.command(dump.dump, "-f", tmp_path / "all.tar")
@@ -218,6 +220,7 @@ def test_unpacked_dump_is_imported_and_its_missing_tables_are_named(tmp_path):
     FakeServer().command(dump.import_, "-d", tmp_path / "top", "-i", "shop")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("table", "error", "code", "message"),
     [

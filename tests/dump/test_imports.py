@@ -226,6 +226,7 @@ def test_unreadable_file_is_reported(load, tmp_path, monkeypatch):
     assert load(FakeServer(), "t.json", "[]", code=1) == f"Error: Cannot read {tmp_path}/t.json: Input/output error.\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["json", "ndjson"])
 def test_directory_and_summary(tmp_path, form):
     old, server = populated_server(), FakeServer()

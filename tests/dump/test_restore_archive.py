@@ -49,6 +49,7 @@ def restore(tmp_path):
     return restore
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["file", "pipe"])
 @pytest.mark.parametrize("form", ["ours", "descriptions first", "rows first", "table by table"])
 def test_any_member_order_is_restored(restore, tmp_path, form, way):
@@ -167,6 +168,7 @@ def test_truncated_archive_with_keep_partial(restore, way):
     assert server.run(LINES.count()) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [ReqlOpFailedError("Not now."), ReqlDriverError("Connection is closed.")])
 def test_any_query_failure_leaves_all_rows_or_none(restore, error):
     archive, server, flags = make_tar(members()), FakeServer(), ("-i", "shop.orders")

@@ -155,6 +155,7 @@ def test_restore_with_rename_and_force(server, tmp_path):
     assert "already exists" in command(server, dump.dump, "-f", tmp_path / "shop.tar.zst", code=2)
 
 
+@pytest.mark.slow
 @in_thread
 def test_force_rejects_different_primary_key(server, tmp_path):
     fill(server)
@@ -165,6 +166,7 @@ def test_force_rejects_different_primary_key(server, tmp_path):
     assert server.ask(SHOP.table_list()) == ["empty"], "nothing was made before this was known"
 
 
+@pytest.mark.slow
 @in_thread
 def test_missing_rows_are_reported(server, tmp_path):
     fill(server)
@@ -249,6 +251,7 @@ def test_retry_after_lost_connection_writes_rows_once(server, tmp_path, monkeypa
     assert state(server) == before
 
 
+@pytest.mark.slow
 @in_thread
 def test_retry_does_not_overwrite_concurrent_write(server, tmp_path, monkeypatch):
     fill(server)
@@ -260,6 +263,7 @@ def test_retry_does_not_overwrite_concurrent_write(server, tmp_path, monkeypatch
     assert server.ask(ORDERS.get(7)["city"]) == "Paris"
 
 
+@pytest.mark.slow
 @in_thread
 def test_count_mismatch_is_reported(server, tmp_path, monkeypatch):
     fill(server)
@@ -320,6 +324,7 @@ def test_rows_without_key_are_not_retried(server, tmp_path, monkeypatch):
     assert len(answers) == 1
 
 
+@pytest.mark.slow
 @in_thread
 def test_duplicate_member_is_rejected(server, tmp_path):
     fill(server)
@@ -365,6 +370,7 @@ def test_directory_round_trip(server, tmp_path):
         assert state(server) == before
 
 
+@pytest.mark.slow
 @in_thread
 def test_single_file_round_trip(server, tmp_path):
     fill(server)
@@ -377,6 +383,7 @@ def test_single_file_round_trip(server, tmp_path):
     assert server.ask(SHOP.table("new").get("7")) == {"id": "7", "city": "Rome", "text": ROWS[7]["text"]}
 
 
+@pytest.mark.slow
 @in_thread
 def test_missing_field_is_reported(server, tmp_path):
     fill(server)
@@ -388,6 +395,7 @@ def test_missing_field_is_reported(server, tmp_path):
     assert "no row of orders.csv has the field 'town'." in command(server, dump.import_, *into, "id,town")
 
 
+@pytest.mark.slow
 @in_thread
 def test_indexes_are_rebuilt(server):
     fill(server)
@@ -445,6 +453,7 @@ def test_stdout_carries_only_the_archive(server, tmp_path):
     assert state(server) == before
 
 
+@pytest.mark.slow
 @in_thread
 def test_full_disk_keeps_the_previous_archive(server, tmp_path, monkeypatch):
     fill(server)
@@ -476,6 +485,7 @@ def test_without_views_writes_are_tolerated_but_not_table_replacement(tmp_path, 
     assert [path.name for path in tmp_path.iterdir()] == ["first"]
 
 
+@pytest.mark.slow
 @in_thread
 def test_failed_index_does_not_block_others(server, tmp_path):
     fill(server)
@@ -491,6 +501,7 @@ def test_failed_index_does_not_block_others(server, tmp_path):
     assert server.ask(ORDERS.index_list()) == others and len(others) == 2
 
 
+@pytest.mark.slow
 @in_thread
 def test_partial_restore_is_verified(server, tmp_path):
     fill(server)
@@ -576,6 +587,7 @@ def test_invalid_archives_have_distinct_errors(server, tmp_path):
     assert "not an archive" in command(server, dump.restore, tmp_path / "text.tar", code=1)
 
 
+@pytest.mark.slow
 @in_thread
 def test_missing_and_extra_files_are_reported(server, tmp_path):
     (tmp_path / "empty").mkdir()
@@ -626,6 +638,7 @@ def test_csv_options_are_rejected_for_json(server, tmp_path):
         assert "only valid for CSV" in command(server, dump.import_, *into, *flags, code=2)
 
 
+@pytest.mark.slow
 @in_thread
 def test_misspelled_key_is_reported(server, tmp_path):
     fill(server)
@@ -639,6 +652,7 @@ def test_misspelled_key_is_reported(server, tmp_path):
         assert "new key" not in command(server, dump.import_, *into)
 
 
+@pytest.mark.slow
 @in_thread
 def test_force_replaces_rows_after_lost_connection(server, tmp_path, monkeypatch):
     fill(server)
@@ -684,6 +698,7 @@ def test_user_who_may_not_create_a_view_gets_no_dump(server, tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 @in_thread
 def test_failure_after_loading_keeps_the_rows(server, tmp_path, monkeypatch):
     fill(server)
@@ -702,6 +717,7 @@ def test_failure_after_loading_keeps_the_rows(server, tmp_path, monkeypatch):
     assert server.ask(ORDERS.index_list()) == ["at", "pair", "tags"]
 
 
+@pytest.mark.slow
 @in_thread
 def test_rejected_rows_are_reported(server, tmp_path, monkeypatch):
     fill(server)
@@ -727,6 +743,7 @@ def test_rejected_rows_are_reported(server, tmp_path, monkeypatch):
         server.ask(SHOP.table_create("orders"))
 
 
+@pytest.mark.slow
 @in_thread
 def test_damaged_function_is_rejected_before_any_change(server, tmp_path):
     fill(server)
@@ -744,6 +761,7 @@ def test_damaged_function_is_rejected_before_any_change(server, tmp_path):
         assert server.ask(SHOP.table_list()) == ["empty"]
 
 
+@pytest.mark.slow
 @in_thread
 def test_rejected_function_does_not_block_others(server, tmp_path):
     fill(server)
@@ -763,6 +781,7 @@ def test_rejected_function_does_not_block_others(server, tmp_path):
     assert server.ask(ORDERS.index_list()) == ["pair", "tags"] and server.ask(ORDERS.count()) == 31
 
 
+@pytest.mark.slow
 @in_thread
 def test_thread_failure_ends_the_command(server, tmp_path, monkeypatch):
     """Otherwise the other threads would wait forever."""
@@ -783,6 +802,7 @@ def test_thread_failure_ends_the_command(server, tmp_path, monkeypatch):
     assert [path.name for path in tmp_path.iterdir()] == ["shop.tar"]
 
 
+@pytest.mark.slow
 @in_thread
 def test_unreachable_server_ends_the_restore(server, tmp_path, monkeypatch):
     fill(server)
@@ -821,6 +841,7 @@ def test_slow_disk_loses_no_rows(server, tmp_path, monkeypatch):
     assert "2531 rows exported" in output and len(attempts) > 4
 
 
+@pytest.mark.slow
 @in_thread
 def test_failed_cleanup_is_reported(server, tmp_path, monkeypatch):
     fill(server)
@@ -838,6 +859,7 @@ def test_failed_cleanup_is_reported(server, tmp_path, monkeypatch):
     assert "These tables are incomplete: shop.orders." in output
 
 
+@pytest.mark.slow
 @in_thread
 def test_piped_rows_without_info_are_rejected(server, tmp_path):
     """In a RethinkDB archive, a missing .info shows only at the end."""

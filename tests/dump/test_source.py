@@ -39,6 +39,7 @@ def losing(monkeypatch, times):
     monkeypatch.setattr(module, "read_rows", rows)
 
 
+@pytest.mark.slow
 @in_thread
 def test_reading_resumes_after_lost_connection(server, monkeypatch):
     server.ask(r.table_create("t"), r.table("t").insert(r.range(ROWS).map(lambda at: {"id": at, "text": "x" * 900})))

@@ -6,6 +6,7 @@ import copy
 import json
 from contextlib import suppress
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -28,12 +29,14 @@ from rewinddb.model.rethinkdb.grisu import digits_of
 from tests.laws.data import data, numbers
 
 
+@pytest.mark.slow
 @given(data)
 def test_canonical_is_idempotent(datum):
     before = copy.deepcopy(datum)
     assert repr(canonical(copy.deepcopy(datum))) == repr(before)
 
 
+@pytest.mark.slow
 @given(data)
 def test_stored_row_round_trips(datum):
     row = dumps(datum)
@@ -43,6 +46,7 @@ def test_stored_row_round_trips(datum):
     assert dumps(again) == row
 
 
+@pytest.mark.slow
 @given(data)
 def test_every_text_form_is_json_of_the_same_datum(datum):
     for text in (json_text(datum), print_datum(datum), dumps(datum)):
@@ -71,6 +75,7 @@ def test_numbers_have_at_most_17_digits(value):
     assert float(f"{digits}e{place}") == value
 
 
+@pytest.mark.slow
 @given(data, data)
 def test_merge_does_not_mutate_arguments(left, right):
     before = copy.deepcopy((left, right))
@@ -79,12 +84,14 @@ def test_merge_does_not_mutate_arguments(left, right):
     assert (left, right) == before
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.text("abc", max_size=2), data, max_size=4), data)
 def test_a_literal_replaces_and_an_empty_one_removes(left, value):
     assert merge(left, {"a": {"$reql_type$": "LITERAL", "value": value}})["a"] == value
     assert "a" not in merge(left, {"a": {"$reql_type$": "LITERAL"}})
 
 
+@pytest.mark.slow
 @given(data, data)
 def test_without_literals_a_plain_merge_is_the_same(left, right):
     assert not has_literals(right)

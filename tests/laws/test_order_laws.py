@@ -23,6 +23,7 @@ def sign(left, right):
     return (left > right) - (left < right)
 
 
+@pytest.mark.slow
 @given(data, data)
 def test_all_forms_of_the_order_agree(left, right):
     order = compare(left, right)
@@ -34,6 +35,7 @@ def test_all_forms_of_the_order_agree(left, right):
         assert hash(hashable_key(left)) == hash(hashable_key(right))
 
 
+@pytest.mark.slow
 @given(data, data, data)
 def test_the_order_is_transitive(first, second, third):
     first, second, third = sorted((first, second, third), key=sort_key)
@@ -41,12 +43,14 @@ def test_the_order_is_transitive(first, second, third):
     assert compare(first, third) <= 0
 
 
+@pytest.mark.slow
 @given(st.one_of(st.lists(data, max_size=6), st.lists(numbers, max_size=6), st.lists(strings, max_size=6)))
 def test_sort_keys_matches_sort_key(values):
     marked = sorted(range(len(values)), key=lambda at: sort_keys(values)[at])
     assert marked == sorted(range(len(values)), key=lambda at: sort_key(values[at]))
 
 
+@pytest.mark.slow
 @given(bounds, bounds)
 def test_key_bytes_sort_as_the_data_do(left, right):
     assert sign(bound_key(left, primary=False), bound_key(right, primary=False)) == compare(left, right)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -51,6 +52,7 @@ def test_iso8601_text_reads_back_as_the_same_time(instant, zone):
         assert datetime.fromisoformat(pseudo_time.to_iso8601(time)).astimezone(UTC) is not None
 
 
+@pytest.mark.slow
 @given(
     st.datetimes(datetime(1400, 1, 1), datetime(9999, 12, 31, 23, 59, 59)),
     st.one_of(st.just(""), st.from_regex(r"\A\.[0-9]{1,6}\Z")),

@@ -142,6 +142,7 @@ def test_any_chunking_gives_the_same_state(entries: Entries, cuts: list[int], ot
     assert state(one) == state(other)
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(25), suppress_health_check=[HealthCheck.too_slow])
 @given(HISTORIES, CUTS)
 def test_both_engines_give_the_same_state(entries: Entries, cuts: list[int]) -> None:
@@ -190,6 +191,7 @@ ROWS_OR_PACKED = st.one_of(ROWS, ROWS, PACKED_ROWS.map(lambda effect: [effect]))
 PROPOSED = st.lists(st.tuples(ROWS_OR_PACKED, st.sampled_from(["came", "was replaced", "came as a copy"])), max_size=30)
 
 
+@pytest.mark.slow
 @given(PROPOSED, CUTS, st.integers(0, 5))
 def test_cached_and_decoded_payloads_give_same_state(
     proposed: list[tuple[list[Effect], str]], cuts: list[int], ahead: int

@@ -193,6 +193,7 @@ def test_mutated_handshakes(seed):
     check_end(connection, wire, clients)
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(200))
 @given(st.binary(max_size=200), st.lists(st.binary(max_size=3000), max_size=4))
 def test_handshake_buffers_little_for_any_input(start, more):

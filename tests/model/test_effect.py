@@ -79,6 +79,7 @@ def test_invalid_packed_rows_are_rejected(rows: bytes) -> None:
         unpack_rows(rows)
 
 
+@pytest.mark.slow
 def test_oversized_packed_rows_are_not_decompressed() -> None:
     bomb = zstandard.ZstdCompressor().compress(bytes(MAX_UNPACKED_BYTES + 1))
     assert len(bomb) < 100_000

@@ -83,6 +83,7 @@ ENTRIES = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(
     st.sampled_from([OriginMarks, WindowedMarks]),
     st.lists(st.tuples(st.sampled_from(CLIENTS), st.sampled_from(TEXTS)), min_size=6, max_size=6),

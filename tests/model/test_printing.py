@@ -75,6 +75,7 @@ def test_binaries_are_compact_in_messages():
     assert print_datum([binary, 1]) == f"[{compact},\n\t1\n]"
 
 
+@pytest.mark.slow
 def test_deep_data_are_left_out_of_messages():
     """Each line is indented by its depth, so the text grows with the square of it."""
     deep = []

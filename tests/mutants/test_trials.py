@@ -80,6 +80,7 @@ def test_first_failing_test_is_named_and_mutation_reverted(tried: Trials, test: 
     assert tried.noticing(step("number = number + 1"), [NOTHING, test]) is None
 
 
+@pytest.mark.slow
 def test_broken_or_flaky_test_kills_nothing(tried: Trials) -> None:
     assert tried.noticing(step("number += 2"), [BROKEN, FAILS_ONCE, NOTHING]) is None
     assert tried.noticing(step("number += 2"), [BROKEN, THREE]) == THREE

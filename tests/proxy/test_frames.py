@@ -51,6 +51,7 @@ def test_one_byte_at_a_time(queries):
     assert read_all(frames.FrameReader(), [data[at : at + 1] for at in range(len(data))]) == queries
 
 
+@pytest.mark.slow
 def test_tiny_packets_are_coalesced():
     body = b"ab" * 200_000
     reader = frames.FrameReader()

@@ -262,6 +262,7 @@ async def test_memory_is_bounded_when_a_client_does_not_read(serving, frame):
     await until(lambda: not server.clients.connections)
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_many_connections(serving, frame):
     server = await serving()

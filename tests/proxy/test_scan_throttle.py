@@ -106,6 +106,7 @@ def test_no_throttling_without_contention(machine, name, value):
     assert machine.slept_s == 0
 
 
+@pytest.mark.slow
 def test_long_reads_do_not_throttle_each_other(machine):
     machine.others_per_s = 0
     cursors = [ThrottledCursor(Rows(20_000, 1000), machine.throttle) for _ in range(3)]

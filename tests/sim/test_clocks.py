@@ -132,6 +132,7 @@ def test_restore_finds_an_entry_whose_corrected_time_is_out_of_order(history):
     assert abs(cluster.times[found][0] - true_ms) <= 1000
 
 
+@pytest.mark.slow
 def test_restore_refuses_a_time_that_the_correction_leaves_ambiguous():
     cluster = run_random_faults(1798)
     [log_index] = cluster.goes_back()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import permutations
 from math import inf
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -136,6 +137,7 @@ def operations(draw: st.DrawFn, acts: list[Act]) -> Operation:
     return cas(called, returned, draw(values), draw(st.sampled_from([1, 2])), draw(st.booleans()))
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(300))
 @given(
     st.sampled_from(

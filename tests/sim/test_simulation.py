@@ -35,6 +35,7 @@ def test_history_satisfies_invariants_with_refills() -> None:
     assert refills >= len(SEEDS) / 2
 
 
+@pytest.mark.slow
 def test_history_satisfies_invariants_when_snapshots_hit_full_disk() -> None:
     far_behind = Plan(
         keep_entries=5,

@@ -34,6 +34,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(STEPS, st.sampled_from([0, MIN_BYTES, ROOM]), st.integers(0, 2000))
 def test_get_returns_what_was_put(steps, limit_bytes, left):
     buffer = CacheBuffer(limit_bytes)

@@ -18,6 +18,7 @@ VALUES = st.recursive(
 ROWS = st.dictionaries(st.sampled_from([*NAMES, "ä", 'quo"te', "back\\slash"]), VALUES, max_size=6)
 
 
+@pytest.mark.slow
 @given(ROWS, ROWS, st.sets(st.sampled_from(NAMES)))
 def test_unreported_fields_are_equal(old: dict, new: dict, fields: set[str]) -> None:
     found = field_comparer(frozenset(fields))(orjson.dumps(old), orjson.dumps(new))

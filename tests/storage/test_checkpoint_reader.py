@@ -108,6 +108,7 @@ def test_directory_without_checkpoint_is_rejected(tmp_path: Path) -> None:
         CheckpointReader(tmp_path / "nothing")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tables", [[1, 2, 4], [4, 2, 1]])
 def test_bulk_load_reproduces_state(
     log: AppliedLog, image: CheckpointReader, tmp_path: Path, tables: list[int]
@@ -182,6 +183,7 @@ def test_unsorted_input_is_rejected(tmp_path: Path) -> None:
         loading.add(1, [b"x"], [b"6"])
 
 
+@pytest.mark.slow
 def test_machine_switches_engine(log: AppliedLog, image: CheckpointReader, tmp_path: Path) -> None:
     machine, store, catalog = log.machine, log.machine.store, log.machine.catalog
     before, revision = state_hash(store), catalog.revision

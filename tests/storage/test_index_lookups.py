@@ -2,6 +2,7 @@
 
 from bisect import bisect_left
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -33,6 +34,7 @@ def recent_lookups(entries, buffer_bytes=1 << 20):
     return IndexLookupCache(entries.scan, CacheBuffer(buffer_bytes))
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.one_of(

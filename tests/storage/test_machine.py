@@ -312,6 +312,7 @@ def test_large_entry_yields_between_steps(log: AppliedLog) -> None:
     assert all(after - before <= 1000 for before, after in pairwise([*yields, 3000]))
 
 
+@pytest.mark.slow
 def test_later_effects_see_staged_changes(log: AppliedLog) -> None:
     """This holds across the parts of one entry, and after a drop that is not written yet."""
     many = [put(1, b"%04d" % n, id=n) for n in range(2000)]

@@ -175,6 +175,7 @@ def test_pending_database_drop_hides_tables_of_same_entry() -> None:
 WRITES = st.lists(st.tuples(st.sampled_from(b"abc"), st.integers(0, 3)), max_size=4)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.booleans(), st.booleans(), st.sampled_from(["", "a", "abc"]), WRITES)))
 def test_overlay_equals_fully_applied_state(
     steps: list[tuple[bool, bool, str, list[tuple[int, int]]]],

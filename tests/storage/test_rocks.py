@@ -132,6 +132,7 @@ def damaged(tmp_path: Path) -> Path:
     return tmp_path / "damaged"
 
 
+@pytest.mark.slow
 def test_a_damaged_file_is_reported_by_scans_of_every_kind(damaged: Path) -> None:
     reader = RocksReader(damaged, SMALL)
     for reverse in (False, True):
@@ -141,6 +142,7 @@ def test_a_damaged_file_is_reported_by_scans_of_every_kind(damaged: Path) -> Non
         reader.get_many([b"r%06d" % number for number in range(20_000)])
 
 
+@pytest.mark.slow
 def test_damage_is_reported_by_view_and_row_reader(damaged: Path) -> None:
     engine = RocksEngine(damaged, SMALL)
     view = engine.view()
@@ -608,6 +610,7 @@ engine.close()
 """
 
 
+@pytest.mark.slow
 @needs_linux("a priority for each thread")
 def test_compactions_run_at_low_priority_and_flushes_do_not(tmp_path: Path) -> None:
     """In a process of its own: RocksDB's threads are shared by all engines, and other tests stop and start them."""

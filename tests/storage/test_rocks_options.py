@@ -112,6 +112,7 @@ open_checked(Path(sys.argv[1])).close()
 """
 
 
+@pytest.mark.slow
 @needs_linux("limits that count the stacks of threads")
 @pytest.mark.parametrize(("limit", "usage"), [("RLIMIT_DATA", "data"), ("RLIMIT_AS", "vms")])
 def test_storage_opens_near_a_memory_limit_of_the_process(tmp_path: Path, limit: str, usage: str) -> None:

@@ -17,6 +17,7 @@ KEYS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KEYS)
 def test_partitions_hold_all_entries_and_are_as_large_as_runs(kind, tmp_path):
     rng, runs, everything = random.Random(1), [], {}

@@ -58,6 +58,7 @@ def as_entries(records):
 steps = st.tuples(st.integers(0, 5), st.integers(1, 6), st.integers(1, 150), st.integers(0, 8), st.integers(1, 4000))
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(80))
 @given(st.lists(steps, max_size=14), st.sampled_from([HEADER_BYTES, 300, READ_BYTES]))
 def test_returns_only_committed_entries(steps, read_bytes):

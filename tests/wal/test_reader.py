@@ -647,6 +647,7 @@ def test_os_files_implement_the_interface(tmp_path):
     assert files.names(tmp_path) == []
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(300))
 @given(
     st.lists(st.lists(st.integers(0, 700), min_size=1, max_size=4), max_size=6),

@@ -26,6 +26,7 @@ def flat(groups):
     return [record for group in groups for record in group]
 
 
+@pytest.mark.slow
 @given(groups, st.integers(0, 2**32 - 1))
 def test_records_round_trip(groups, segment):
     data, _ = written(segment, groups)
@@ -41,6 +42,7 @@ def test_zeros_mark_end_of_log(groups, zeros):
     assert (decoded.records, decoded.valid_end, decoded.stop_reason) == (flat(groups), len(data), StopReason.ZERO_FILL)
 
 
+@pytest.mark.slow
 @given(groups, st.data())
 def test_truncation_anywhere_gives_prefix(groups, data):
     content, _ = written(7, groups)
@@ -54,6 +56,7 @@ def test_truncation_anywhere_gives_prefix(groups, data):
         assert cut < decoded.valid_end + HEADER_BYTES + len(flat(groups)[count].payload)
 
 
+@pytest.mark.slow
 @given(groups, st.data())
 def test_a_flipped_bit_is_damage_if_and_only_if_a_later_group_follows(groups, data):
     content, starts = written(7, groups)
@@ -69,6 +72,7 @@ def test_a_flipped_bit_is_damage_if_and_only_if_a_later_group_follows(groups, da
         assert decoded.later in starts
 
 
+@pytest.mark.slow
 @given(groups, groups)
 def test_records_of_another_segment_are_ignored(old, new):
     """The old contents of a recycled file follow its current records."""

@@ -177,6 +177,7 @@ def test_standby_equals_the_model_after_random_events(site, seed):
     site.promote(f"index:{target}", target)
 
 
+@pytest.mark.slow
 def test_delayed_standby_starts_from_the_oldest_backup_and_stays_behind(site):
     history = site.history
     history.back_up(site.vault, limit=0)
@@ -193,6 +194,7 @@ def test_delayed_standby_starts_from_the_oldest_backup_and_stays_behind(site):
     site.promote(format_time(1000 * status.log_index + 2500), status.log_index + 2)
 
 
+@pytest.mark.slow
 def test_entry_from_the_future_holds_a_standby_back_only_for_its_delay(site):
     site.start(delay_s=10)
     site.history.time_ms = lambda index: 1 << 40
@@ -202,6 +204,7 @@ def test_entry_from_the_future_holds_a_standby_back_only_for_its_delay(site):
     assert site.follow().log_index == written
 
 
+@pytest.mark.slow
 def test_erasures_apply_at_once_and_again_at_the_promotion(site):
     site.start(delay_s=1000)
     site.follow()
@@ -214,6 +217,7 @@ def test_erasures_apply_at_once_and_again_at_the_promotion(site):
     site.promote(f"index:{target}", target)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delay_s", [0, 1000])
 def test_purge_replaces_every_file(site, delay_s):
     site.start(delay_s)
@@ -227,6 +231,7 @@ def test_purge_replaces_every_file(site, delay_s):
     assert site.follow().healthy and site.restores == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("harm", [OfflineVault.delete, corrupt_object])
 def test_standby_fails_at_a_gap_until_a_backup_bridges_it(site, harm):
     reached = site.follow().log_index
@@ -242,12 +247,14 @@ def test_standby_fails_at_a_gap_until_a_backup_bridges_it(site, harm):
     site.promote()
 
 
+@pytest.mark.slow
 def test_damaged_backup_is_passed_over(site):
     corrupt_object(site.vault, site.history.back_up(site.vault, limit=0).blocks[0].name)
     assert site.follow().healthy and site.restores == 2
     site.promote()
 
 
+@pytest.mark.slow
 def test_missing_or_foreign_vault_costs_no_rows(site):
     site.follow()
     aside = (site.folder / "vault").rename(site.folder / "aside")
@@ -260,6 +267,7 @@ def test_missing_or_foreign_vault_costs_no_rows(site):
     assert site.follow().healthy and site.restores == 1
 
 
+@pytest.mark.slow
 def test_forked_log_stops_the_standby(site):
     site.follow()
     at = site.history.put([1])
@@ -268,6 +276,7 @@ def test_forked_log_stops_the_standby(site):
     assert "Two servers" in site.follow().detail and "Two servers" in site.refusal().message
 
 
+@pytest.mark.slow
 def test_batch_that_is_written_in_part_is_discarded(site, monkeypatch):
     site.follow()
     site.history.put(range(200, 400))
@@ -284,6 +293,7 @@ def test_batch_that_is_written_in_part_is_discarded(site, monkeypatch):
     site.promote()
 
 
+@pytest.mark.slow
 def test_only_a_standby_that_follows_is_healthy(site, monkeypatch):
     assert site.status().state == "restoring" and site.follow().healthy
     assert control.read_status(site.files).state == "stopped"
@@ -295,6 +305,7 @@ def test_only_a_standby_that_follows_is_healthy(site, monkeypatch):
     assert site.status().state == "failing"
 
 
+@pytest.mark.slow
 def test_delay_does_not_hide_a_silent_vault(site):
     site.start(delay_s=1000)
     assert site.follow().healthy
@@ -302,6 +313,7 @@ def test_delay_does_not_hide_a_silent_vault(site):
     assert site.follow().state == "lagging"
 
 
+@pytest.mark.slow
 def test_promotion_needs_a_quiet_vault_and_counts_the_time_before_the_request(site):
     site.follow()
     site.on_sleep = lambda: site.slept_s == 10 and site.mark()
@@ -319,6 +331,7 @@ def test_promotion_is_refused_beside_a_successor_without_a_claim(site, monkeypat
     assert "bbbbbbbb is still writing" in site.refusal().message
 
 
+@pytest.mark.slow
 def test_promotion_is_in_the_vault_before_the_server_starts(site):
     fork_index = site.follow().log_index
     site.promote()
@@ -330,6 +343,7 @@ def test_promotion_is_in_the_vault_before_the_server_starts(site):
     assert "the next start completes it" in control.read_status(site.files).detail
 
 
+@pytest.mark.slow
 def test_promotion_needs_no_write_access(site, monkeypatch):
     def deny(*_):
         raise VaultUnavailable("Access denied.")
@@ -341,6 +355,7 @@ def test_promotion_needs_no_write_access(site, monkeypatch):
     assert "no claim" in site.files.promotion.read().warnings[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delay_s", [0, 1000])
 @pytest.mark.parametrize("later", ["nothing", "a job", "a row", "a claim"])
 def test_promotion_is_lossless_and_does_not_wait_only_after_a_demotion(site, later, delay_s):
@@ -360,6 +375,7 @@ def test_promotion_is_lossless_and_does_not_wait_only_after_a_demotion(site, lat
     assert (site.files.promotion.read().is_lossless, site.slept_s == 0) == (is_lossless, is_lossless)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("event", ["write", "claim"])
 def test_interrupted_promotion_is_given_up_if_the_family_has_changed(site, monkeypatch, event):
     def crash(*_):
@@ -379,6 +395,7 @@ def test_interrupted_promotion_is_given_up_if_the_family_has_changed(site, monke
     assert site.follow().healthy and all(name.cluster_id == "other" for name in list_claims(site.vault))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_promotion_without_the_vault_serves_what_the_standby_has(site, is_restarted):
     reached = site.follow().log_index
@@ -392,6 +409,7 @@ def test_promotion_without_the_vault_serves_what_the_standby_has(site, is_restar
     assert site.slept_s == 0 and not (site.folder / "vault").exists()
 
 
+@pytest.mark.slow
 def test_delayed_standby_keeps_its_rows_until_the_next_backup_is_due(site):
     site.start(delay_s=100)
     reached = site.follow().log_index
@@ -404,11 +422,13 @@ def test_delayed_standby_keeps_its_rows_until_the_next_backup_is_due(site):
     assert site.follow().log_index == site.history.last_index
 
 
+@pytest.mark.slow
 def test_cluster_in_the_url_is_refused(site):
     with pytest.raises(BadSetting, match="--bootstrap-cluster ab12"):
         StandbyJob(Bootstrap(f"{site.vault.url}/cluster=ab12", standby=True), site.files, print)
 
 
+@pytest.mark.slow
 def test_request_ends_with_its_sender(site):
     with site.requesting(None) as file:
         site.on_sleep = file.close
@@ -417,7 +437,7 @@ def test_request_ends_with_its_sender(site):
     assert site.follow().state == "following" and site.files.promotion.read() is None
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["replayed_rows.LogReplay", "promotion.create_log", "promotion.paused_notices"])
 def test_promotion_is_completed_after_a_crash(site, monkeypatch, step):
     def crash(*_):

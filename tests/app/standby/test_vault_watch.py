@@ -63,6 +63,7 @@ def test_idle_cost_is_small_and_does_not_grow_with_the_log(site, bucket, is_clus
     assert run(site, bucket, 900, is_cluster_up) == pytest.approx((requests, names), rel=0.1)
 
 
+@pytest.mark.slow
 def test_log_of_a_nested_cluster_is_not_listed_again(site, bucket):
     location = cluster_location("vault", "a" * 8)
     bucket.pipe_file(f"{BUCKET}/{location}/vault.json", b'{"format": 1, "cluster_id": "aaaaaaaa"}')
@@ -74,6 +75,7 @@ def test_log_of_a_nested_cluster_is_not_listed_again(site, bucket):
     assert requests <= MAX_IDLE_REQUESTS and names < 100
 
 
+@pytest.mark.slow
 def test_writes_are_noticed_by_the_next_poll(site, bucket):
     run(site, bucket, 40)
     assert site.job.step() <= 3
@@ -83,6 +85,7 @@ def test_writes_are_noticed_by_the_next_poll(site, bucket):
         assert site.job.step() <= 2 and site.status().log_index == written
 
 
+@pytest.mark.slow
 def test_erasure_without_its_log_entry_is_applied_while_idle(site, bucket):
     site.history.put([1])
     site.follow()
@@ -93,6 +96,7 @@ def test_erasure_without_its_log_entry_is_applied_while_idle(site, bucket):
         assert saved.get_many(BASE, [primary_key_bytes(1)]) == [None]
 
 
+@pytest.mark.slow
 def test_promotion_sees_a_mark_that_routine_polls_have_skipped(site, bucket):
     run(site, bucket, 40, is_cluster_up=False)
     site.mark()
@@ -101,6 +105,7 @@ def test_promotion_sees_a_mark_that_routine_polls_have_skipped(site, bucket):
     assert site.seconds() - started_s >= 15
 
 
+@pytest.mark.slow
 def test_emptied_vault_is_noticed_by_the_next_poll(site, bucket):
     site.history.put([1])
     site.follow()

@@ -163,6 +163,7 @@ def nothing(*_):
     pass
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["kill", "killed", "before"])
 def test_interrupted_deletion_leaves_complete_images_and_is_finished_later(tmp_path, history, kind):
     url = f"file://{tmp_path}/vault"
@@ -288,7 +289,7 @@ DAMAGES = {
 }
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("is_verified", [False, True])
 @pytest.mark.parametrize("damage", DAMAGES)
 def test_only_restorable_images_count_as_kept(tmp_path, rows, damage, is_verified):
@@ -357,6 +358,7 @@ def test_empty_segment_is_reported_and_expires_with_its_neighbors(tmp_path, rows
     assert vault.names("log") == []
 
 
+@pytest.mark.slow
 def test_verify_accepts_only_the_gap_that_expiry_left_after_a_held_image(tmp_path, history):
     vault = filled(f"file://{tmp_path}/vault", history)
     history.steps(6)
@@ -380,6 +382,7 @@ def test_verify_accepts_only_the_gap_that_expiry_left_after_a_held_image(tmp_pat
     assert f"lacks the entries {newest.log_index + 1} to " in problem
 
 
+@pytest.mark.slow
 def test_interrupted_deletion_records_its_gap(tmp_path, history):
     vault = filled(f"file://{tmp_path}/vault", history)
     hold(vault, list_contents(vault).images[0].image)

@@ -44,6 +44,7 @@ def problems(member):
     return verify_history(member.vault, "files", no_progress).problems
 
 
+@pytest.mark.slow
 def test_policy_counts_the_backups_of_all_clusters_together(first):
     second = first.switch_over(B)
     second.back_up()
@@ -148,6 +149,7 @@ def test_scheduled_deletion_after_an_upgrade_waits_seven_days(first):
     assert first.data() == set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", [RetentionPolicy(keep_days=10), RetentionPolicy(window_days=10)])
 @pytest.mark.parametrize(("ahead_days", "jump_days"), [(400, 0), (0, 400)])
 def test_clock_that_is_ahead_does_not_age_the_predecessor(first, policy, ahead_days, jump_days):
@@ -191,6 +193,7 @@ def test_discarded_cluster_and_staging_keep_their_backups(first):
     assert [one.data() for one in others] == before and first.data() == set()
 
 
+@pytest.mark.slow
 def test_backup_after_the_fork_does_not_replace_the_one_before_it(first):
     second = first.recover(B, fork_index=6).claim(Claim(A, (), (A[:8],), 1))
     second.back_up()

@@ -125,6 +125,7 @@ def test_closed_output_fails_the_export(source, monkeypatch):
     assert not [thread for thread in threading.enumerate() if thread.name.startswith("compress")], failure
 
 
+@pytest.mark.slow
 def test_failed_export_leaves_no_archive(source, tmp_path):
     with pytest.raises(NotFoundAtTarget):
         exported(source, tmp_path, "test.gone")
@@ -137,6 +138,7 @@ def test_failed_export_leaves_no_archive(source, tmp_path):
     assert not (tmp_path / "archive").exists()
 
 
+@pytest.mark.slow
 def test_invalid_stored_function_is_neither_exported_nor_restored(source, tmp_path):
     table = source.machine.catalog.databases["test"].tables["u"]
     source.propose([(int(Kind.SET_WRITE_HOOK), table.table_id, {"function": [69]})])

@@ -75,6 +75,7 @@ def test_differences(source):
     assert source.ask(SYSTEM.table("differences").get([*ends, [], {"limit": 5 * most}]))["tables"] == whole["tables"]
 
 
+@pytest.mark.slow
 def test_activity(source):
     now = source.now_ms // 1000
     iso = lambda s: r.epoch_time(s).to_iso8601()  # noqa: E731
@@ -108,7 +109,7 @@ def test_vault_contents(source):
     assert source.ask(SYSTEM.table("vault_contents").count()) == 0
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("table", "key"),
     [

@@ -43,6 +43,7 @@ def release_log(world):
     world.log.store.release_before(world.machine.applied_index)
 
 
+@pytest.mark.slow
 def test_vault_that_lacks_released_log_needs_a_new_backup(backed):
     world = backed
     world.ask(SYSTEM.table("vaults").update({"pause": True}))
@@ -93,6 +94,7 @@ def test_unresponsive_vault_is_reported(world):
     assert "61 s" in alarms(world)["backup_gap"]
 
 
+@pytest.mark.slow
 def test_paused_vault_issue_names_the_resume_command(backed):
     world = backed
     world.ask(SYSTEM.table("vaults").update({"pause": True}))
@@ -121,6 +123,7 @@ def test_old_backup_is_reported(backed):
     assert alarms(world) == {"backup_too_old": "The newest backup of the whole server is 2 days old."}
 
 
+@pytest.mark.slow
 def test_failed_task_is_reported_until_one_succeeds(backed):
     world = backed
     [image] = (world.path / "main" / "images").iterdir()
@@ -144,6 +147,7 @@ def test_refused_vault_of_another_cluster_is_reported(world):
     world.until(lambda: "backup_vault_of_other_cluster" not in alarms(world))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("retention", [None, {"keep_images": 1}])
 def test_vault_with_a_backup_after_the_released_log_is_not_broken(backed, retention):
     world = backed
@@ -158,6 +162,7 @@ def test_vault_with_a_backup_after_the_released_log_is_not_broken(backed, retent
     assert (world.vault()["state"], alarms(world)) == ("ok", {})
 
 
+@pytest.mark.slow
 def test_failed_retention_is_an_issue_until_it_succeeds(backed):
     world = backed
     [manifest] = world.path.glob("main/images/*/manifest")
@@ -174,6 +179,7 @@ def test_failed_retention_is_an_issue_until_it_succeeds(backed):
     assert world.service.issues() == []
 
 
+@pytest.mark.slow
 def test_backup_that_a_tool_deleted_is_expired_and_a_vanished_one_is_lost(backed):
     world = backed
     deleted, vanished, kept = (world.do("backups", full=True)["images"][0]["image"] for _ in range(3))

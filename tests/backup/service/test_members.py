@@ -79,6 +79,7 @@ def test_next_leader_takes_over_the_vault_at_once(members):
     assert alpha.do("restores", to=f"index:{row['log_index']}", table="test.t", replace=True)["rows"] == 6
 
 
+@pytest.mark.slow
 def test_failure_to_store_a_token_is_harmless(members, caplog):
     """It only makes the next leader wait."""
     leader, beta = members.leader, members.named("beta")
@@ -134,6 +135,7 @@ def test_leader_takes_the_backup_if_the_member_is_lost(members):
     assert not list((beta.folder.path / "backup").iterdir())
 
 
+@pytest.mark.slow
 def test_backup_fails_without_the_lease(members, monkeypatch):
     leader = members.leader
     monkeypatch.setattr(archive_job, "POLL_INTERVAL_S", 0.01)
@@ -145,6 +147,7 @@ def test_backup_fails_without_the_lease(members, monkeypatch):
     assert leader.launcher.of("capture") == members.named("beta").launcher.of("capture") == []
 
 
+@pytest.mark.slow
 def test_reelected_leader_drops_an_unfinished_restore(members):
     alpha, beta = members.named("alpha"), members.named("beta")
     alpha.pass_time(1)
@@ -155,6 +158,7 @@ def test_reelected_leader_drops_an_unfinished_restore(members):
     alpha.until(lambda: scratch_databases(alpha.machine.catalog) == [])
 
 
+@pytest.mark.slow
 def test_log_is_fetched_from_a_member_that_returns_in_time(members):
     leader, results = members.leader, []
     last = leader.log.applied_index

@@ -174,6 +174,7 @@ def test_shutdown_does_not_fail_a_running_job(filled):
     assert world.documents.all(TASKS)["one"].state == "running"
 
 
+@pytest.mark.slow
 def test_recovery_window_is_shown(filled):
     world = filled
     assert world.do("backups")["state"] == "successful"
@@ -203,6 +204,7 @@ def test_recovery_window_needs_a_contiguous_log(filled):
     assert "complete log" in rows[0]["description"]
 
 
+@pytest.mark.slow
 def test_tables_without_a_backup_are_listed(filled):
     """Without a leader, the window is unknown."""
     world = filled
@@ -237,6 +239,7 @@ def test_each_vault_gets_the_same_image_and_failures_are_named(filled):
     assert "backup_failed" in alarms(world) and "backup_vault_unavailable" in alarms(world)
 
 
+@pytest.mark.slow
 def test_backup_of_one_database_holds_no_other(filled):
     world = filled
     world.ask(r.db_create("staff"))

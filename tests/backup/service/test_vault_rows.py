@@ -41,6 +41,7 @@ def test_vault_cannot_be_in_the_data_directory(world, name):
     assert "the data directory" in refusal(world, url=world.url(name))
 
 
+@pytest.mark.slow
 def test_moved_vault_is_checked_like_a_new_one(world):
     world.add_vault("main")
     world.add_vault("far")
@@ -68,6 +69,7 @@ def test_unresponsive_location_is_accepted(world):
     assert refusal(world, url=world.url("vault/log")) == ""
 
 
+@pytest.mark.slow
 def test_same_location_by_another_url_is_detected_by_its_label(world, monkeypatch):
     """For example, through `file://` and `ssh://`. Nothing is written for the second vault."""
     world.add_vault()

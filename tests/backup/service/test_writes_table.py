@@ -99,6 +99,7 @@ def test_users_see_only_readable_tables(written):
     assert writes(written, user="ann") == []
 
 
+@pytest.mark.slow
 def test_label_separates_queries_of_same_shape(written):
     for number, label in enumerate((None, "import 1", "import 1", "import 2")):
         written.ask(T.insert({"id": 100 + number}), **({"query_label": label} if label else {}))

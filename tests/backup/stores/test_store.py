@@ -63,6 +63,7 @@ def files_in(folder):
     return sorted(str(path.relative_to(folder)) for path in folder.rglob("*") if path.is_file())
 
 
+@pytest.mark.slow
 def test_basic_operations(vault, tmp_path):
     assert vault.label() is None and vault.names("log") == [] and not vault.exists("log/a")
     vault.claim("c", 1)

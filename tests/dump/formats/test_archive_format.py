@@ -230,6 +230,7 @@ def test_unsafe_paths_are_rejected(path: str) -> None:
         parse_member_path(path)
 
 
+@pytest.mark.slow
 @given(st.text(max_size=30))
 def test_any_path_is_parsed_or_rejected(path: str) -> None:
     try:

@@ -37,6 +37,7 @@ SPACED = [{"id": "1", "name": "Ann", "city": "Bonn, Rhein"}, {"id": "2", "name":
 texts = st.text(alphabet=st.characters(exclude_categories=["Cs"], exclude_characters="\0\r"), max_size=8)
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.fixed_dictionaries({"a": texts, "b": texts}), max_size=5), st.integers(1, 9), st.sampled_from(",;\t|")
 )
@@ -259,6 +260,7 @@ def test_malformed_files_are_rejected(data: bytes) -> None:
         rows_of(data)
 
 
+@pytest.mark.slow
 def test_unclosed_quotes_are_rejected_quickly() -> None:
     assert rows_of(b'a\n"x' + b"\n" * 200_000 + b'"', chunk=5000) == [{"a": "x" + "\n" * 200_000}]
     with pytest.raises(UnfitArchive, match="never closed"):

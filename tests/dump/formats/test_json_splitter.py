@@ -53,6 +53,7 @@ def cut(data: bytes, sizes: list[int] | None = None, **options: Any) -> list[byt
     return found + cutter.finish()
 
 
+@pytest.mark.slow
 @given(rows, st.sampled_from(sorted(LAYOUTS)), st.lists(st.integers(1, 40), max_size=6))
 def test_any_layout_and_chunking(rows: list[Any], layout: str, sizes: list[int]) -> None:
     data = LAYOUTS[layout](rows).encode()

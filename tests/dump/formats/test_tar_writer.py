@@ -173,6 +173,7 @@ def test_corruption_and_truncation_are_detected(codec: Any) -> None:
             read_here(packed[: len(packed) // 2])
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(300))
 @given(st.data())
 def test_corrupt_bytes_never_crash_the_reader(data: st.DataObject) -> None:

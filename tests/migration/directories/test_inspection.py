@@ -79,6 +79,7 @@ def test_row_that_a_leaf_no_longer_lists_is_noticed_by_the_counter(clean):
     assert lost and "rows, but lists" in reading.report
 
 
+@pytest.mark.slow
 def test_destroyed_last_commit_is_a_doubt(recorded):
     recording = recorded("rewritten")
     path = recording.file("test.rows")

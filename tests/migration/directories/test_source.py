@@ -16,6 +16,7 @@ from tests.migration.directories.kit import PASSWORDS, Reading, blocks_of, overw
 CLUSTER_TABLES = {"test.sharded", "test.replicated", "test.moved", "test.on_b"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["clean", "killed", "rewritten"])
 def test_rows_and_definitions_are_those_that_rethinkdb_returned(recorded, kind):
     recording = recorded(kind)
@@ -86,6 +87,7 @@ def read_cluster(recorded, servers, **options):
     return Reading(*(recorded("cluster").folder / name for name in servers.split()), **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("servers", ["a b c", "c b_old b a", "a a b c"])
 def test_cluster_gives_the_current_copy_of_each_range(recorded, servers):
     reading = read_cluster(recorded, servers)
@@ -134,6 +136,7 @@ def test_directories_of_different_clusters_are_refused(recorded):
         Reading(recorded("clean").path, recorded("killed").path)
 
 
+@pytest.mark.slow
 def test_tables_are_recovered_without_metadata(clean):
     with replaced(clean.path / "metadata", None):
         reading = Reading(clean.path)

@@ -79,6 +79,7 @@ def test_no_more_blocks_are_read_than_a_page_needs(most):
     assert len(list(blocks)) == 1
 
 
+@pytest.mark.slow
 def test_temporary_copy_is_deleted(source, tmp_path, monkeypatch, request):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "temp"))
     (tmp_path / "temp").mkdir()
@@ -92,6 +93,7 @@ def test_temporary_copy_is_deleted(source, tmp_path, monkeypatch, request):
     assert not list((tmp_path / "temp").iterdir())
 
 
+@pytest.mark.slow
 def test_recovery_target_is_served_from_a_temporary_copy(source, tmp_path, monkeypatch):
     """Read-only, with its indexes, at the asked place; the server itself is stood in for."""
     served = []

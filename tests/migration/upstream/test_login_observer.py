@@ -20,6 +20,7 @@ SERVER = (
 )
 
 
+@pytest.mark.slow
 @given(offsets=OFFSETS, rest=st.binary(max_size=40))
 def test_handshake_end_is_found_in_any_chunking(offsets, rest):
     login = LoginObserver()

@@ -239,6 +239,7 @@ def test_running_writes_are_awaited_including_noreply(world):
     yield as_deferred(run())
 
 
+@pytest.mark.slow
 @pytest_twisted.inlineCallbacks
 def test_partly_sent_query_finishes_on_old_side(world):
     w = yield world()

@@ -57,6 +57,7 @@ functions = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(functions)
 def test_index_function_round_trips(function: FunctionBlob) -> None:
     assert decode_index_function(encode_index_function(function)) == function

@@ -170,6 +170,7 @@ terms = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(terms)
 def test_every_term_prints(term: Any) -> None:
     assert isinstance(term_text(term, names), str)

@@ -79,6 +79,7 @@ terms = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(terms)
 def test_every_term_is_read(tree: list[Any]) -> None:
     assert read_term(term(tree)) == tree

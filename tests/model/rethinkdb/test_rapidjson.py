@@ -99,7 +99,7 @@ def test_long_text_yields_while_parsing(text, message):
         assert len(yields) >= 2 * 30_000 // VALUES_PER_YIELD
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "message"),
     [

@@ -19,6 +19,7 @@ datums = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(datums)
 def test_datum_round_trips(value: object) -> None:
     reader = SerialReader(datum_bytes(value))

@@ -243,6 +243,7 @@ async def test_login_is_required_when_admin_has_a_password(web):
     assert server.evaluator.contexts[0].user == "bob"
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_expensive_passwords_are_verified(web):
     server = await web()
@@ -429,6 +430,7 @@ async def test_browser_login_and_logout(web):
 NAME = "db.example"  # in the setting `http.hosts`
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_host_and_origin_checks(web):
     server = await web()
@@ -711,6 +713,7 @@ def test_http_connections_are_listed_and_drained(evaluator):
     assert isinstance(connection, HttpConnection)
 
 
+@pytest.mark.slow
 def test_connections_and_queries_are_limited(evaluator):
     b = Bench(evaluator)
     while b.connections.refusal("admin") is None:

@@ -23,6 +23,7 @@ def begin_upload(server, length, *headers):
     return connection
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("iterations", [10, 20_000], ids=["checked at once", "checked in a thread"])
 @pytest_twisted.ensureDeferred
 async def test_large_body_is_accepted_only_after_authentication(web, iterations):

@@ -239,6 +239,7 @@ def users_text(world: UserWorld) -> str:
     return str(world.machine.catalog.documents("users")["ann"])
 
 
+@pytest.mark.slow
 def test_user_document_does_not_grow_with_dropped_objects(world: UserWorld) -> None:
     before = len(users_text(world))
     for at in range(30):

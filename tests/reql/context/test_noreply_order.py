@@ -30,6 +30,7 @@ def finish(server):
         server.clock.advance(0.001)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("optargs", [{"noreply": True}, {}], ids=["noreply", "reply"])
 def test_delete_spares_later_inserts(server, optargs):
     driver = server.connect()

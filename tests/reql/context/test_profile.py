@@ -40,6 +40,7 @@ def profile(world: SmallWorld) -> Callable[..., list[Any]]:
     return find
 
 
+@pytest.mark.slow
 def test_tasks_nest_like_terms(profile: Callable[..., list[Any]]) -> None:
     read = ["Perform read.", {"table": "test.t", "rows": 1}, []]
     get = ["Evaluating get.", {}, [["Evaluating table.", {}, []], read]]

@@ -65,6 +65,7 @@ def test_reset_counts_from_zero_on_the_fast_path(world):
         assert world.query_stats.snapshot() == []
 
 
+@pytest.mark.slow
 def test_cursor_is_one_call_with_the_rows_and_error_of_all_batches(world):
     world.run(TABLE, max_batch_rows=7)
     with pytest.raises(ReqlError):

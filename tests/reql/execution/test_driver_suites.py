@@ -30,6 +30,7 @@ def server_recursion_limit():
     sys.setrecursionlimit(before)
 
 
+@pytest.mark.slow
 def test_long_call_chain_runs(run, server_recursion_limit):
     assert run(reduce(lambda sum, _: sum + 1, range(687), r.expr(1))) == 688
 

@@ -97,6 +97,7 @@ def test_split_over_the_array_limit_is_rejected():
     assert world.run(r.expr("é" * 100_000).split("").count()) == 100_000
 
 
+@pytest.mark.slow
 def test_distinct_sorts_large_inputs():
     world = SmallWorld()
     rows = r.range(9000).map(lambda n: {"at": (n * 7919) % 9001}).coerce_to("array")

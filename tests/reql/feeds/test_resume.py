@@ -159,6 +159,7 @@ def test_live_changes_follow_replayed_ones_without_a_gap(world: FeedWorld) -> No
     assert values == [2, 3]
 
 
+@pytest.mark.slow
 def test_only_the_log_after_the_position_is_read(world: FeedWorld) -> None:
     """Searching earlier entries for old values could read the whole log."""
     cursor, _ = world.open(r.table("t").changes(include_positions=True))
@@ -419,6 +420,7 @@ def test_parts_of_a_union_are_replayed_in_log_order(world):
     assert world.missed(UNIONS["indexes"], position) == [({"id": 1}, None)] * 2 + inserts
 
 
+@pytest.mark.slow
 def test_part_that_ends_does_not_hold_up_the_replay(world):
     position = world.position(T)
     for number in range(300):

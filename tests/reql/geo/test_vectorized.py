@@ -48,7 +48,7 @@ AREAS: list[Any] = [
 PLACE = r.point(3, 4)
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("places", "measure"),
     [

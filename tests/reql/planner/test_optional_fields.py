@@ -262,6 +262,7 @@ def test_step_that_writes_runs_for_every_row():
     assert world.run(U.count()) == 60
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "fields"),
     [

@@ -137,6 +137,7 @@ CUT_VALUES = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.dictionaries(CUT_NAMES, CUT_VALUES), max_size=3),
     st.booleans(),

@@ -71,6 +71,7 @@ def test_exhausted_stream_returns_no_cursor(world: Any, t: None) -> None:
     assert (expanded.kind, len(expanded.items)) == ("partial", 5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("primary_key", ["id", "schlüssel"])
 def test_scan_continues_after_keys_of_any_type(run: Any, table: Any, primary_key: str) -> None:
     table("odd", [], primary_key)

@@ -127,6 +127,7 @@ def queries(draw: Any) -> tuple[Any, Any]:
     return query, secret
 
 
+@pytest.mark.slow
 @given(st.lists(queries(), max_size=5))
 def test_no_secret_reaches_the_log(cases: list[tuple[Any, Any]]) -> None:
     log = RecordingLog()

@@ -164,6 +164,7 @@ def test_long_or_chain_is_compiled_once(run, compiled, table):
     assert len(compiled) == 1
 
 
+@pytest.mark.slow
 def test_cache_of_shapes_is_bounded_in_bytes(run, compiled, table, monkeypatch):
     monkeypatch.setattr("rewinddb.reql.execution.evaluator.MAX_TOTAL_KEY_BYTES", 12_000)  # two chains
     table("t", [])

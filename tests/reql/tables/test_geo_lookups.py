@@ -49,6 +49,7 @@ def test_intersecting(rows, run):
     assert ids(r.point(0, 0)) == []
 
 
+@pytest.mark.slow
 def test_nearest(rows, run):
     def near(place, **optargs):
         found = run(T.get_nearest(place, index="g", **optargs))
@@ -135,6 +136,7 @@ triangles = st.lists(places, min_size=3, max_size=4).map(
 geometries = st.one_of(points, lines, triangles)
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(40))
 @given(st.lists(geometries, max_size=8), geometries)
 def test_index_lookup_matches_a_scan(world_of_module, stored, query_geometry):

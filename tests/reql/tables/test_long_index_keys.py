@@ -43,6 +43,7 @@ def ids(rows: list[Any]) -> list[int]:
     return [row["id"] for row in rows]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("index", ["text", "later"])
 def test_rows_are_ordered_by_the_whole_string(filled: SmallWorld, index: str) -> None:
     expected = ids(sorted(ROWS, key=lambda row: (row["text"].encode(), f"{row['id']:09}")))

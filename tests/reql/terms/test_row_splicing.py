@@ -57,6 +57,7 @@ def test_splice_matches_merge_or_falls_back(data, base, others):
         assert joined is None or joined == dumps(merge(other, text))
 
 
+@pytest.mark.slow
 @given(ROW, ROW)
 def test_sample_pair_is_spliced_unless_objects_collide(base, others):
     found = plan_splice(list(loads(dumps(base))), list(fields(others)), NONE)

@@ -146,6 +146,7 @@ def test_http_errors_fail_without_revealing_the_url(web):
     assert "secret" not in str(failure.value)
 
 
+@pytest.mark.slow
 @in_thread
 def test_mail(post):
     box, port = post()
@@ -165,6 +166,7 @@ def test_mail(post):
         notify("mail", f"smtp://127.0.0.1:{port}", to="nobody@example.com")
 
 
+@pytest.mark.slow
 @in_thread
 def test_smtp_password_requires_tls(post, tmp_path):
     certificate, key = pem.make(tmp_path)
@@ -236,6 +238,7 @@ def test_proxy_selection(monkeypatch, url, configured, expected):
     assert proxy_for(url, configured) == expected
 
 
+@pytest.mark.slow
 @in_thread
 def test_only_deferred_recipients_are_retried(post):
     box, port = post()
@@ -252,6 +255,7 @@ def tls_options(certificate, key):
     return CertificateOptions(privateKey=both.privateKey.original, certificate=both.original)
 
 
+@pytest.mark.slow
 @in_thread
 def test_local_relay_with_a_self_signed_certificate(post, tmp_path):
     certificate, key = pem.make(tmp_path)

@@ -86,6 +86,7 @@ def test_flapping_issue_is_one_alert():
     assert "backup_too_old" not in [kind for _, kind, _ in simulation.received]
 
 
+@pytest.mark.slow
 def test_recurring_alert_backs_off():
     simulation = Simulation("a")
     for _ in range(24 * 12):  # a day

@@ -173,6 +173,7 @@ def install(server, snapshot):
     assert outcome == [None]
 
 
+@pytest.mark.slow
 def test_installed_state_equals_the_source(pair):
     leader, follower = pair
     leader.fill(3000)
@@ -215,7 +216,7 @@ def test_installed_snapshot_survives_a_restart(pair, tmp_path):
     assert not (again.directory.path / "rows").exists()
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [1, 2, 3, 5, 8])
 def test_transfer_completes_over_a_flaky_link(pair, limit):
     leader, follower = pair
@@ -230,6 +231,7 @@ def test_transfer_completes_over_a_flaky_link(pair, limit):
     assert state_hash(follower.machine.store) == state_hash(leader.machine.store)
 
 
+@pytest.mark.slow
 def test_transfer_resumes_at_its_offset(pair, tmp_path):
     leader, follower = pair
     leader.fill(2000)
@@ -369,6 +371,7 @@ def test_damage_to_an_interrupted_transfer_is_detected(pair):
     assert ship(leader, follower, snapshot)[0] is not None
 
 
+@pytest.mark.slow
 def test_members_receive_one_snapshot_at_different_paces(pair, tmp_path):
     leader, follower = pair
     pair.append(other := Server(tmp_path / "other"))

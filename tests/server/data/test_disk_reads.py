@@ -189,7 +189,7 @@ QUERIES = {
 }
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("name", QUERIES)
 def test_query_has_the_same_result_without_reading_on_the_serving_thread(cold, name):
     plain, prefetching = cold(is_slow=False), cold()

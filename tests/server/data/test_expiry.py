@@ -96,6 +96,7 @@ def test_idle_tables_are_visited_in_turns(monkeypatch):
     assert left == [1, 0]
 
 
+@pytest.mark.slow
 def test_copy_is_paused_until_it_is_resumed():
     server = Expiring()
     catalog = server.world.machine.catalog

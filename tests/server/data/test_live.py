@@ -338,6 +338,7 @@ def test_partly_applied_entry_is_never_seen(server):
     assert subscriber.read() == [9, 1108]
 
 
+@pytest.mark.slow
 def test_overload_delays_neither_the_core_nor_the_small_query_of_another_user(server):
     add_user(server, "anna")
     server.read_s = 0.001

@@ -133,6 +133,7 @@ def test_outdated_get_waits_only_for_its_own_row(world):
     assert Run(replica.prepare_read, "outdated").ended
 
 
+@pytest.mark.slow
 def test_soft_writes_wait_over_the_backlog_limit(world):
     log, _, replica = world
     big = [(PUT_ROW, 1, b"k", bytes(MAX_SOFT_UNAPPLIED_BYTES))]

@@ -49,6 +49,7 @@ async def test_worker_survives_a_script_timeout(engines):
     assert len(engines._idle) == 1
 
 
+@pytest.mark.slow
 async def test_dead_worker_is_replaced(engines):
     assert await ask(engines, "1") == [["value", "1"]]
     engines._idle[0].kill()
@@ -62,6 +63,7 @@ async def test_dead_worker_is_replaced(engines):
     assert await ask(engines, "3") == [["value", "3"]]
 
 
+@pytest.mark.slow
 async def test_cancellation_kills_the_script(engines):
     running = ask(engines, "while (true) {}", limit_ms=3_600_000)
     assert await ask(engines, "1", session=2) == [["value", "1"]]  # the first script is running by now

@@ -50,6 +50,7 @@ print(before - resident())
 """
 
 
+@pytest.mark.slow
 @needs_linux("/proc/self/statm")
 @needs_glibc
 def test_fragmented_free_memory_is_released():

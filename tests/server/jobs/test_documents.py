@@ -67,6 +67,7 @@ def test_failed_proposal_releases_the_lock():
     assert log.stored(THINGS) == {"t": {"url": "b"}}
 
 
+@pytest.mark.slow
 def test_unchanged_updates_propose_nothing_and_do_not_overflow_the_stack():
     log = log_with()
     for _ in range(2000):

@@ -84,6 +84,7 @@ def test_row_describes_a_line(world: SmallWorld) -> None:
     ]
 
 
+@pytest.mark.slow
 def test_simultaneous_lines_get_distinct_timestamps(world: SmallWorld, recent: RecentLog) -> None:
     for number in range(MAX_LINES + 5):
         logging.getLogger("rewinddb.test").info("line %d", number)

@@ -261,6 +261,7 @@ def test_long_scans_are_split(query):
     assert world.peers[0].done
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rows", [TABLE, TABLE.between(0, r.maxval, index="n")], ids=["table", "index"])
 def test_drop_before_any_result_arrives_fails_only_the_query(rows):
     for dropped_at in itertools.count(1):

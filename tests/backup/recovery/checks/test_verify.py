@@ -157,6 +157,7 @@ def test_correctly_sealed_wrong_rows_are_found_by_rebuilding(vault, tmp_path, hi
     assert to_builtins(drill(vault, tmp_path / "scratch", nothing))["problems"]
 
 
+@pytest.mark.slow
 def test_parts_cover_all_objects(vault, tmp_path):
     whole = verify(vault, FILES, nothing).objects
     assert sum(verify(vault, FILES, nothing, None, (part, 5)).objects for part in range(1, 6)) == whole
@@ -571,6 +572,7 @@ def test_missing_block_is_a_problem_but_an_unreachable_vault_is_an_error(vault):
     assert block_name in problem and report.damaged == {image.image}
 
 
+@pytest.mark.slow
 def test_failed_rebuild_is_a_problem_but_an_unreachable_vault_is_an_error(vault, tmp_path):
     first, second, _ = list_contents(vault).images
     block = next(table for table in first.tables if table.blocks).blocks[0].name
@@ -651,6 +653,7 @@ def test_segment_removed_during_a_copy_fails_it(vault, tmp_path, keyring):
     assert problem.startswith(f"{lost} is not copied")
 
 
+@pytest.mark.slow
 def test_hold_needs_an_existing_image(vault):
     for change in (hold, release):
         with pytest.raises(UnfitArchive, match="There is no base backup nothing"):

@@ -199,6 +199,7 @@ def test_drill_replays_the_log_from_the_previous_full_backup(past: ScriptedHisto
     assert list(scratch.parent.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_drill_counts_the_restored_rows(past: ScriptedHistory, scratch: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     past.image(2)
     past.ship()

@@ -70,6 +70,7 @@ def erasure(past, log_index, table_id=1, uuid="t1"):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("at", "again"), [(4, 7), (6, 9), (10, 11), (6, 6), (8, 5)])
 def test_every_target_has_the_rows_of_its_own_history(first, at, again):
     """The forks lie within segments, at their ends, and before the predecessor's own fork."""

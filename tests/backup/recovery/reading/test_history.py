@@ -428,6 +428,7 @@ def test_documents_match_model(tmp_path: Path, seed: int) -> None:
     history.close()
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.lists(st.integers(0, 300), min_size=1, max_size=6), max_size=12),
     st.lists(st.integers(0, 300), max_size=4),

@@ -230,6 +230,7 @@ def test_vault_filters_change_no_answer(tmp_path: Path, seed: int) -> None:
     assert list(answers(past, source, seed)) == expected
 
 
+@pytest.mark.slow
 def test_damaged_bucket_of_a_summary_hides_no_version(tmp_path: Path) -> None:
     past = ScriptedHistory(tmp_path)
     for number in range(100):

@@ -178,6 +178,7 @@ def test_processes_store_the_same_entries(tmp_path, monkeypatch):
     assert reopened(tmp_path / "bulk") == built_online(tmp_path / "online", *rows, put(2, 1, {"a": "y" * 2000}))
 
 
+@pytest.mark.slow
 def test_only_requested_indexes_are_built_and_each_once(tmp_path):
     rows = numbered_rows(300)
     log = open_log(tmp_path / "rows", *rows)

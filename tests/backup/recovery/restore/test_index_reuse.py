@@ -100,7 +100,7 @@ def test_worker_processes_convert_the_blocks(history, monkeypatch):
     assert restore(history, vault).reused == ALL
 
 
-@pytest.mark.sampled
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["consolidate", "make_full", "synthesise"])
 @pytest.mark.parametrize("is_on", [True, False])
 def test_backups_that_are_built_in_the_vault_follow_its_setting(history, how, is_on):
@@ -127,6 +127,7 @@ def test_size_of_the_entries_is_what_a_vault_without_them_saves(history):
     assert off.index_bytes == 0 < on.index_bytes == on.stored_bytes - off.stored_bytes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("harm", "depth"), [(corrupt_object, FILES), (OfflineVault.delete, MANIFEST)])
 def test_damaged_entries_are_rebuilt_with_a_warning(history, harm, depth):
     name = history.back_up(vault := new_vault()).index_blocks[-1].name
@@ -144,6 +145,7 @@ def test_damaged_entries_are_rebuilt_with_a_warning(history, harm, depth):
     assert len(full.tables[0].indexes) == ALL - 1
 
 
+@pytest.mark.slow
 def test_wrong_entries_are_found_by_verify_and_then_ignored_also_in_a_copy(history):
     history.back_up(vault := new_vault())
     index_id = history.machine.catalog.tables[BASE].indexes["plain"].index_id
@@ -155,12 +157,14 @@ def test_wrong_entries_are_found_by_verify_and_then_ignored_also_in_a_copy(histo
     assert [len(restore(history, one).warnings) for one in (vault, copy)] == [ALL, ALL]
 
 
+@pytest.mark.slow
 def test_index_whose_omitted_rows_are_unknown_is_not_stored(history):
     alter_storage(history, {omitted_key(history.machine.catalog.tables[BASE].indexes["plain"].index_id): None})
     history.back_up(vault := new_vault())
     assert restore(history, vault).reused == ALL - 1
 
 
+@pytest.mark.slow
 def test_entries_of_another_encoding_are_rebuilt(history, monkeypatch):
     history.back_up(vault := new_vault())
     monkeypatch.setattr(index_entries, "ENCODING", entry_blocks.ENCODING + 1)
@@ -168,6 +172,7 @@ def test_entries_of_another_encoding_are_rebuilt(history, monkeypatch):
     assert (built.reused, len(built.warnings)) == (0, ALL)
 
 
+@pytest.mark.slow
 def test_entries_out_of_order_are_rebuilt(history, monkeypatch):
     monkeypatch.setattr(index_entries, "entry_blocks", lambda *_: [([b"b", b"a"], [b"k", b"k"])])
     history.back_up(vault := new_vault())
@@ -175,6 +180,7 @@ def test_entries_out_of_order_are_rebuilt(history, monkeypatch):
     assert (built.reused, len(built.warnings)) == (0, 1)
 
 
+@pytest.mark.slow
 def test_changes_beyond_the_memory_limits_are_rebuilt(history, monkeypatch):
     monkeypatch.setattr(changed_keys, "MAX_BYTES", 1000)
     monkeypatch.setattr(entry_merging, "MAX_MEMORY_BYTES", 1000)

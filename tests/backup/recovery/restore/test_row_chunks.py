@@ -137,6 +137,7 @@ def test_large_block_is_split(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     history.close()
 
 
+@pytest.mark.slow
 def test_unordered_or_missing_blocks_are_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("rewinddb.backup.images.capture_tables.BLOCK_BYTES", 8000)
     vault = OfflineVault(f"file://{tmp_path}/vault")

@@ -58,6 +58,7 @@ def assert_restored(world):
     assert list(world.service.context.work_dir.glob("indexes-*")) == []
 
 
+@pytest.mark.slow
 def test_undrop_builds_all_indexes_in_one_worker(dropped, monkeypatch, caplog):
     stalls, checkpoint = [Overloaded("stalled")], dropped.machine.checkpoint
 
@@ -74,6 +75,7 @@ def test_undrop_builds_all_indexes_in_one_worker(dropped, monkeypatch, caplog):
     assert_restored(dropped)
 
 
+@pytest.mark.slow
 def test_small_restore_starts_no_worker(dropped, monkeypatch):
     monkeypatch.setattr(index_builds, "MIN_ENTRIES", 101)
     assert dropped.do("restores", undrop="test.t")["state"] == "successful"
@@ -81,6 +83,7 @@ def test_small_restore_starts_no_worker(dropped, monkeypatch):
     assert_restored(dropped)
 
 
+@pytest.mark.slow
 def test_table_appears_only_with_its_indexes_even_if_the_worker_fails(dropped, caplog):
     worker = start_hanging(dropped)
     worker.say(Progress("indexes", 0, 0, percent=40))
@@ -92,6 +95,7 @@ def test_table_appears_only_with_its_indexes_even_if_the_worker_fails(dropped, c
     assert_restored(dropped)
 
 
+@pytest.mark.slow
 def test_cancelled_restore_kills_the_worker(dropped, caplog):
     worker = start_hanging(dropped)
     dropped.ask(SYSTEM.table("restores").delete())
@@ -108,12 +112,14 @@ def undrop_with_entries(world, monkeypatch, **request):
     return row, [name for table in world.launcher.of(JOB)[-1].job["staged"] for name in table["indexes"]]
 
 
+@pytest.mark.slow
 def test_undrop_reuses_the_stored_entries(dropped, monkeypatch):
     row, reused = undrop_with_entries(dropped, monkeypatch, vault="main")
     assert sorted(reused) == ["n", "tags"] and not row["warnings"]
     assert_restored(dropped)
 
 
+@pytest.mark.slow
 def test_undrop_warns_of_missing_entries_and_rebuilds_only_their_index(dropped, monkeypatch, tmp_path):
     min(tmp_path.rglob("images/*/*/i*")).unlink()
     row, reused = undrop_with_entries(dropped, monkeypatch, vault="main")
@@ -121,6 +127,7 @@ def test_undrop_warns_of_missing_entries_and_rebuilds_only_their_index(dropped, 
     assert_restored(dropped)
 
 
+@pytest.mark.slow
 def test_entries_are_not_reused_if_a_query_wrote_to_the_unfinished_table(dropped, monkeypatch):
     build = TableRestore._build_indexes
 

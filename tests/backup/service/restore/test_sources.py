@@ -340,6 +340,7 @@ def test_writes_reports_start_of_complete_history(world):
     assert world.ask(SYSTEM.table("writes").get([since, "latest"]))["since"] == begin
 
 
+@pytest.mark.slow
 def test_undo_by_user_needs_complete_history(world):
     world.data._now_ms = lambda: world.now_ms
     fill(world, "main")

@@ -146,6 +146,7 @@ def test_tables_match_model(tmp_path, seed):
     history.close()
 
 
+@pytest.mark.slow
 def test_rows_are_readable_by_key_and_index(tmp_path):
     history = random_history(tmp_path, OfflineVault(f"file://{tmp_path}/vault"), 6, entries=200)
     vault = access_for_url(f"file://{tmp_path}/vault").as_plain()
@@ -168,6 +169,7 @@ def test_rows_are_readable_by_key_and_index(tmp_path):
     history.close()
 
 
+@pytest.mark.slow
 def test_full_rebuild_matches_model(tmp_path):
     history = random_history(tmp_path, OfflineVault(f"file://{tmp_path}/vault"), 5, entries=200)
     vault = access_for_url(f"file://{tmp_path}/vault").as_plain()

@@ -150,6 +150,7 @@ def test_server_lists_a_large_vault_less_often():
 # -- archiving does not wait
 
 
+@pytest.mark.slow
 def test_archiving_goes_on_while_a_merge_hangs(tmp_path, small):
     simulation = Simulation(tmp_path, lambda second: 300)
     is_hanging, may_go_on, main = threading.Event(), threading.Event(), threading.current_thread()
@@ -178,6 +179,7 @@ def test_archiving_goes_on_while_a_merge_hangs(tmp_path, small):
     check_log(simulation)
 
 
+@pytest.mark.slow
 def test_failing_compaction_is_reported_once_and_does_not_stop_archiving(tmp_path, small):
     simulation = Simulation(tmp_path, lambda second: 300)
 
@@ -264,6 +266,7 @@ def test_late_segment_is_deleted_within_a_minute_for_an_hour_after_a_takeover(tm
     check_log(simulation)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_busy", [False, True])
 def test_copy_cannot_take_over_while_the_holder_runs(tmp_path, is_busy):
     simulation, outcomes = Simulation(tmp_path, lambda second: int(is_busy or second == 1)), []
@@ -303,6 +306,7 @@ def test_takeover_at_any_request_lets_at_most_the_write_in_flight_through(tmp_pa
     assert [f"vault/{token.name}" for token in list_tokens(simulation.vault())] == [heir]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("last_second", [100, 1000])
 @pytest.mark.parametrize("lost", [[100], [70, 71, 90]])
 def test_segments_lost_at_the_end_are_archived_again(tmp_path, lost, last_second):
@@ -318,6 +322,7 @@ def test_segments_lost_at_the_end_are_archived_again(tmp_path, lost, last_second
     check_log(simulation)
 
 
+@pytest.mark.slow
 def test_older_copy_of_the_vault_is_noticed_before_the_next_segment(tmp_path):
     simulation, copy = Simulation(tmp_path, lambda second: 100), {}
 

@@ -96,6 +96,7 @@ def original(world):
     return server
 
 
+@pytest.mark.slow
 def test_copy_waits_while_the_original_writes_and_then_takes_over(world, original):
     copy = world.server(world.copy("a", "b"))
     assert world.wait(copy, 300, original) is None

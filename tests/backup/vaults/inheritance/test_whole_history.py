@@ -52,6 +52,7 @@ def test_successor_without_a_claim_is_current_until_its_predecessor_writes(first
     first.claim(Claim("", (B,))).check_restores(first.last_index)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("missing", [[0], [1], [2], [0, 2], [0, 1, 2]])
 def test_missing_predecessors_only_shorten_the_history(first, missing):
     members = [first]
@@ -103,6 +104,7 @@ def test_log_that_an_earlier_version_has_expired_after_the_fork_is_no_damage(fir
     assert problems(second.vault) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("handover", ["switch_over", "recover"])
 def test_copy_restores_the_whole_history_without_its_source(first, tmp_path, handover):
     first.vault.put_marker("holds/image-3")

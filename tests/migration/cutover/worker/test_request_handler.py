@@ -68,6 +68,7 @@ def create_tables(source: WholeServer) -> list[str]:
     return [config["id"] for config in configs]
 
 
+@pytest.mark.slow
 @in_thread
 def test_write_block_rejects_writes_and_original_hooks_are_restored(source):
     ids, run = create_tables(source), requester(source)
@@ -88,6 +89,7 @@ def test_write_block_rejects_writes_and_original_hooks_are_restored(source):
     assert "gone" in str(run(Flush([*ids, "gone"])))
 
 
+@pytest.mark.slow
 @in_thread
 def test_hook_set_after_write_block_is_kept(source):
     create_tables(source)
@@ -99,6 +101,7 @@ def test_hook_set_after_write_block_is_kept(source):
     assert source.ask(PLAIN.insert({"id": 1}), PLAIN.get(1)) == {"id": 1, "own": True}
 
 
+@pytest.mark.slow
 @in_thread
 def test_direct_clients_are_listed(source):
     create_tables(source)
@@ -110,6 +113,7 @@ def test_direct_clients_are_listed(source):
     assert survey.connections >= 1
 
 
+@pytest.mark.slow
 @in_thread
 def test_inventory_has_indexes_row_counts_and_grants(source):
     _, plain_id = create_tables(source)

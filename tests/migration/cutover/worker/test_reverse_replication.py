@@ -162,6 +162,7 @@ def test_every_kind_of_change_is_applied(there, here):
     assert there.ask(SHOP.table("items").get(0)) == {"id": 0, "n": 5}
 
 
+@pytest.mark.slow
 @in_thread
 def test_different_cluster_is_not_written(there, here):
     here.ask(r.db_create("shop"))
@@ -172,6 +173,7 @@ def test_different_cluster_is_not_written(there, here):
     assert "shop" in there.ask(r.db_list())
 
 
+@pytest.mark.slow
 @in_thread
 def test_table_with_other_primary_key_is_not_written(there, here):
     there.ask(r.db_create("shop"), SHOP.table_create("notes", primary_key="number"))
@@ -201,6 +203,7 @@ def test_restored_table_is_replicated(there, here):
     assert sorted(there.ask(r.db_list())) == ["rethinkdb", "shop", "test"]
 
 
+@pytest.mark.slow
 @in_thread
 def test_failed_entry_is_retried_by_next_worker(there, here):
     for query in (r.db_create("shop"), SHOP.table_create("notes"), SHOP.table("notes").insert({"id": 1})):

@@ -116,6 +116,7 @@ STEPS = (
 )
 
 
+@pytest.mark.slow
 def test_every_change_is_applied_and_idempotent():
     pair = Pair()
     for step in STEPS:

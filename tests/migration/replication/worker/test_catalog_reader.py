@@ -249,6 +249,7 @@ def server(tmp_path):
         yield server
 
 
+@pytest.mark.slow
 @in_thread
 def test_catalog_of_running_server(server):
     system, shop = r.db("rethinkdb"), r.db("shop")

@@ -163,6 +163,7 @@ def test_idle_table_passes_repeated_barriers(source, worker):
     worker.expect(Changes)
 
 
+@pytest.mark.slow
 def test_barriers_leak_no_descriptor():
     waker = FeedWaker()
     awaited, before = waker.signal, len(list(Path("/dev/fd").iterdir()))

@@ -79,6 +79,7 @@ def test_user_who_may_not_list_tables_gets_a_hint(source):
         run(source, user="eve")
 
 
+@pytest.mark.slow
 @in_thread
 def test_connection_lost_at_any_step_of_the_start_is_reported(source, monkeypatch):
     send, starting_thread = SocketWrapper.sendall, threading.current_thread()
@@ -114,6 +115,7 @@ def test_server_ids_include_members_if_they_are_listed():
         server_ids(connection)
 
 
+@pytest.mark.slow
 @in_thread
 def test_commands_control_feeds_and_reads(source):
     table = r.table("followed")

@@ -125,6 +125,7 @@ def record_batch_sizes(monkeypatch):
     return sizes
 
 
+@pytest.mark.slow
 @in_thread
 def test_busy_source_is_read_in_small_batches(source, monkeypatch):
     """The first read assumes RethinkDB's CPU shards; the second has learned that this source has none."""
@@ -163,6 +164,7 @@ def test_failed_read_is_reported_and_reopens_feed(source, monkeypatch):
         assert harness.opened.feed > failed.feed and harness.items(fetch(9)).keys() == {9}
 
 
+@pytest.mark.slow
 @in_thread
 def test_feed_errors_are_reported(source, monkeypatch):
     namesake = Harness(source, id="another")
