@@ -1,18 +1,17 @@
-"""Usage: python -m integration.previous_release [--changed] [PYTEST ARGUMENTS]
+"""Usage: python -m integration.previous_release [--all] [PYTEST ARGUMENTS]
 
-Paths are those of the release, such as integration/cli. With --changed, only the test files that have since been
-edited or deleted are run.
+Runs the release's tests that have changed since, or all of them. Paths are the release's, such as integration/cli.
 """
 
+import json
 import os
 import shutil
 import sys
-from pathlib import Path
 
 from integration import ROOT
-from integration.kit.installation import run
 from integration.kit.releases import RELEASES, Release
 from integration.previous_release import selection
+from integration.previous_release.changes import changed_tests
 
 TEST_FILES = ("integration", "tests", "pyproject.toml", "README.md", "conf/*.yaml", "deploy", "docs")
 """The tests and what they read. The release's source is left out, so that they can import only this build."""
@@ -24,17 +23,15 @@ def main(arguments):
     shutil.rmtree(directory, ignore_errors=True)
     release.extract(directory, *TEST_FILES)
     shutil.copy(selection.__file__, directory / "conftest.py")
-    if "--changed" in arguments:
-        arguments.remove("--changed")
-        diff = "git", "diff", "--name-only", "--no-renames", "--diff-filter=MD", release.commit, "--", "integration"
-        tests = (path for path in run(*diff, cwd=ROOT).splitlines() if Path(path).match("test_*.py"))
-        if not (changed := [path for path in tests if not selection.is_left_out(path)]):
-            sys.exit(f"No test has changed since {release.commit}.")
-        arguments += changed
+    shutil.copytree(ROOT / "tests/gate", directory / "tests/gate", dirs_exist_ok=True)  # it records the results
+    if "--all" in arguments:
+        arguments.remove("--all")
+    else:
+        (directory / selection.CHANGED_TESTS).write_text(json.dumps(changed_tests()))
     if not any(one.startswith("integration") for one in arguments):
         arguments.append("integration")
     os.chdir(directory)
-    options = "-p", "no:twisted", "-o", "addopts=--import-mode=importlib"
+    options = "-p", "no:twisted", "-o", "addopts=--import-mode=importlib", "--rounds=3", "--cluster-seconds=20"
     os.execv(sys.executable, [sys.executable, "-m", "pytest", *options, *arguments])
 
 

@@ -3,6 +3,7 @@
 Paths are relative to that release's integration/.
 """
 
+import json
 from fnmatch import fnmatchcase
 
 import pytest
@@ -49,6 +50,7 @@ EXPECTED_FAILURES = {
 }
 """The tests that expect a wrong result, each with that result. They may pass by chance."""
 
+CHANGED_TESTS = "changed-tests.json"  # if this file exists, only its tests run
 LONGEST_FILE = "test_sharded_recovery.py"  # starts first, so that no worker waits for it at the end
 EXPECTED_FAILURE_TIMEOUT_S = 120  # such a test may wait for the wrong result, which never comes
 
@@ -62,8 +64,12 @@ def pytest_ignore_collect(collection_path, config):
 
 
 def pytest_collection_modifyitems(config, items):
-    config.hook.pytest_deselected(items=[item for item in items if is_left_out(item.nodeid)])
-    items[:] = [item for item in items if not is_left_out(item.nodeid)]
+    left_out = {item for item in items if is_left_out(item.nodeid)}
+    if (file := config.rootpath / CHANGED_TESTS).exists():
+        changed = {(path, name) for path, names in json.loads(file.read_text()).items() for name in names}
+        left_out |= {item for item in items if tuple(item.nodeid.partition("[")[0].split("::")[:2]) not in changed}
+    config.hook.pytest_deselected(items=list(left_out))
+    items[:] = [item for item in items if item not in left_out]
     items.sort(key=lambda item: item.path.name != LONGEST_FILE)
     for item in items:
         if wrong_result := EXPECTED_FAILURES.get(item.nodeid.removeprefix("integration/")):
