@@ -40,6 +40,14 @@ def install(directory, *arguments, constraints=CONSTRAINTS):
     return commands
 
 
+def install_quickly(directory, source, constraints):
+    """As `install`, but with uv, which links cached packages. For tests whose subject is not the installation."""
+    uv, pinned = (sys.executable, "-m", "uv", "--quiet"), ("-c", constraints, "-b", constraints)
+    options = {"cwd": directory, "env": os.environ | {"PYTHONPATH": "", "UV_NATIVE_TLS": "1"}}
+    run(*uv, "venv", "--clear", "--python", sys.executable, "env", **options)
+    run(*uv, "pip", "install", "--python", "env", *pinned, source, **options)
+
+
 def check_backup_and_restore(commands, directory):
     """The working directory has a user's own `model.py`, `server.py` and `conf/`, which must never be imported."""
     project, vault = directory / "project", (directory / "vault").as_uri()

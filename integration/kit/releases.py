@@ -8,7 +8,7 @@ from typing import NamedTuple
 import pytest
 
 from integration import ROOT
-from integration.kit.installation import CONSTRAINTS, install, run
+from integration.kit.installation import CONSTRAINTS, install_quickly, run
 
 RELEASES = ("e96282c", "9f16153", "827bca5c", "1fa7f29b", "9378c4fd", "9e141138", "2b62f65e", "96a89f8f")
 """Oldest first. Every later build opens what they stored, and runs in a cluster with them."""
@@ -42,7 +42,7 @@ class Release(NamedTuple):
             if not done.exists():
                 self.extract(source)
                 own = source / CONSTRAINTS.relative_to(ROOT)
-                install(directory, source, constraints=own if own.exists() else CONSTRAINTS)
+                install_quickly(directory, source, own if own.exists() else CONSTRAINTS)
                 shutil.rmtree(source)
                 done.touch()
         # The first releases have top-level packages, such as `server`, which this checkout must not shadow.
