@@ -21,7 +21,7 @@ from integration.kit.readers import BY_READERS
 from integration.kit.replication import impatient, source, there  # noqa: F401  (fixtures
 from integration.kit.server_watch import pytest_runtest_teardown, watch_servers  # noqa: F401  (a hook and a fixture
 from integration.kit.upstream import behind, front  # noqa: F401  (fixtures
-from integration.suites import is_extended, is_left_to_upgrades, missing_requirement, needs_real_starts, starts_first
+from integration.suites import is_extended, is_left_to_upgrades, needs_real_starts, starts_first
 from rewinddb.app.server_process import COMMAND
 
 
@@ -43,18 +43,22 @@ def pytest_collection_modifyitems(config, items):
 
 @pytest.hookimpl(tryfirst=True)  # before fixtures start servers
 def pytest_runtest_setup(item):
-    if missing := missing_requirement(item):
-        pytest.skip(f"{item.path.name} needs {missing}")
     item.config.stash[FORKED_SERVERS].is_enabled = not (
         item.config.getoption("--real-starts") or needs_real_starts(item)
     )
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem):
+    """Calls the test directly. pytest-twisted would call it inside its reactor, where no other event loop can run."""
+    return pyfuncitem.config.pluginmanager.get_plugin("python").pytest_pyfunc_call(pyfuncitem)
 
 
 class FileScheduling(LoadFileScheduling):
     """Keeps a file's tests on one worker, since they may share servers. Stateful tests and guides share none."""
 
     def _split_scope(self, nodeid):
-        is_separate = nodeid.startswith(("integration/backup/stateful/", "integration/manual/test_guides.py"))
+        is_separate = nodeid.startswith(("integration/backup/stateful/", "integration/manual/test_guides.py::"))
         return nodeid if is_separate else super()._split_scope(nodeid)
 
 
@@ -77,10 +81,11 @@ def pytest_configure(config):
 def pytest_addoption(parser, pluginmanager):
     pluginmanager.import_plugin("tests.cpu_report")
     pluginmanager.import_plugin("tests.assert_coverage")
+    pluginmanager.import_plugin("tests.requirements")
     pluginmanager.register(stand_in)
     pluginmanager.import_plugin("integration.kit.recovery_plugin")
-    parser.addoption("--rounds", type=int, default=20, help="how often the crash tests kill the server")
-    parser.addoption("--cluster-seconds", type=int, default=60, help="duration of fault injection in the cluster test")
+    parser.addoption("--rounds", type=int, default=3, help="scales the number of faults in random tests")
+    parser.addoption("--cluster-seconds", type=int, default=20, help="duration of fault injection in the cluster test")
     parser.addoption("--cluster-members", type=int, default=5, help="how many servers the cluster test has")
     parser.addoption("--soak-seconds", type=int, default=0, help="minimum duration of test_soak's measured load")
     parser.addoption("--soak-servers", type=int, default=1, help="how many servers test_soak has")

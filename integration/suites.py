@@ -1,19 +1,11 @@
-"""Which integration tests CI leaves to `make test-all`, which start real interpreters, and which need more than Python.
+"""Which integration tests CI leaves to `make test-all`, and which start real interpreters.
 
 A pattern is matched against `FILE::TEST`, without the directory.
 """
 
-import functools
-import os
-import shutil
-import subprocess
 from fnmatch import fnmatchcase
-from importlib.util import find_spec
 
-from integration import ROOT
-from integration.kit.faults import named_hosts
 from integration.kit.releases import RELEASES
-from integration.kit.rethinkdb_process import BINARY
 
 EXTENDED = (
     "test_any_member.py::*readers*]",
@@ -116,55 +108,6 @@ REAL_STARTS = (
 """The tests whose servers start as new interpreters. The others fork them: see `forking/`."""
 
 
-@functools.cache
-def _has_npm():
-    return shutil.which("npm") and not subprocess.run(["npm", "ping"], capture_output=True, check=False).returncode
-
-
-def _has(*programs):
-    return lambda: all(map(shutil.which, programs))
-
-
-REQUIREMENTS = (
-    (
-        "npm and its registry",
-        _has_npm,
-        ("test_console*node", "test_cutover_apps.py*", "test_drivers_js.py*", "test_*azure]"),
-    ),
-    ("the extra `gcs`", lambda: find_spec("gcsfs"), ("test_buckets.py*gcs]",)),
-    ("the extra `azure`", lambda: find_spec("adlfs"), ("test_buckets.py*azure]",)),
-    (
-        "a C compiler, to give servers their own clocks",
-        _has("cc"),
-        (
-            "test_*clocks.py*",
-            "test_undo_orm.py*",
-        ),
-    ),
-    (
-        "a RethinkDB server, named by the environment variable RETHINKDB",
-        lambda: BINARY,
-        ("test_cutover_cluster.py*", "test_replication_shards.py*", "test_sharded_*"),
-    ),
-    ("a C compiler, to slow down a server's disk", _has("cc"), ("test_slow_disk.py*",)),
-    ("a C compiler, to build the load generator", _has("cc"), ("test_load_generator.py*",)),
-    ("root, to run servers under a service account", lambda: os.geteuid() == 0, ("test_production.py*",)),
-    ("openssl, rsync and setpriv", _has("openssl", "rsync", "setpriv"), ("test_production.py*",)),
-    ("jq", _has("jq"), ("test_guides.py::*dump-and-restore*]",)),
-    ("chromedriver", _has("chromedriver"), ("test_console*", "test_site.py*")),
-    ("the site: run `make site`", (ROOT / "build/site").exists, ("test_site.py*",)),
-    ("the console's packages: run `make console`", (ROOT / "console/node_modules").exists, ("test_console_terms.py*",)),
-    ("the packages: run `make dist`", (ROOT / "dist").exists, ("test_dist.py*",)),
-    ("nginx and caddy", _has("nginx", "caddy"), ("test_reverse_proxy.py*",)),
-    (
-        "ip, and permission to create network namespaces",
-        functools.cache(named_hosts.can_be_made),
-        ("test_peers.py*", "test_rethinkdb_files.py*"),
-    ),
-)
-"""(what is needed, whether this machine has it, the tests that need it)"""
-
-
 def matches(item, patterns):
     return any(fnmatchcase(f"{item.path.name}::{item.name}", pattern) for pattern in patterns)
 
@@ -183,8 +126,3 @@ def starts_first(item):
 
 def needs_real_starts(item):
     return matches(item, REAL_STARTS)
-
-
-def missing_requirement(item):
-    """What a test needs and this machine lacks, or None."""
-    return next((what for what, is_met, tests in REQUIREMENTS if matches(item, tests) and not is_met()), None)

@@ -3,16 +3,16 @@
 | profile | used by | examples |
 | --- | --- | --- |
 | quick | `make test` | a fifth, the same in every run |
-| core | `make test-core` | as quick, but the files are on a real disk |
+| core | `make check` | as quick, but the files are on a real disk |
 | ci | pytest alone, in CI | all, the same in every run |
-| random | pytest alone, `make test-slow` | all, new in every run or from `--hypothesis-seed` |
-| explore | `make explore` | five times as many, new in every run |
-| mutants | `make mutants` | as quick, without shrinking |
+| random | pytest alone, `make test-all` | all, new in every run or from `--hypothesis-seed` |
+| explore | `make explore IN=seeds` | five times as many, new in every run |
+| mutants | `make explore IN=mutants` | as quick, without shrinking |
 
 A test with a parameter named `seed` runs its first seeds in `make test`; the others are marked as slow. Likewise,
 a test with the marker `sampled` runs a fixed fifth of its cases. A slow case that differs from another one only in its
-seed is also marked as `repeated`, and `make test-core` leaves it out. `make test-all` gives these cases, and
-Hypothesis, new seeds for each commit.
+seed is also marked as `repeated`, and `make check` leaves it out. `make test-all` gives these cases, and
+Hypothesis, new seeds for each tree.
 """
 
 import gc
@@ -52,6 +52,7 @@ settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE") or ("ci" if os.enviro
 def pytest_addoption(parser, pluginmanager):
     pluginmanager.import_plugin("tests.cpu_report")
     pluginmanager.import_plugin("tests.assert_coverage")
+    pluginmanager.import_plugin("tests.requirements")
     parser.addoption("--new-seeds", type=int, default=0, help="a number from which repeated cases derive their seeds")
 
 

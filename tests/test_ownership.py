@@ -6,7 +6,7 @@ import pytest
 
 from rewinddb.ownership import Owner, other_owner, secret_mode
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can write for another user")
+pytestmark = pytest.mark.needs("root")
 SERVICE = Owner(65534, 65533)
 
 

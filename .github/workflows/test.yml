@@ -18,8 +18,6 @@ concurrency:
 
 env:
   PYTHON: python
-  # The weekly run also restores the vault of each integration test, and compares the result with the server.
-  RECOVERY: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '--check-recovery' || '' }}
 
 jobs:
   make:
@@ -31,16 +29,16 @@ jobs:
       matrix:
         python: ["3.11"]
         target:
-          - lint
           - demo test
-          - test-slow
-          - integration-core
-          - deployed
-          - console-check site integration-extended
-          - conformance conformance-readers
-          - sim START=13 SEEDS=48
-          - upgrades
-          - dist
+          - check
+          - test-all IN=conformance-readers
+          - test-all IN=simulation
+          - test-all IN=upgrades
+          - test-all IN=packages
+          # These skip the tests that need RethinkDB or root, which the gate would not accept.
+          - explore IN=seeds
+          - console explore IN=faults ARGS='--rounds 3 -m "extended and not alone"'
+          - explore IN=faults ARGS='--rounds 3 --deployed'
           - bench SHORT=1 ONLY=all
         include:
           - {python: "3.12", target: demo test}
@@ -56,21 +54,21 @@ jobs:
           python-version: ${{ matrix.python }}
           cache: pip
           cache-dependency-path: deploy/constraints.txt
-      - if: contains(matrix.target, 'integration') || matrix.target == 'upgrades'
+      - if: ${{ !startsWith(matrix.target, 'demo') }}
         uses: actions/setup-node@v5
         with:
           node-version: 20
-      - if: contains(matrix.target, 'integration') || matrix.target == 'upgrades'
+      - if: ${{ !startsWith(matrix.target, 'demo') }}
         name: Install the programs that integration tests start
         run: |
           sudo apt-get update
-          sudo apt-get install -y --no-install-recommends caddy jq nginx prometheus prometheus-alertmanager
+          sudo apt-get install -y --no-install-recommends caddy haproxy jq libnss3-tools nginx prometheus prometheus-alertmanager
       - name: Permit `unshare`, which gives tests their own disks and networks
         run: |
           sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
           unshare -rnm true
       - run: make ${{ matrix.target }}
-      - if: matrix.target == 'dist'
+      - if: matrix.target == 'test-all IN=packages'
         uses: actions/upload-artifact@v4
         with:
           name: dist
@@ -111,10 +109,14 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - run: make conformance-upstream RETHINKDB_SOURCE=build/rethinkdb RAFT_SOURCE=build/raft
+      - run: make explore IN=upstream RETHINKDB_SOURCE=build/rethinkdb RAFT_SOURCE=build/raft
 
-  # A library's new release must not block a pull request.
-  test-newest:
+  # A library's new release must not block a pull request, and the other two repeat what it has run.
+  weekly:
+    strategy:
+      fail-fast: false
+      matrix:
+        search: [newest, previous, "faults ARGS='--rounds 3 --check-recovery'"]
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 120
@@ -127,4 +129,4 @@ jobs:
         with:
           python-version: "3.13"
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
-      - run: make test-newest
+      - run: make explore IN=${{ matrix.search }}

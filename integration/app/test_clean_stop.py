@@ -14,6 +14,8 @@ from integration.kit.clusters import Cluster
 from integration.kit.vaults import add_vault, done, remount, restored_rows
 from integration.kit.waiting import wait_until
 
+pytestmark = pytest.mark.not_deployed("it stops its server")
+
 ELECTION_MS = 5000  # a busy machine must not depose the leader, which may lose soft writes
 WARNING = re.compile(r"warning .* may lack.*")  # a wait of some seconds logs the same words, but not as a warning
 

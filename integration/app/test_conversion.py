@@ -18,12 +18,13 @@ from rethinkdb.errors import ReqlAuthError, ReqlDriverError, ReqlPermissionError
 
 from integration.kit.cli import run_cli
 from integration.kit.faults import small_disk
-from integration.kit.rethinkdb_process import BINARY
 from integration.kit.waiting import wait_until
 from integration.migration import rethinkdb_directories
 from rewinddb.app.conversion.startup import JOB_MODULE
 from rewinddb.app.server_process import COMMAND, FREE_PORTS
 from tests.migration.directories.kit import PASSWORDS, Recording, answers_of, blocks_of, digests, overwritten
+
+pytestmark = pytest.mark.not_deployed("a conversion starts a single server")
 
 SHOP = r.db("shop")
 ALONE = ("--readers", "0")
@@ -141,8 +142,8 @@ def test_probes_pass_during_a_conversion_and_the_next_start_completes_it(start, 
     assert sorted(path.name for path in recording.path.glob("rewinddb*")) == ["rewinddb"]
 
 
+@pytest.mark.needs("mounts")
 @pytest.mark.extended
-@pytest.mark.skipif(not small_disk.is_supported(), reason="needs permission to mount a file system")
 def test_conversion_succeeds_once_a_full_disk_has_space(start, tmp_path):
     recording = Recording("clean", tmp_path)
     with closing(small_disk.SmallDisk(tmp_path / "disk", 40)) as disk:
@@ -194,10 +195,7 @@ def test_restore_loads_directories_and_refuses_loss_without_salvage(start, tmp_p
     check_logins(server, PASSWORDS.keys() - {"admin"})
 
 
-needs_rethinkdb = pytest.mark.skipif(not BINARY, reason="needs the environment variable RETHINKDB")
-
-
-@needs_rethinkdb
+@pytest.mark.needs("rethinkdb")
 @pytest.mark.parametrize("kind", ["clean", "killed", "rewritten"])
 def test_new_directory_goes_there_and_back(start, tmp_path, kind):
     answers, directory = rethinkdb_directories.generate(kind, tmp_path), tmp_path / "a"
@@ -221,7 +219,7 @@ def test_new_directory_goes_there_and_back(start, tmp_path, kind):
         server.stop()
 
 
-@needs_rethinkdb
+@pytest.mark.needs("rethinkdb")
 def test_new_cluster_is_restored(start, tmp_path):
     (tmp_path / "old").mkdir()
     answers, server = rethinkdb_directories.generate("cluster", tmp_path / "old"), start(*ALONE)

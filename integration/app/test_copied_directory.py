@@ -45,6 +45,7 @@ def original(start, tmp_path):
     return server, conn
 
 
+@pytest.mark.not_deployed("it uses its server's process")
 def test_copy_does_not_write_to_the_vault_of_the_original(original, start, tmp_path):
     _, conn = original
     copy = start(data_dir=tmp_path / "copy")
@@ -64,6 +65,7 @@ def test_copy_does_not_write_to_the_vault_of_the_original(original, start, tmp_p
     assert restored(start, tmp_path / "vault", tmp_path / "new") == ["after", "before"]
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_restarted_original_resumes_at_once(original, start, tmp_path):
     server, _ = original
     start(data_dir=tmp_path / "copy")
@@ -76,6 +78,7 @@ def test_restarted_original_resumes_at_once(original, start, tmp_path):
         assert done(conn)["rows"] == 2
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_copy_becomes_a_separate_cluster_with_its_own_backups(original, start, tmp_path):
     _, conn = original
     copy = start("--as-new-cluster", data_dir=tmp_path / "copy")
@@ -124,6 +127,7 @@ def test_last_member_continues_alone_on_request(tmp_path):
         cluster.close()
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_survivor_succeeds_its_cluster_in_the_vault_but_its_copy_does_not(start, tmp_path):
     url = f"file://{tmp_path}/vault"
     cluster = Cluster(tmp_path).grow(2)

@@ -118,7 +118,7 @@ def test_rethinkdb_daemon_keeps_its_name_log_and_addresses(tmp_path):
     assert text.startswith("earlier\n") and "Server ready" in text and "SIGTERM" in text and "Traceback" not in text
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@pytest.mark.needs("root")
 def test_create_gives_the_directory_to_the_user():
     with tempfile.TemporaryDirectory() as name:
         subprocess.run([*COMMAND, "rethinkdb", "create", "-d", name, "--runuser", "nobody"], check=True)

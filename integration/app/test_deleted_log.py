@@ -37,6 +37,7 @@ def keys_of(server):
         return set(ROWS["id"].run(conn))
 
 
+@pytest.mark.not_deployed("it stops its server")
 @pytest.mark.parametrize(
     "what", ["all", *(pytest.param(what, marks=pytest.mark.extended) for what in ("middle", "directory", "at a stop"))]
 )
@@ -61,6 +62,7 @@ def test_server_stops_and_starts_again_with_every_write(start, tmp_path, what):
     assert keys_of(start(*ALONE, data_dir=server.data_dir)) >= acknowledged
 
 
+@pytest.mark.not_deployed("it uses its server's data directory")
 @pytest.mark.extended
 def test_vault_gets_the_writes_of_the_deleted_segment(start, tmp_path):
     server, vault = start("--readers", "1"), f"file://{tmp_path}/vault"

@@ -24,6 +24,7 @@ from rewinddb.conf.settings import Settings
 DEPLOY = ROOT / "deploy"
 
 
+@pytest.mark.not_deployed("it needs the web port of a single server")
 def test_alert_rules_use_existing_metrics(start, tmp_path):
     server = start()
     conn = server.connect()

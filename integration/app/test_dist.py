@@ -1,4 +1,4 @@
-"""The sdist and the wheel in dist/, and a source ZIP, each installed outside the checkout: `make dist`."""
+"""The sdist and the wheel of `make dist`, and a source ZIP, each installed outside the checkout."""
 
 import re
 import tarfile
@@ -14,6 +14,11 @@ pytestmark = pytest.mark.release
 
 WHEEL = ROOT / f"dist/rewinddb-{VERSION}-py3-none-any.whl"
 SDIST = ROOT / f"dist/rewinddb-{VERSION}.tar.gz"
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _packages():
+    run("make", "dist", cwd=ROOT)
 
 
 def test_wheel_has_one_package_and_service_files():

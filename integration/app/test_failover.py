@@ -20,6 +20,8 @@ from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 from rewinddb.app.standby.files import StandbyFiles
 
+pytestmark = pytest.mark.not_deployed("it starts a standby or a successor beside its server")
+
 TABLE = r.table("t")
 STATE = SYSTEM.table("succession")[0]
 

@@ -15,6 +15,8 @@ from integration.kit.vaults import SYSTEM, add_vault, done, shipped
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
+pytestmark = pytest.mark.not_deployed("it starts a standby or a successor beside its server")
+
 KEYS = TABLE.order_by(index="id")["id"].coerce_to("array")
 
 

@@ -43,6 +43,8 @@ def lowest(tmp_path_factory):
     return install(directory, package, constraints=directory / "lowest.txt")
 
 
+@pytest.mark.not_deployed("it runs another installation")
+@pytest.mark.needs("npm")
 @pytest.mark.timeout(900)  # libraries are fetched
 @pytest.mark.parametrize("kind", ["directory", *EXTRAS])
 def test_vault_works_with_the_lowest_versions(request, start, lowest, tmp_path, kind):

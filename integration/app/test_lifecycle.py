@@ -47,6 +47,7 @@ def test_port_conflict_creates_no_directory(tmp_path):
     assert f"Cannot listen for drivers on 127.0.0.1 port {port}: address already in use." in done.stderr
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_banner_shows_version_port_directory_and_position(start):
     server = start()
     assert f"Running rewinddb {VERSION}..." in server.lines
@@ -68,6 +69,7 @@ def test_banner_shows_version_port_directory_and_position(start):
     assert re.search(r"^Recovered to log position [56] \([1-4] entries applied from the log\)$", again.output, re.M)
 
 
+@pytest.mark.not_deployed("it stops its server")
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGINT])
 def test_signal_exits_with_0_and_keeps_all_data(start, how):
     server = start()
@@ -96,6 +98,7 @@ def test_shutdown_completes_with_a_closed_stdout(tmp_path, how):
             server.kill()
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_shutdown_waits_for_running_queries(start):
     server = start()
     conn = server.connect()
@@ -106,6 +109,7 @@ def test_shutdown_waits_for_running_queries(start):
     assert r.table("t").count().run(start().connect()) == 20_000
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_shutdown_closes_feed_connections(start):
     """Clients that reconnect automatically do so only after driver errors."""
     server = start()
@@ -122,6 +126,7 @@ def test_shutdown_closes_feed_connections(start):
         assert driver.socket.recv(1000) == b""
 
 
+@pytest.mark.not_deployed("it uses its server's process")
 def test_second_server_on_a_directory_is_refused(start):
     first = start()
     with pytest.raises(StartupFailed) as caught:
@@ -130,6 +135,7 @@ def test_second_server_on_a_directory_is_refused(start):
     assert r.db_list().run(first.connect()) == ["rethinkdb", "test"]
 
 
+@pytest.mark.not_deployed("it chooses its server's port")
 def test_port_conflict_names_the_port(start):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
@@ -147,6 +153,7 @@ def test_invalid_settings_exit_with_2_and_list_all_errors(tmp_path):
     assert not (tmp_path / "rewinddb_data").exists()
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_initial_password_does_not_replace_a_password(start, tmp_path):
     secret = tmp_path / "secret"
     secret.write_text("correct horse\n")
@@ -161,6 +168,7 @@ def test_initial_password_does_not_replace_a_password(start, tmp_path):
     assert "correct horse" not in server.output + again.output
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_initial_password_applies_to_an_existing_admin_without_one(start, tmp_path):
     server = start()
     server.connect().close()
@@ -177,6 +185,7 @@ def test_initial_password_applies_to_an_existing_admin_without_one(start, tmp_pa
     assert "Wrong password" in done.stderr and "--password" in done.stderr
 
 
+@pytest.mark.not_deployed("it needs a server without a password")
 def test_exposed_port_without_a_password_logs_a_warning(start, tmp_path):
     assert "has no password" in start("--bind", "all").output
     secret = tmp_path / "secret"
@@ -185,6 +194,7 @@ def test_exposed_port_without_a_password_logs_a_warning(start, tmp_path):
     assert "has no password" not in safe.output
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_require_password_refuses_to_expose_a_port(start, tmp_path):
     """With the container's environment: for a new directory, and for one whose admin has no password."""
     of_image = re.findall(r"(REWINDDB_\w+)=(\S+)", (ROOT / "deploy/Dockerfile").read_text())
@@ -211,12 +221,14 @@ def test_require_password_refuses_to_expose_a_port(start, tmp_path):
     again.connect(password="correct horse").close()
 
 
+@pytest.mark.not_deployed("it uses its server's process")
 def test_json_log_has_one_object_per_line(start):
     server = start("--log-format", "json", "--log-level", "debug", "--bind", "all")
     logged = [json.loads(line) for line in server.lines if line.startswith("{")]
     assert any("has no password" in entry["message"] and entry["level"] == "warning" for entry in logged)
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_log_can_be_shown_and_verified(start):
     server = start()
     conn = server.connect()

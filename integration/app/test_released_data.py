@@ -1,4 +1,4 @@
-"""Each release stores data directories, vaults and a dump, which this build must open whole: `make upgrades`.
+"""Each release stores data directories, vaults and a dump, which this build must open whole.
 
 A release uses the features that it has. What its own server answers is the expected result.
 """
@@ -16,6 +16,8 @@ from integration.kit.installation import run
 from integration.kit.releases import RELEASES, Release
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
+
+pytestmark = pytest.mark.not_deployed("it opens the data directories of earlier releases")
 
 SYSTEM, SHOP = r.db("rethinkdb"), r.db("shop")
 ITEMS, KEYS, SESSIONS = SHOP.table("items"), SHOP.table("keys"), SHOP.table("sessions")

@@ -17,6 +17,8 @@ from integration.kit.faults.named_hosts import Hosts, Namespace
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND, READY, ServerProcess
 
+pytestmark = [pytest.mark.needs("networks"), pytest.mark.not_deployed("a conversion starts a single server")]
+
 PLACES = ("/etc/rethinkdb", "/var/lib/rethinkdb", "/var/run/rethinkdb", "/var/log/rethinkdb", "/srv")
 
 CONF = {

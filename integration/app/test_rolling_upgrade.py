@@ -1,6 +1,6 @@
 """A cluster of an earlier version is upgraded one server at a time, and servers of both versions can join each other.
 
-`make upgrades` runs this for each release.
+`make test-all IN=upgrades` runs this for each release.
 """
 
 import secrets

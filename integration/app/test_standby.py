@@ -19,6 +19,8 @@ from integration.kit.vaults import SYSTEM, add_vault, done, shipped, vault
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND, ServerProcess, StartupFailed
 
+pytestmark = pytest.mark.not_deployed("it starts a standby beside its server")
+
 TABLE = r.table("t")
 
 

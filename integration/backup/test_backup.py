@@ -18,6 +18,8 @@ from integration.kit.vaults import SYSTEM, add_vault, done, events, job, shipped
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
+pytestmark = pytest.mark.own_vaults
+
 MYTABLE = r.db("mydb").table("mytable")
 
 
@@ -248,6 +250,7 @@ def children_of(server, word):
     return found
 
 
+@pytest.mark.not_deployed("it uses its server's process")
 def test_hanging_vault_times_out_and_blocks_no_other(start, tmp_path):
     server = start(command=[sys.executable, "-m", "integration.kit.faults.altered_server", "jumping"], cwd=ROOT)
     conn = server.connect()
@@ -290,6 +293,7 @@ def test_vault_that_disappears_and_returns(filled, tmp_path):
     done(conn, "backup_tasks", task="verify", depth="rows")
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_empty_mount_point_is_not_written_to(filled, tmp_path):
     server, conn = filled
     conn.close()
@@ -307,6 +311,7 @@ def test_empty_mount_point_is_not_written_to(filled, tmp_path):
         done(conn)
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_reported_backups_survive_random_kills(start, tmp_path, rng):
     """The server is killed during writes, backups and expiry, and continues afterwards."""
     server = start()
@@ -390,6 +395,7 @@ def test_released_log_breaks_the_vault_until_the_next_backup(start, tmp_path):
     assert "cannot be restored; later base backups cover" in error
 
 
+@pytest.mark.not_deployed("it uses its server's process")
 def test_secrets_do_not_leak(start, tmp_path, monkeypatch):
     """They are not in rows, logs or command lines, and encrypted vaults hold no plain text."""
     key = tmp_path / "key"

@@ -13,6 +13,8 @@ from integration.kit.vaults import SYSTEM, add_vault, done, shipped
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
+pytestmark = pytest.mark.own_vaults
+
 ROWS = 300
 
 
@@ -166,6 +168,7 @@ def test_emptied_vault_is_reported(start, tmp_path):
         wait_until(lambda: list(SYSTEM.table("current_issues")["type"].run(conn)) == ["backup_lost"])
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_unusable_vault_is_a_failure(shop, tmp_path):
     port, conn = shop
     names = lambda: sorted(SYSTEM.table("vaults")["name"].run(conn))  # noqa: E731

@@ -15,9 +15,10 @@ from rewinddb.backup.vaults.format.sealing import key_id, new_key
 from rewinddb.backup.vaults.format.vault import VaultUnavailable
 from tests.backup.sftp_server import PASSWORD
 
-pytestmark = pytest.mark.timeout(400)  # a test runs every kind of job
+pytestmark = [pytest.mark.timeout(400), pytest.mark.own_vaults]
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_vault_on_s3(start, tmp_path, s3):  # noqa: F811
     options, client = s3
     file = tmp_path / "options.json"

@@ -52,6 +52,7 @@ def counts(report):
     }
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_history_of_masked_branch_reaches_its_creation_and_no_further(serve):
     server, conn = serve()
     unmasked = moment(conn)

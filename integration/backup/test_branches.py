@@ -108,6 +108,7 @@ def test_reset_takes_current_data_and_keeps_port(serve):
     assert r.table("t").count().run(inside) == 1
 
 
+@pytest.mark.not_deployed("it uses its server's data directory")
 def test_drop_leaves_no_files_or_processes(serve):
     server = serve()
     conn = server.connect()
@@ -122,6 +123,7 @@ def test_drop_leaves_no_files_or_processes(serve):
         enter(row)
 
 
+@pytest.mark.not_deployed("it stops its server")
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGKILL])
 def test_branches_stop_and_restart_with_server(serve, how):
     server = serve()
@@ -154,6 +156,7 @@ def test_idle_or_killed_process_restarts_on_connect(serve):
     assert r.table_list().run(enter(row)) == ["t"]
 
 
+@pytest.mark.not_deployed("it uses its server's data directory")
 def test_branch_expires(serve):
     server = serve()
     conn = server.connect()
@@ -186,6 +189,7 @@ def test_users_get_new_password_and_keep_permissions(serve):
     assert r.table("t").count().run(enter(kept, user="ann", password="anns")) == 0
 
 
+@pytest.mark.own_vaults
 def test_branch_has_no_vaults_schedules_or_cluster(serve, tmp_path):
     conn = serve().connect()
     vault = tmp_path / "vault"
@@ -205,6 +209,7 @@ def test_branch_has_no_vaults_schedules_or_cluster(serve, tmp_path):
     assert SYSTEM.table("server_status")[0]["network"]["cluster_port"].run(inside) == 0
 
 
+@pytest.mark.not_deployed("it needs the web port of a single server")
 def test_write_hooks_and_http_are_off_unless_allowed(serve):
     server = serve(reql={"http_enabled": True, "http_private_addresses": True})
     url = re.sub(r".* port (\d+)", r"http://127.0.0.1:\1/health/live", next(filter(HTTP_PORT.search, server.lines)))
@@ -335,6 +340,7 @@ r.table("notes").get(1).delete()
 """
 
 
+@pytest.mark.not_deployed("it uses its server's data directory")
 def test_prepare_wipes_old_values_or_creates_nothing(serve, tmp_path):
     server = serve()
     conn = server.connect()
@@ -404,6 +410,8 @@ def test_python_driver_methods(serve):
             query.run(conn)
 
 
+@pytest.mark.not_deployed("its server has a disk of its own")
+@pytest.mark.needs("mounts")
 def test_missing_hard_links_are_explained(serve, small_disk):
     server = serve(data_dir=small_disk.folder / "data", command=small_disk.server)
     small_disk.run("mkdir", str(server.data_dir / "branches"))
@@ -446,6 +454,7 @@ def test_replicated_table_is_writable_in_branch(serve, source, there):
     assert list(r.db("shop").table("orders").run(inside)) == [{"id": 1, "paid": True}]
 
 
+@pytest.mark.not_deployed("its server is a proxy, so the logins are those of another server")
 def test_proxy_only_server_cannot_branch(serve, source):
     conn = serve(driver={"upstream": {"servers": f"127.0.0.1:{source.port}"}}).connect()
     assert "`rewinddb replicate`" in refusal(BRANCHES.insert({"name": "x"}), conn)
@@ -461,6 +470,7 @@ def contents(folder):
     return found
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_hundred_branches_under_write_load(serve):
     server = serve(branches={"limit": 200})
     conn = server.connect()
@@ -504,6 +514,8 @@ def test_hundred_branches_under_write_load(serve):
     assert sorted(r.table("t")["id"].run(serve().connect())) == sorted(acknowledged)
 
 
+@pytest.mark.not_deployed("its server has a disk of its own")
+@pytest.mark.needs("mounts")
 def test_full_disk_stops_branches_before_server(serve, small_disk):
     server = serve(data_dir=small_disk.folder / "data", command=small_disk.server)
     conn = server.connect()

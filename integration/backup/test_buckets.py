@@ -8,7 +8,13 @@ from rewinddb.backup.vaults.format.vault import NotInVault, VaultUnavailable
 from tests.backup.vault_kit import OfflineVault
 
 
-@pytest.fixture(params=["s3", "gcs", "azure"])
+@pytest.fixture(
+    params=[
+        "s3",
+        pytest.param("gcs", marks=pytest.mark.needs("gcs")),
+        pytest.param("azure", marks=pytest.mark.needs("azure", "npm")),
+    ]
+)
 def store(request):
     """The URL scheme and the options of a store that has an empty bucket."""
     options = request.getfixturevalue(request.param)
@@ -47,6 +53,7 @@ def test_objects_keep_any_last_byte(store):
         assert vault.get_stored(f"log/a{content.hex()}") == content
 
 
+@pytest.mark.needs("gcs")
 @pytest.mark.parametrize("store", ["gcs"], indirect=True)
 def test_shortened_upload_fails(store, monkeypatch):
     read = emulator._read_data

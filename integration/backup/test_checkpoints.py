@@ -11,6 +11,8 @@ from integration.kit.clusters import Cluster
 from integration.kit.vaults import moment
 from integration.kit.waiting import wait_until
 
+pytestmark = pytest.mark.own_vaults
+
 HASTY = [sys.executable, "-m", "integration.kit.faults.altered_server", "hasty"]
 SYSTEM = r.db("rethinkdb")
 
@@ -68,6 +70,7 @@ def settings(tmp_path):
     return ["--config", str(file)]
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_targets_are_readable_after_kill_and_log_release(start, settings, tmp_path):
     server = start(*settings, command=HASTY)
     conn = server.connect()
@@ -113,6 +116,7 @@ def test_follower_has_history_after_becoming_leader(tmp_path):
         cluster.close()
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_past_is_read_through_key_filters_across_a_restart(start, tmp_path):
     server = start()
     conn, items = server.connect(), r.table("items")

@@ -50,6 +50,7 @@ def successor(start, tmp_path):
     return server
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_backups_continue_on_a_volume_that_is_mounted_after_a_recovery(successor, tmp_path):
     conn = successor.connect()
     assert "mount point" in command(successor, "drill", "--vault", "nas", expect=1)
@@ -62,6 +63,7 @@ def test_backups_continue_on_a_volume_that_is_mounted_after_a_recovery(successor
     assert restored_rows(tmp_path / "nas", tmp_path / "restored") == ROWS
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_promotion_confirms_a_new_place_and_the_base_url_can_be_added_again(successor, tmp_path):
     conn = successor.connect()
     command(successor, "promote")
@@ -78,6 +80,7 @@ def test_promotion_confirms_a_new_place_and_the_base_url_can_be_added_again(succ
         assert restored_rows(tmp_path / directory, tmp_path / f"from {name}") == ROWS
 
 
+@pytest.mark.not_deployed("it stops its server")
 @pytest.mark.parametrize("restarts", [False, pytest.param(True, marks=pytest.mark.extended)])
 def test_lost_backups_are_reported_until_nothing_covers_them(start, tmp_path, restarts):
     server, root = start(), tmp_path / "vault"
@@ -106,6 +109,7 @@ def test_lost_backups_are_reported_until_nothing_covers_them(start, tmp_path, re
     wait_until(lambda: not issues(conn, "backup_lost"))
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_predecessors_backup_is_lost_only_if_nobody_deleted_it(successor, tmp_path):
     conn = successor.connect()
     command(successor, "promote")
@@ -127,6 +131,7 @@ def test_predecessors_backup_is_lost_only_if_nobody_deleted_it(successor, tmp_pa
     assert not issues(conn, "backup_lost")
 
 
+@pytest.mark.not_deployed("it stops its server")
 @pytest.mark.extended
 def test_lost_log_of_a_predecessor_is_reported_until_it_is_back(successor, tmp_path):
     command(successor, "promote")

@@ -18,6 +18,8 @@ from integration.kit.waiting import wait_until
 from rewinddb.backup.vaults.format.sealing import read_key_file
 from rewinddb.model.keys import primary_key_bytes
 
+pytestmark = pytest.mark.own_vaults
+
 PEOPLE = r.table("people")
 KEY = "zq7Xv2kW9e@p4Lm.example"
 SECRETS = ("Hj5mR8tYc3NbW6", "Qd2fK9sVx7GpL4", "Bw8nT3yZu6EaM1")  # successive values of the erased row
@@ -70,6 +72,7 @@ def restore_alone(start, tmp_path, vault_dir, to, *flags):
     return start(data_dir=folder).connect()
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_no_reader_of_the_past_returns_erased_row(start, config, tmp_path):
     server = start(*config)
     conn = server.connect()
@@ -283,6 +286,8 @@ def small_disk(tmp_path):
     disk.close()
 
 
+@pytest.mark.not_deployed("its server has a disk of its own")
+@pytest.mark.needs("mounts")
 def test_purge_without_room_is_refused_before_it_erases(start, config, small_disk):
     conn = start(*config, data_dir=small_disk.folder / "data", command=small_disk.server).connect()
     create_people(conn)
@@ -298,6 +303,8 @@ def test_purge_without_room_is_refused_before_it_erases(start, config, small_dis
     assert erase(conn, purge=True) is None
 
 
+@pytest.mark.not_deployed("its server has a disk of its own")
+@pytest.mark.needs("mounts")
 def test_purge_uses_the_space_of_the_history_that_it_deletes(start, config, small_disk):
     conn = start(*config, data_dir=small_disk.folder / "data", command=small_disk.server).connect()
     create_people(conn)
@@ -309,6 +316,8 @@ def test_purge_uses_the_space_of_the_history_that_it_deletes(start, config, smal
     assert PEOPLE.get(KEY).run(conn) is None and PEOPLE.has_fields("pad").count().run(conn) == 90
 
 
+@pytest.mark.not_deployed("its server has a disk of its own")
+@pytest.mark.needs("mounts")
 def test_purge_needs_room_for_each_branch(start, config, tmp_path):
     disk = SmallDisk(tmp_path / "disk", 200)
     try:
@@ -327,6 +336,7 @@ def test_purge_needs_room_for_each_branch(start, config, tmp_path):
         disk.close()
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_purge_names_the_backups_from_before_a_recovery(start, config, tmp_path):
     lost, url = start(*config), (tmp_path / "vault").as_uri()
     conn = lost.connect()
@@ -420,6 +430,7 @@ def write_past(conn):
     done(conn)
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_purge_leaves_no_bytes(start, config, tmp_path):
     key_file = tmp_path / "key"
     run_cli("vault", "key", key_file)

@@ -8,6 +8,8 @@ from rethinkdb import r
 from integration.kit.vaults import SYSTEM, add_vault, done, moment, shipped
 from integration.kit.waiting import wait_until
 
+pytestmark = pytest.mark.own_vaults
+
 ITEMS = r.table("items")
 
 

@@ -3,6 +3,7 @@
 import json
 import os
 
+import pytest
 from rethinkdb import r
 
 import rewinddb  # noqa: F401  (adds `r.backup`)
@@ -17,6 +18,7 @@ def rows(conn, table=TABLE):
     return list(table.order_by(index="id").run(conn))
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_chain_survives_a_crash_and_is_restored_consolidated_and_expired(start, tmp_path):
     server = start()
     conn = server.connect()

@@ -24,6 +24,8 @@ from rewinddb.backup.images.expire import retire_images
 from rewinddb.backup.vaults.archiving.writers import OfflineTool
 from rewinddb.backup.vaults.format.access import VaultAccess, open_vault
 
+pytestmark = pytest.mark.not_deployed("it stops its server")
+
 TABLE = r.table("t")
 ROWS = 20
 KILL, LEAVE, CANCEL = "kill", "leave", "cancel and leave"

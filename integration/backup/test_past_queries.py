@@ -10,6 +10,8 @@ from rethinkdb.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQueryLo
 from integration.kit.replication import rewinddb
 from integration.kit.vaults import SYSTEM, add_vault, done, shipped
 
+pytestmark = pytest.mark.own_vaults
+
 
 def now():
     """Returns the current time, and makes sure that later writes have a later timestamp."""
@@ -110,6 +112,7 @@ def test_relative_targets_follow_new_writes_and_drops(start):
         assert table.get(1)["generation"].run(conn, at=f"index:{log_index}") == generation
 
 
+@pytest.mark.not_deployed("it uses its server's data directory")
 def test_table_is_rebuilt_only_when_it_differs_between_targets(start, tmp_path):
     conn = start().connect()
     table = r.table("t")

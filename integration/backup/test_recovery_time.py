@@ -3,6 +3,7 @@
 import json
 from contextlib import closing
 
+import pytest
 from rethinkdb import r
 
 from integration.kit.aging import AgingCluster
@@ -49,6 +50,7 @@ def assert_indexed(conn, table=TABLE, rows=ROWS):
         assert sorted(found) == list(range(1, rows, divisor))
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_restored_directory_is_ready_with_its_indexes(start, tmp_path):
     server = start()
     with server.connect() as conn:

@@ -64,6 +64,7 @@ def restored_keys(start, tmp_path):
     return sorted(ITEMS["id"].run(start(data_dir=tmp_path / "restored").connect()))
 
 
+@pytest.mark.not_deployed("it starts a cluster of its own")
 def test_new_leader_has_the_lease_the_missing_log_and_all_origins(cluster, start, tmp_path):
     founder, successor = cluster.members
     conn = founder.connect()
@@ -79,6 +80,7 @@ def test_new_leader_has_the_lease_the_missing_log_and_all_origins(cluster, start
     assert undo["taken_back"][0]["text"].startswith('r.table("items").insert')
 
 
+@pytest.mark.not_deployed("it uses its server's process")
 def test_vault_and_erasure_work_after_the_only_member_with_the_log_was_removed(cluster, start, tmp_path):
     founder, successor = cluster.members
     run_cli("member", "remove", founder.name, "-c", f"127.0.0.1:{successor.driver_port}")

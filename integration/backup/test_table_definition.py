@@ -218,6 +218,7 @@ def test_restore_compares_constraints_by_their_function(conn, field, is_lost):
     assert ("loses the unique constraint on `u`" in str(preview.get("warnings"))) == is_lost
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_duplicates_that_an_earlier_release_wrote_are_an_issue_until_they_are_gone(start):
     for command, row in ((COMMAND, {"id": 1, "u": 0}), ((sys.executable, "-c", IGNORING_SERVER), {"id": 2, "u": 0})):
         server = start(command=command)
@@ -235,6 +236,7 @@ def test_duplicates_that_an_earlier_release_wrote_are_an_issue_until_they_are_go
         assert wait_until(lambda: issues(conn)) == [{"table": "test.t", "index": "u"}]
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_dry_run_counts_the_rows_in_the_vault_of_another_cluster(start, tmp_path):
     other, url = start(data_dir=tmp_path / "other"), (tmp_path / "vault").as_uri()
     conn = other.connect()

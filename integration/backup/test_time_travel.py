@@ -20,6 +20,8 @@ from integration.kit.vaults import moment, stuck
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
+pytestmark = pytest.mark.own_vaults
+
 NODES = 20
 MONEY = 100
 
@@ -112,6 +114,7 @@ def newest_index(vault):
     return part["first_log_index"], part["last_log_index"]
 
 
+@pytest.mark.not_deployed("it uses its server's data directory")
 def test_restore_to_new_cluster(start, server, conn, shop, tmp_path, rng):
     load_rng = random.Random(rng.random())
     for _ in range(40):
@@ -260,6 +263,7 @@ def test_restore_renamed_by_key_and_in_place(conn, server, shop):
         assert why in said
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_cancelled_or_crashed_restore_leaves_nothing(start, from_vaults, tmp_path):
     server = start(*from_vaults)
     conn = server.connect()
@@ -351,6 +355,7 @@ def test_history_and_diff(conn, server, shop, tmp_path):
     assert json.loads(command("history", "shop.notes", "n3", "--vault", "main", "-c", port, "--json")[0]) == reported
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_restored_table_has_full_history(start, server, conn, shop, tmp_path):
     """Its rows are packed in the log, and every reader must see them at every intermediate point."""
     port, vault = f"localhost:{server.port}", (tmp_path / "vault").as_uri()

@@ -14,6 +14,8 @@ from integration.kit.cli import run_cli
 from integration.kit.faults.own_clock import OwnClock
 from integration.kit.vaults import SYSTEM
 
+pytestmark = pytest.mark.needs("cc")
+
 KEYS = range(16)
 TABLES = ("orders", "customers", "carts", "products")
 

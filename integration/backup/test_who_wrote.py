@@ -3,6 +3,7 @@
 import socket
 from functools import partial
 
+import pytest
 from rethinkdb import r
 
 from integration.kit.clusters import Cluster
@@ -60,6 +61,7 @@ def test_origin_is_recorded_through_readers_and_followers(tmp_path, monkeypatch)
         cluster.close()
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_server_is_the_user_of_its_own_change_after_a_restart(start):
     def lines(**options):
         found = r.db("rethinkdb").table("writes").get(["-1h", "latest", options]).run(conn)["writes"]

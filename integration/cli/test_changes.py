@@ -8,6 +8,7 @@ import time
 from contextlib import closing
 from itertools import count
 
+import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S
@@ -42,6 +43,7 @@ def test_missing_server_is_reported_without_follow(tmp_path):
     assert not (tmp_path / "position").exists()
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_file_and_mirror_equal_the_database_after_random_kills(start, rng, tmp_path):
     port, versions = str(free_port()), count(1)
     server = start("--driver-port", port)

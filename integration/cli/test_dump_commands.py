@@ -440,6 +440,7 @@ def test_index_rebuild(server, conn, orders, tmp_path):
     assert said.startswith("Rebuilding 0 indexes")
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_unreachable_server(server, tmp_path):
     server.kill()
     _, errors = command(server, "dump", "-f", "a.tar.gz", cwd=tmp_path, expect=1)
@@ -447,6 +448,7 @@ def test_unreachable_server(server, tmp_path):
     assert list(tmp_path.glob("a.tar*")) == []
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_server_crash_during_dump(server, conn, tmp_path):
     """No incomplete archive may appear, whenever the crash happens."""
     r.db_create("big").run(conn)

@@ -4,10 +4,13 @@ import re
 import shlex
 import shutil
 
+import pytest
 from rethinkdb import r
 
 from integration.kit.cli import run_cli
 from integration.kit.vaults import add_vault, moment
+
+pytestmark = pytest.mark.own_vaults
 
 
 def test_value_hint_keeps_to_the_selected_part_of_an_array(server, conn):

@@ -276,6 +276,7 @@ def test_paste_is_parsed_whole(server, shop, tmp_path, paste):
     terminal.quit()
 
 
+@pytest.mark.not_deployed("it uses its server's process")
 def test_terminal_gets_fitting_results_and_survives_a_stalled_server(server, shop, tmp_path):
     terminal = Terminal([*COMMAND, *words(server, "shell")], tmp_path)
     terminal.enter('r.expr({"a": "x" * 50, "b": "y" * 50})\r', f"a  {'x' * 50}\r\nb  {'y' * 50}\r\n")

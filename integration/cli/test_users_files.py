@@ -151,6 +151,7 @@ def test_signal_during_load_leaves_nothing(server, conn, tmp_path, number):
     assert r.db("test").table_list().run(conn) == []
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_server_restart_during_load(start, tmp_path):
     """The load continues after the restart. If soft writes were lost, it detects that and drops the table."""
     server = start("--driver-port", str(free_port()))

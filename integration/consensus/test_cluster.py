@@ -16,11 +16,11 @@ from integration.kit.cluster_clients import TABLES, prepare, run_clients
 from integration.kit.clusters import LONG_ELECTION_MS, Cluster, Faults
 from integration.kit.deployed.deployment import SecureCluster
 from integration.kit.every_query import ask_every_leader, lose_entries
-from integration.kit.faults.small_disk import is_supported
 from integration.kit.readers import BY_READERS
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 from rewinddb.server.cluster.cluster import old_leader_silence_s
+from tests.requirements import missing
 
 
 @pytest.fixture
@@ -47,10 +47,10 @@ storage: {flush_interval_ms: 500, cache_bytes: 67_108_864}
 
 @pytest.mark.timeout(4000)
 def test_histories_are_linearizable_under_faults(cluster_of, rng, run_seed, request, tmp_path):
-    """Even seeds have TLS on both ports."""
+    """Odd seeds, such as CI's, have TLS on both ports."""
     seconds = request.config.getoption("--cluster-seconds")
     count = request.config.getoption("--cluster-members")
-    options = {"disk_megabytes": 100 * is_supported(), "kind": Cluster if run_seed % 2 else SecureCluster}
+    options = {"disk_megabytes": 0 if missing("mounts") else 100, "kind": SecureCluster if run_seed % 2 else Cluster}
     cluster = cluster_of(
         count, *settings(tmp_path, OWN_DISKS), **options, commands=(COMMAND, BY_READERS), election_timeout_ms=None
     )

@@ -93,6 +93,7 @@ def test_quorum_loss_is_reported_everywhere(cluster):
             r.table("t").wait().run(conn)
 
 
+@pytest.mark.needs("mounts")
 def test_local_disk_issues_are_reported_by_all_members(tmp_path):
     """A vault on one member's disk, and a disk that is nearly full."""
     settings = tmp_path / "settings.yaml"

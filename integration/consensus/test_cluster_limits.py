@@ -33,6 +33,7 @@ def cluster_of(tmp_path):
         cluster.close()
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_token_works_once_and_needs_an_empty_directory(cluster_of, start, tmp_path):
     cluster = cluster_of(1)
     first = cluster.members[0]
@@ -86,6 +87,7 @@ def test_copy_cannot_replace_a_member(cluster_of):
     assert "Member 2 is another server" in second.start_refused()
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_mutual_tls_authenticates_servers(cluster_of, start, tmp_path):
     folder = tmp_path / "tls"
     folder.mkdir()
@@ -144,6 +146,7 @@ def small_disk(tmp_path):
     disk.close()
 
 
+@pytest.mark.needs("mounts")
 def test_leader_with_a_nearly_full_disk_steps_down(cluster_of, small_disk, tmp_path):
     config = tmp_path / "small.yaml"
     config.write_text("log: {segment_bytes: 2_097_152, retain_bytes: 0}\nstorage: {cache_bytes: 536_870_912}\n")
@@ -214,6 +217,7 @@ def with_tls(tmp_path):
     return "--config", str(config)
 
 
+@pytest.mark.not_deployed("its server joins another cluster")
 @pytest.mark.parametrize("has_tls", [True, False], ids=["the cluster has TLS", "the new server has TLS"])
 def test_joining_server_reports_a_tls_mismatch(cluster_of, start, tmp_path, with_tls, has_tls):
     cluster = cluster_of(1, *(with_tls if has_tls else ()))

@@ -15,6 +15,8 @@ from integration.kit.faults.power_cut import cut_power
 from integration.kit.waiting import wait_until
 from rewinddb.wal import record
 
+pytestmark = pytest.mark.not_deployed("it kills its server")
+
 WRITERS = 4
 BATCH = 20
 

@@ -22,7 +22,6 @@ from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND, ServerProcess
 
 SERVICE = 65534
-needs_compiler = pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler, to fail a server's reads")
 
 
 def stop_without_checkpoints(servers):
@@ -145,7 +144,7 @@ def test_repair_withdraws_a_finding_whose_file_was_put_back(tmp_path):
         assert not servers.damage_issues() and not (member.folder / "damaged").exists()
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can write for another user")
+@pytest.mark.needs("root")
 def test_files_of_roots_commands_belong_to_the_directorys_owner(tmp_path):
     with running_servers(tmp_path, 1, has_vault=True) as servers:
         member = stop_without_checkpoints(servers)
@@ -171,7 +170,7 @@ def restart_on(disk, servers, member, *flags, patches=()):
     member.start(*flags, command=["env", *variables, *patched(COMMAND, *patches)])
 
 
-@needs_compiler
+@pytest.mark.needs("cc")
 @pytest.mark.parametrize(
     ("count", "readers"),
     [(1, "0"), pytest.param(1, "1", marks=pytest.mark.extended), pytest.param(3, "0", marks=pytest.mark.extended)],
@@ -193,7 +192,7 @@ def test_brief_read_error_under_writes_is_no_finding(tmp_path, count, readers):
         assert servers.row_of(member.name)["storage"]["finding"] is None and not (member.folder / "damaged").exists()
 
 
-@needs_compiler
+@pytest.mark.needs("cc")
 @pytest.mark.extended
 def test_lasting_read_error_is_a_finding_until_it_ends(tmp_path):
     with running_servers(tmp_path, 1) as servers:
@@ -210,7 +209,7 @@ def test_lasting_read_error_is_a_finding_until_it_ends(tmp_path):
         servers.wait_until_sound()
 
 
-@needs_compiler
+@pytest.mark.needs("cc")
 @pytest.mark.extended
 def test_promotion_waits_for_the_disk(tmp_path):
     with running_servers(tmp_path, 1, has_vault=True) as servers:

@@ -55,6 +55,7 @@ def test_new_cluster_stops_when_old_members_connect(cluster):
     assert "was empty at startup" in founder.process.output
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_expect_data_refuses_an_empty_directory(start, tmp_path):
     with pytest.raises(StartupFailed, match="There are no data in"):
         start("--expect-data", data_dir=tmp_path / "empty")
@@ -81,6 +82,7 @@ def vault_url(request, tmp_path):
     s3.stop()
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_empty_server_restores_itself_from_its_vault(start, vault_url, tmp_path, monkeypatch):
     url, environment = vault_url
     start = partial(start, "--readers", "0", "--bootstrap-vault", url, environment=environment)

@@ -15,6 +15,8 @@ from integration.kit.manifests import of_compose, of_kubernetes
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND, ServerProcess, StartupFailed
 
+pytestmark = pytest.mark.needs("networks")
+
 PASSWORD = "correct horse battery staple"
 PROBE = """
 import sys, urllib.error, urllib.request

@@ -175,6 +175,7 @@ def flip_somewhere(path, rng):
     return path
 
 
+@pytest.mark.needs("mounts")
 @pytest.mark.timeout(6000)
 def test_cluster_on_a_small_volume_keeps_writing(tmp_path, rng, rounds):
     with running_servers(tmp_path, 2, disk_megabytes=VOLUME_MB) as servers:  # each write needs the damaged member

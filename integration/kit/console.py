@@ -86,8 +86,6 @@ def run(browser, text):
 
 def violations(browser, options=None):
     """Returns the serious and critical accessibility violations that axe finds on the current page."""
-    if not AXE.exists():
-        pytest.skip("the test needs the console's packages: run `make console`")
     browser.send("/execute/sync", script=AXE.read_text(encoding="utf-8"), args=[])
     return browser.js_async(VIOLATIONS, options or {})
 

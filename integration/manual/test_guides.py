@@ -11,7 +11,8 @@ import pytest
 from integration import DEADLINE_S, ROOT
 from integration.kit.server_watch import expect_exit
 from integration.manual.guide import Guide
-from tests.manual.code_blocks import parse, read_blocks, written_pages
+from tests.manual.code_blocks import parse, read_blocks
+from tests.manual.pages import written_pages
 from tests.manual.steps import read_with_steps, steps_file
 
 PAGES = [page for page in written_pages() if any(block.is_run for block in read_blocks(page))]
@@ -24,12 +25,18 @@ def has_own_servers(page):
     return any(WITH_OWN_SERVERS.search(file.read_text(encoding="utf-8")) for file in files)
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.removeprefix("docs/").removesuffix(".md"))
+def case_of(page):
+    needs = ["jq"] * any(block.is_run and re.search(r"\bjq ", block.code) is not None for block in read_blocks(page))
+    return pytest.param(page, id=page.removeprefix("docs/").removesuffix(".md"), marks=pytest.mark.needs(*needs))
+
+
+@pytest.mark.parametrize("page", [case_of(page) for page in PAGES])
 def test_examples(page, tmp_path, monkeypatch, request):
     expect_exit("This server was removed from its cluster")
     Guide(tmp_path, monkeypatch, request.addfinalizer).run(page, read_with_steps(page))
 
 
+@pytest.mark.needs("jq")
 @pytest.mark.timeout(3600)  # four minutes of CPU time, beside other tests
 def test_pages_can_be_followed_on_one_server(tmp_path, monkeypatch, request):
     """No page takes a name that an earlier one has used. Outputs differ here, as they include earlier data."""

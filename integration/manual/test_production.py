@@ -15,6 +15,8 @@ from integration.kit.waiting import wait_until
 from integration.manual.production_site import MEMBERS, SERVERS, THIS_BUILD, Site
 from tests.manual.code_blocks import read_blocks
 
+pytestmark = pytest.mark.needs("networks", "openssl", "root", "rsync", "setpriv")
+
 VERSION_0_6 = Release("96a89f8f")
 LOGIN_OF_0_6 = "--password-file /etc/rewinddb/password --tls-cert /etc/rewinddb/ca.pem"
 

@@ -4,7 +4,6 @@ import json
 import os
 import re
 import shlex
-import shutil
 import subprocess
 import time
 from datetime import UTC, datetime
@@ -20,7 +19,7 @@ from integration.kit.clusters import free_port
 from integration.kit.vaults import SYSTEM, done, job, shipped
 from integration.kit.waiting import wait_until
 
-pytestmark = [pytest.mark.extended, pytest.mark.skipif(not shutil.which("weed"), reason="needs SeaweedFS (`weed`)")]
+pytestmark = [pytest.mark.extended, pytest.mark.needs("weed"), pytest.mark.not_deployed("it stops its server")]
 
 PREPARE, POLICY, RECOVER, COMMANDS = re.findall(r"```\w+\n(.*?)```", (ROOT / "docs/ransomware.md").read_text(), re.S)
 BUCKET, URL = "my-bucket", "s3://my-bucket/rewinddb"

@@ -1,4 +1,4 @@
-"""Searching the site that `make site` built leads to the page about each subject."""
+"""Searching the site that `make site` builds leads to the page about each subject."""
 
 import threading
 from functools import partial
@@ -8,6 +8,9 @@ from urllib.parse import quote
 import pytest
 
 from integration import ROOT
+from integration.kit.installation import run
+
+pytestmark = pytest.mark.needs("chromedriver")
 
 RESULT = "#mkdocs-search-results a"
 FIRST_RESULTS = {
@@ -30,8 +33,9 @@ FIRST_RESULTS = {
 }
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def site():
+    run("make", "site", cwd=ROOT)
     handler = partial(SimpleHTTPRequestHandler, directory=ROOT / "build/site")
     with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()

@@ -2,12 +2,15 @@
 
 import subprocess
 
+import pytest
 from rethinkdb import r
 
 from integration.kit.cutovers import Front, compare, cut_over, prepared
 from integration.kit.javascript import programs  # noqa: F401 - a fixture
 from integration.kit.replication import source  # noqa: F401 - a fixture
 from integration.kit.waiting import wait_until
+
+pytestmark = pytest.mark.needs("npm")
 
 # The table that shows each application's progress.
 APPLICATIONS = {"queue": ("jobs", "mails"), "sessions": ("test", "session"), "orm": ("library", "Book")}

@@ -15,13 +15,16 @@ import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlDriverError
 
-from integration.kit.rethinkdb_process import BINARY
 from integration.kit.waiting import wait_until
 from integration.migration.rethinkdb_directories import running
 from rewinddb.app.server_process import StartupFailed
 from tests.migration.directories.kit import answers_of
 
-pytestmark = [pytest.mark.extended, pytest.mark.skipif(not BINARY, reason="needs the environment variable RETHINKDB")]
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.needs("rethinkdb"),
+    pytest.mark.not_deployed("a conversion starts a single server"),
+]
 
 DATABASES = ("test", "other")
 ARE_TABLES_READY = ~r.db("rethinkdb").table("table_status")["status"]["all_replicas_ready"].contains(False)

@@ -96,6 +96,7 @@ def test_dump_and_restore_keep_indexes(source, full, tmp_path):
     assert functions(full) == indexes
 
 
+@pytest.mark.not_deployed("its server is a proxy, so the logins are those of another server")
 def test_proxy_relays_to_older_server(source, full, start, tmp_path):
     settings = tmp_path / "settings.yaml"
     settings.write_text(f"driver: {{upstream: {{servers: '127.0.0.1:{source.port}'}}}}\n")

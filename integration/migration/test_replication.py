@@ -119,6 +119,7 @@ def test_resync_writes_only_differences(source, there, conn):
     assert sorted(str((change["new_val"] or change["old_val"])["id"]) for change in changes) == ["7", "8", "new"]
 
 
+@pytest.mark.not_deployed("it runs an altered server")
 def test_tables_are_renamed_dropped_and_recreated(source, there, impatient):
     conn = impatient.connect()
     for name in ("one", "two", "gone"):
@@ -159,6 +160,7 @@ def test_different_cluster_at_same_address_leaves_replica_intact(tmp_path, conn)
         source.kill()
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_initial_scan_resumes_after_restart(source, there, start, tmp_path):
     SHOP.table_create("users").run(there)
     SHOP.table("users").insert(r.range(20_000).map(lambda at: {"id": at, "text": "a" * 100})).run(there)
@@ -227,6 +229,7 @@ def test_problems_are_reported(source, there, conn, tmp_path):
     assert "permission" in wait_until(lambda: status(conn)["error"])
 
 
+@pytest.mark.not_deployed("it runs an altered server")
 def test_users_are_replicated_without_passwords(source, there, impatient):
     server, conn = impatient, impatient.connect()
     for name in ("open", "secret"):

@@ -13,6 +13,8 @@ from integration.kit.replication import SHOP, Rewind, follow, in_sync, rewinddb,
 from integration.kit.vaults import SYSTEM, add_vault, done, shipped
 from integration.kit.waiting import wait_until
 
+pytestmark = pytest.mark.needs("cc")
+
 HOUR_S = 3600
 USERS = SHOP.table("users")
 

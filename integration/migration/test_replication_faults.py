@@ -12,6 +12,7 @@ from rewinddb.migration.replication.worker.outbox import MAX_DOCUMENT_BYTES
 from tests import pem
 
 
+@pytest.mark.not_deployed("it configures TLS itself")
 def test_source_with_tls(start, conn, tmp_path):
     certificate_file, key_file = pem.make(tmp_path)
     other_file, _ = pem.make(tmp_path, "other")
@@ -43,6 +44,7 @@ def test_source_that_is_a_replica_is_rejected(start, conn, tmp_path):
     assert not status(conn)["in_step"]
 
 
+@pytest.mark.not_deployed("it runs an altered server")
 @pytest.mark.parametrize("is_there_before", [True, False])
 def test_oversized_document_is_reported(start, impatient, tmp_path, is_there_before):
     conn = impatient.connect()
@@ -68,6 +70,7 @@ def test_oversized_document_is_reported(start, impatient, tmp_path, is_there_bef
         assert same(there, conn, SHOP.table("large"))
 
 
+@pytest.mark.not_deployed("it runs an altered server")
 def test_unreadable_table_is_reported(start, impatient, tmp_path):
     conn = impatient.connect()
     source = start(data_dir=tmp_path / "source")
@@ -91,6 +94,8 @@ def test_unreadable_table_is_reported(start, impatient, tmp_path):
         in_sync(conn, "shop.open", "shop.secret")
 
 
+@pytest.mark.not_deployed("its server has a disk of its own")
+@pytest.mark.needs("mounts")
 def test_full_local_disk_is_reported(start, tmp_path):
     source = start(data_dir=tmp_path / "source")
     disk = SmallDisk(tmp_path / "disk", 60)
@@ -117,6 +122,7 @@ def test_full_local_disk_is_reported(start, tmp_path):
         disk.close()
 
 
+@pytest.mark.not_deployed("it limits the open files of one server")
 def test_more_tables_than_initial_file_limit(start, tmp_path):
     source = start(data_dir=tmp_path / "source")
     copy = start(data_dir=tmp_path / "copy", command=("bash", "-c", 'ulimit -Sn 200; exec "$@"', "-", *COMMAND))

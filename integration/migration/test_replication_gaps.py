@@ -63,6 +63,7 @@ def test_source_outage_is_reported_by_every_read_of_the_past(source, there, conn
     assert "not_in_step" not in about.run(conn)
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_replica_outage_is_reported(source, there, start, tmp_path):
     SHOP.table_create("users").run(there)
     vault = (tmp_path / "vault").as_uri()

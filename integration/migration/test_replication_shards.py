@@ -2,6 +2,7 @@
 
 import threading
 
+import pytest
 from rethinkdb import r
 
 from integration.kit.replication import SHOP, in_sync, rewinddb, same, status
@@ -9,6 +10,8 @@ from integration.kit.rethinkdb_process import RethinkDB
 from integration.kit.vaults import SYSTEM
 from integration.kit.waiting import wait_until
 from integration.migration.test_replication_stress import COUNTED, DELETED, KEYS, WRITERS, write
+
+pytestmark = pytest.mark.needs("rethinkdb")
 
 
 def test_sharded_table_with_moving_primaries(conn, server, tmp_path):

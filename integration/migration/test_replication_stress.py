@@ -10,6 +10,7 @@ from itertools import pairwise
 from os import kill
 
 import psutil
+import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlError
 
@@ -123,6 +124,7 @@ def overflow(source, copy):
             kill(reader, signal.SIGCONT)
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_replica_converges_with_versions_in_order(source, start, tmp_path, rng, rounds):
     with source.connect() as conn:
         r.db_create("shop").run(conn)

@@ -11,6 +11,8 @@ from integration.kit.rethinkdb_process import RethinkDB
 from integration.kit.vaults import add_vault, done, moment, shipped
 from integration.kit.waiting import wait_until
 
+pytestmark = pytest.mark.needs("rethinkdb")
+
 TABLE = r.db("test").table("t")
 ROWS = [{"id": 1, "n": None}, {"id": 2}]
 OUTAGE_S = 3

@@ -22,6 +22,8 @@ from integration.kit.proxied_source import Proxy, now, rethinkdb_cluster
 from integration.kit.replication import SHOP
 from integration.kit.waiting import wait_until
 
+pytestmark = pytest.mark.needs("rethinkdb")
+
 SEEDS = range(*map(int, os.environ.get("SHARDED_SEEDS", "0:30").split(":")))
 EVENTS, ACCOUNTS, NAMES = SHOP.table("events"), SHOP.table("accounts"), ("shop.events", "shop.accounts")
 KEYS = [f"{n * 8:02x}" for n in range(32)]  # spread over the shards

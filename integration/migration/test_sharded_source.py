@@ -10,6 +10,11 @@ from integration.kit.rethinkdb_process import RethinkDB
 from integration.kit.vaults import add_vault, done, moment, shipped
 from integration.kit.waiting import wait_until
 
+pytestmark = [
+    pytest.mark.needs("rethinkdb"),
+    pytest.mark.not_deployed("its server is a proxy, so the logins are those of another server"),
+]
+
 TABLES = {"shop": r.db("shop").table("items"), "logs": r.db("logs").table("items")}
 
 

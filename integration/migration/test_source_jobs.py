@@ -290,6 +290,7 @@ def test_export_reads_the_source_and_status_has_the_proxys_issues(proxy, there, 
     source.update({"password_file": ""}).run(proxy.conn)
 
 
+@pytest.mark.not_deployed("its proxy cannot be given the certificate")
 @pytest.mark.extended
 def test_proxy_of_another_cluster_writes_nothing(node, there, shop, start, tmp_path):
     with closing(Proxy(tmp_path / "staging", node, upstream=start(), only=[shop.db])) as staging:

@@ -8,11 +8,10 @@ from rethinkdb import r
 from integration.kit.cli import run_cli
 from integration.kit.cutovers import Front, cut_over, prepared
 from integration.kit.replication import follow, in_sync, tables
-from integration.kit.rethinkdb_process import BINARY
 from integration.kit.waiting import wait_until
 from integration.migration.rethinkdb_directories import SYSTEM, add_orphan, running, write
 
-pytestmark = pytest.mark.skipif(not BINARY, reason="needs the environment variable RETHINKDB")
+pytestmark = pytest.mark.needs("rethinkdb")
 
 POSTS, HALF = r.table("posts"), r.json(r'"\ude00"')
 

@@ -184,6 +184,7 @@ def moment_between_writes(conn):
     return between
 
 
+@pytest.mark.needs("mounts")
 def test_snapshot_fits_on_a_small_disk(tmp_path):
     log = {"segment_bytes": 1 << 20, "retain_bytes": 0, "catch_up_bytes": 1 << 20}
     (file := tmp_path / "short.yaml").write_text(json.dumps({"log": log, "storage": {"flush_interval_ms": 500}}))
@@ -205,6 +206,7 @@ def test_snapshot_fits_on_a_small_disk(tmp_path):
         assert "free disk space for the snapshot" not in cluster.output()
 
 
+@pytest.mark.needs("mounts")
 def test_repair_fits_on_a_small_disk(tmp_path):
     """A repair needs a stopped server, so the writes continue only until then."""
     with running_servers(tmp_path, 1, has_vault=True, disk_megabytes=100) as servers:
@@ -221,6 +223,7 @@ def test_repair_fits_on_a_small_disk(tmp_path):
             assert keys_in(conn) == set(keys) and servers.check_rows(conn)
 
 
+@pytest.mark.own_vaults
 def test_objects_in_an_instant_storage_class_are_used(start, tmp_path, s3):  # noqa: F811
     (options, client), server = s3, start()
     (file := tmp_path / "options.json").write_text(json.dumps(options))
@@ -236,6 +239,7 @@ def test_objects_in_an_instant_storage_class_are_used(start, tmp_path, s3):  # n
             command(server, *words)
 
 
+@pytest.mark.not_deployed("it starts a standby beside its server")
 def test_ready_standby_takes_over_both_vaults(start, tmp_path):
     run_cli("vault", "key", key := tmp_path / "key")
     (secret := tmp_path / "secret").write_text("a secret that all servers know")
@@ -286,6 +290,7 @@ def test_rebuilt_proxy_replicates_restores_and_undoes(tmp_path):
             proxy.cli("status")
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_declared_vault_is_created_and_a_complete_copy_of_it_bootstraps(start, tmp_path):
     main, copy = ((tmp_path / name).as_uri() for name in ("main", "copy"))
     (file := tmp_path / "declared.yaml").write_text(json.dumps({"backup": {"vaults": [{"name": "main", "url": main}]}}))

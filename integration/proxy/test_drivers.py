@@ -35,7 +35,20 @@ def doublethink(tmp_path_factory):
     return folder
 
 
-@pytest.mark.parametrize("loop", ["plain", "asyncio", "tornado", "trio", "gevent", "twisted"])
+NO_TLS = pytest.mark.not_deployed("the driver has no working TLS on this loop")
+
+
+@pytest.mark.parametrize(
+    "loop",
+    [
+        "plain",
+        "asyncio",
+        "tornado",
+        "trio",
+        pytest.param("gevent", marks=NO_TLS),
+        pytest.param("twisted", marks=NO_TLS),
+    ],
+)
 def test_loop(loop, server):
     run_program(f"loop_{loop}.py", server)
 

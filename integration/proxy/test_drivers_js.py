@@ -17,9 +17,11 @@ from integration.kit.javascript import programs  # noqa: F401 - a fixture
 from integration.reql.test_resumed_feeds import check_reconnect_loop
 from tests.manual.code_blocks import read_blocks
 
+pytestmark = pytest.mark.needs("npm")
 
-@pytest.fixture(params=["server", "front"])
-def port(request):
+
+@pytest.fixture(params=["server", pytest.param("front", marks=pytest.mark.not_deployed("its server is a proxy"))])
+def port(request, server):
     return request.getfixturevalue(request.param).port
 
 

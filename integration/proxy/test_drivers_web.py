@@ -4,9 +4,12 @@ import json
 import re
 import struct
 
+import pytest
 import requests
 
 from integration import DEADLINE_S
+
+pytestmark = pytest.mark.not_deployed("it needs the web port of a single server")
 
 LISTENING = re.compile(r"Listening for administrative HTTP connections on port (\d+)$")
 FEED = [152, [[15, [[14, ["test"]], "t"]]]]  # r.db("test").table("t").changes()

@@ -19,6 +19,8 @@ from rewinddb.open_files import ENGINE_SHARE, RESERVED
 from rewinddb.server.readers.placement import INITIAL_QUERIES
 from tests import pem
 
+pytestmark = pytest.mark.not_deployed("it limits the open files of one server")
+
 
 def port_of(server, kind):
     return next(int(line.split()[-1]) for line in server.lines if f"{kind} connections on port" in line)

@@ -40,6 +40,7 @@ def test_trailing_space_in_password_is_reported(server, conn, tmp_path):
     assert "begins or ends with white space" in errors
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_password_reset_at_startup(start, tmp_path):
     (tmp_path / "new").write_text("found again\n")
     variables = {**os.environ, "REWINDDB_PASSWORD": "gone-4711"}

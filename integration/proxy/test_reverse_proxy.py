@@ -15,6 +15,8 @@ from integration.kit.waiting import wait_until
 from tests import pem
 from tests.manual.code_blocks import read_blocks
 
+pytestmark = [pytest.mark.needs("caddy", "nginx"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 NAME = "db.example.org"
 NGINX, CADDY, NGINX_PATH, CADDY_PATH = (block.code for block in read_blocks("docs/reverse-proxy.md"))
 EVENTS = "daemon off; pid {folder}/pid; error_log stderr; events {{}}\nhttp {{ access_log off; {paths}\n"

@@ -13,6 +13,8 @@ from integration import DEADLINE_S
 from integration.kit.waiting import wait_until
 from tests import pem
 
+pytestmark = pytest.mark.not_deployed("it configures TLS itself")
+
 
 @pytest.fixture
 def files(tmp_path):

@@ -20,6 +20,7 @@ def is_over(connection):
     return False
 
 
+@pytest.mark.not_deployed("each member counts its own connections")
 @pytest.mark.parametrize("readers", [0, 1])
 def test_connections_of_users(start, readers):
     server = start("--readers", str(readers))

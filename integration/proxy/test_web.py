@@ -15,6 +15,8 @@ from integration import DEADLINE_S
 from integration.kit.clusters import Cluster
 from integration.kit.waiting import wait_until
 
+pytestmark = pytest.mark.not_deployed("it needs the web port of a single server")
+
 
 @pytest.fixture
 def ask(server):

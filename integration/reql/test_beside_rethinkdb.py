@@ -3,6 +3,7 @@
 import subprocess
 import sys
 
+import pytest
 from rethinkdb import r
 
 from integration import ROOT
@@ -95,6 +96,7 @@ def test_random_administration_agrees_on_two_servers(start, tmp_path):
     assert ADMINISTRATORS < errors < 8 * ADMINISTRATORS
 
 
+@pytest.mark.not_deployed("the program that it runs takes no certificate")
 def test_administration_requires_empty_servers(server, conn):
     """It drops every database and every user."""
     ports = ["--rethinkdb", str(server.port), "--rewinddb", str(server.port), "--queries", "1", "--administration"]

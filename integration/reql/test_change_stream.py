@@ -47,6 +47,7 @@ def is_refused(conn, position):
     return False
 
 
+@pytest.mark.own_vaults  # a follower retains up to 64 MB of archived log for a vault
 def test_stalled_stream_retains_the_log_up_to_the_limit(start, short_log, tmp_path):
     server = start(*short_log, "--readers", "0")
     conn = server.connect()
@@ -122,6 +123,7 @@ def test_stream_needs_a_leader_after_version_0_6_0(tmp_path):
         assert read_puts(DB.changes(resume_after=position).run(older.connect()), 10)["position"] != position
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_expiry_is_reported_and_other_histories_refuse_the_position(start, tmp_path):
     with (server := start()).connect() as conn:
         r.expr([r.table_create("t"), TABLE.index_create("until"), TABLE.index_wait()]).run(conn)

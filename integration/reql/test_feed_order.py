@@ -44,6 +44,7 @@ def follower(tmp_path_factory):
         cluster.close()
 
 
+@pytest.mark.not_deployed("it compares arrival times on two connections, whose order a balancer does not keep")
 @pytest.mark.parametrize("durability", ["hard", "soft"])
 @pytest.mark.parametrize("kind", FEEDS)
 def test_change_is_delivered_before_the_write_is_acknowledged(server, kind, durability):

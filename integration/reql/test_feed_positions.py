@@ -32,6 +32,7 @@ def assert_refused(conn, after):
         missed(conn, after)
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_position_of_writes_that_a_rollback_lost_is_refused(start, tmp_path):
     server = start()
     conn = server.connect()
@@ -76,6 +77,7 @@ def test_positions_survive_two_switchovers_and_erasures_apply(primary, follow):
     assert missed(conn, start) == expected
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_position_of_writes_that_a_failover_lost_is_refused(primary, follow):
     conn, standby = primary.connect(), follow("standby")
     kept = position(conn)
@@ -93,6 +95,7 @@ def test_position_of_writes_that_a_failover_lost_is_refused(primary, follow):
     assert missed(conn, kept) == [(0, None, "archived"), *((key, None, "later") for key in range(1, 20))]
 
 
+@pytest.mark.not_deployed("it upgrades its server")
 def test_positions_of_version_0_5_0_survive_the_upgrade(start):
     release = Release("2b62f65e").install()
     queries = [TABLE, TABLE.get(1), TABLE.filter({"id": 1}), TABLE.get_all(1).union(TABLE.get_all(2))]

@@ -9,6 +9,8 @@ from rethinkdb import r
 from integration.kit.raw_driver import CONTINUE, DriverPool, RawDriver, encode, resident_bytes
 from integration.kit.waiting import wait_until
 
+pytestmark = pytest.mark.not_deployed("it measures the process of one server")
+
 MIB = 1 << 20
 CONNECTIONS, FEEDS_EACH = 20, 500
 QUERIES = {

@@ -47,6 +47,7 @@ EXPENSIVE = {
 }
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_expensive_queries_fail_and_others_are_served(start):
     server = start()
     conn = server.connect()
@@ -61,6 +62,7 @@ def test_expensive_queries_fail_and_others_are_served(start):
     assert server.is_running
 
 
+@pytest.mark.not_deployed("it limits the memory of one server")
 def test_queries_that_exhaust_memory_are_aborted(start):
     """The process is limited to 700 MB, and each of three queries needs that much."""
     server = start(limit=lambda: resource.setrlimit(resource.RLIMIT_DATA, (700 << 20, 700 << 20)))
@@ -94,6 +96,7 @@ def test_query_size_limit_matches_rethinkdb(start):
         r.expr("x" * ((1 << 27) - envelope)).run(conn)
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_slow_queries_are_logged_without_their_data(start, tmp_path):
     settings = tmp_path / "settings.yaml"
     settings.write_text("logging: {slow_query_ms: 50}")

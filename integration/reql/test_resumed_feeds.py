@@ -4,6 +4,7 @@ import itertools
 import os
 from contextlib import closing
 
+import pytest
 from rethinkdb import errors, r
 
 from integration.kit.clusters import Cluster
@@ -14,6 +15,7 @@ CARDS, SYSTEM = r.table("cards"), r.db("rethinkdb")
 OPEN_CARDS = CARDS.filter({"open": True})
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_rows_older_than_the_log_leave_a_filter_after_a_crash(start, tmp_path):
     config = tmp_path / "short-log.yaml"
     config.write_text("log: {segment_bytes: 1048576, retain_bytes: 3000000}\nstorage: {flush_interval_ms: 100}\n")

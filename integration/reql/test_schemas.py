@@ -70,6 +70,7 @@ def test_branch_keeps_the_schema_also_when_it_is_masked(conn, cli):  # noqa: F81
     assert "number" in cli("branch", "diff", "b").stdout
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_violated_or_lost_schema_is_an_issue(start):
     with start() as server:
         migrate(server.connect())

@@ -10,6 +10,8 @@ from integration.kit.faults.own_clock import OwnClock
 from integration.kit.vaults import SYSTEM, add_vault, done, shipped, vault
 from integration.kit.waiting import wait_until
 
+pytestmark = pytest.mark.needs("cc")
+
 DAY_S = 86_400
 ROW = r.table("t").get(1)
 

@@ -13,6 +13,8 @@ from integration.kit.server_watch import expect_exit, expect_traceback
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import StartupFailed
 
+pytestmark = pytest.mark.not_deployed("it is about the disk of one server")
+
 
 def insert_until_refused(conn, first, size):
     """Inserts rows one by one. Returns the number acknowledged and the first error."""
@@ -70,6 +72,7 @@ def written_again(conn, row):
     )
 
 
+@pytest.mark.needs("mounts")
 def test_full_disk_rejects_writes_but_serves_reads(on_small_disk, small_disk):
     small_disk.fill(leave_bytes=20_000_000)
     server = on_small_disk()
@@ -90,6 +93,7 @@ def test_full_disk_rejects_writes_but_serves_reads(on_small_disk, small_disk):
     check_rows(on_small_disk(), acknowledged)
 
 
+@pytest.mark.needs("mounts")
 def test_retained_history_never_causes_a_refused_write(start, tmp_path):
     disk = SmallDisk(tmp_path / "larger", 400)
     try:
@@ -104,6 +108,7 @@ def test_retained_history_never_causes_a_refused_write(start, tmp_path):
         disk.close()
 
 
+@pytest.mark.needs("mounts")
 def test_server_survives_disk_filled_by_another_process(on_small_disk, small_disk):
     server = on_small_disk()
     conn = server.connect()
@@ -123,6 +128,7 @@ def insert_until_refused_by(fill, conn):
     return insert_until_refused(conn, 100, 300_000)[0]
 
 
+@pytest.mark.needs("mounts")
 def test_server_starts_on_disk_filled_by_its_log(on_small_disk, small_disk):
     server = on_small_disk()
     conn = server.connect()
@@ -154,6 +160,7 @@ def test_failed_sync_stops_server_without_retry(start, tmp_path):
     check_rows(start(), 20)
 
 
+@pytest.mark.needs("mounts")
 def test_read_only_data_directory_is_rejected(start, small_disk):
     where = {"data_dir": small_disk.folder / "data", "command": small_disk.server}
     assert start("--cache-bytes", "8388608", **where).stop() == 0
@@ -168,6 +175,7 @@ def test_uncreatable_data_directory_is_rejected(start, tmp_path):
         start(data_dir=tmp_path / "file" / "data")
 
 
+@pytest.mark.needs("mounts")
 @pytest.mark.parametrize("signals", [0, 1])
 def test_server_exits_when_its_volume_disappears(on_small_disk, small_disk, signals):
     server = on_small_disk()

@@ -2,7 +2,6 @@
 
 import json
 import shutil
-import subprocess
 import time
 from contextlib import ExitStack
 
@@ -11,48 +10,30 @@ import yaml
 from rethinkdb import r
 from twisted.internet.defer import maybeDeferred
 
-from integration import DEADLINE_S, ROOT
-from integration.kit.clusters import free_port
+from integration import ROOT
+from integration.kit.programs import http_get, monitoring_server
 from integration.kit.waiting import wait_until
-from integration.manual.stateful_set import DIRECT, StatefulSet
+from integration.manual.stateful_set import StatefulSet
 from rewinddb.model.issue import Issue
 from rewinddb.server.alerts.delivery import send
 from rewinddb.server.alerts.messages import AlertSource
 from rewinddb.server.alerts.service import AlertService, LocalAlertStore
 from rewinddb.server.alerts.state import AlertDelays
 from rewinddb.server.alerts.targets_table import parse_target
+from tests.requirements import find_alertmanager
 
 
 @pytest.fixture
 def run():
-    """Starts one of the programs and returns its URL, or skips the test."""
     with ExitStack() as stack:
-
-        def start(names, *flags):
-            program = next(filter(None, map(shutil.which, names)), None)
-            if program is None:
-                pytest.skip(f"{names[0]} is not installed")
-            address = f"127.0.0.1:{free_port()}"
-            process = stack.enter_context(subprocess.Popen([program, f"--web.listen-address={address}", *flags]))
-            stack.callback(process.kill)
-            wait_until(
-                lambda: process.poll() is not None or get(f"http://{address}/-/ready"), f"the start of {program}"
-            )
-            assert process.poll() is None
-            return f"http://{address}"
-
-        yield start
+        yield lambda *command: stack.enter_context(monitoring_server(*command))
 
 
-def get(url):
-    with DIRECT.open(url, timeout=DEADLINE_S) as answer:
-        return answer.read()
-
-
+@pytest.mark.needs("alertmanager")
 def test_alertmanager_has_one_alert_across_severity_changes(run, tmp_path):
     (tmp_path / "am.yml").write_text("route: {receiver: nobody}\nreceivers: [{name: nobody}]\n")
     flags = f"--config.file={tmp_path}/am.yml", f"--storage.path={tmp_path}/am", "--cluster.listen-address="
-    url = run(("prometheus-alertmanager", "alertmanager"), *flags)
+    url = run(find_alertmanager(), *flags)
     targets = {"am": parse_target("am", {"kind": "alertmanager", "url": url})}
     issues, stored = [], [""]
 
@@ -71,7 +52,7 @@ def test_alertmanager_has_one_alert_across_severity_changes(run, tmp_path):
     def wait_for(alerts, severities):
         def is_so():
             alerts.tick()
-            return [alert["labels"]["severity"] for alert in json.loads(get(f"{url}/api/v2/alerts"))] == severities
+            return [alert["labels"]["severity"] for alert in json.loads(http_get(f"{url}/api/v2/alerts"))] == severities
 
         wait_until(is_so, f"alerts of {severities}")
 
@@ -83,6 +64,7 @@ def test_alertmanager_has_one_alert_across_severity_changes(run, tmp_path):
     wait_for(service("recovered"), [])
 
 
+@pytest.mark.needs("prometheus")
 def test_prometheus_recovers_from_scrapes_before_the_cluster_exists(run, tmp_path):
     servers = StatefulSet(tmp_path)
     first = servers.pods[0]
@@ -92,13 +74,13 @@ def test_prometheus_recovers_from_scrapes_before_the_cluster_exists(run, tmp_pat
     (tmp_path / "prometheus.yml").write_text(yaml.safe_dump(config))
     (tmp_path / "rewinddb-monitor-password").write_text("of monitor")
     shutil.copy(ROOT / "deploy/alerts.yml", tmp_path)
-    url = run(("prometheus",), f"--config.file={tmp_path}/prometheus.yml", f"--storage.tsdb.path={tmp_path}/tsdb")
+    url = run("prometheus", f"--config.file={tmp_path}/prometheus.yml", f"--storage.tsdb.path={tmp_path}/tsdb")
 
     def targets(field):
-        return [target[field] for target in json.loads(get(f"{url}/api/v1/targets"))["data"]["activeTargets"]]
+        return [target[field] for target in json.loads(http_get(f"{url}/api/v1/targets"))["data"]["activeTargets"]]
 
     def values(name):
-        return [one["value"][1] for one in json.loads(get(f"{url}/api/v1/query?query={name}"))["data"]["result"]]
+        return [one["value"][1] for one in json.loads(http_get(f"{url}/api/v1/query?query={name}"))["data"]["result"]]
 
     try:
         servers.vault.rmdir()  # which keeps the cluster from beginning

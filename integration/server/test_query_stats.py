@@ -59,6 +59,7 @@ def test_users_see_only_their_own_queries(start):
         SYSTEM.table("users").get("app").delete().run(admin)
 
 
+@pytest.mark.not_deployed("it runs an altered server")
 def test_queries_of_readers_are_counted_once(start):
     server = start("--readers", "1", command=BY_READERS, cwd=ROOT)
     wait_for_readers(server, 1)

@@ -33,6 +33,8 @@ from rewinddb.app.server_process import COMMAND
 from rewinddb.proxy.handshake import MAGIC_V0_4, WIRE_JSON
 from tests import pem
 
+pytestmark = pytest.mark.not_deployed("it is about the reader processes of one server")
+
 ROWS = r.table("rows")
 CACHE = ("--cache-bytes", "400000000")
 READS_PER_ROUND = 5000

@@ -3,11 +3,14 @@
 import os
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from rethinkdb import r
 
 from integration.kit.faults.slow_disk import SlowDisk
 from integration.kit.vaults import SYSTEM
 from integration.kit.waiting import wait_until
+
+pytestmark = [pytest.mark.needs("cc"), pytest.mark.not_deployed("it is about the disk of one server")]
 
 TABLE = r.table("docs")
 COLD = [

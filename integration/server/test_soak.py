@@ -1,6 +1,6 @@
 """Under a mixed load, memory at rest stops growing once the bounded caches are full, and queries release everything.
 
-`make soak` runs it for ten minutes. `--soak-servers` and `--soak-megabytes` give it a cluster and more data.
+`make explore IN=soak` runs it for ten minutes. `--soak-servers` and `--soak-megabytes` enlarge it.
 """
 
 import time
@@ -16,6 +16,8 @@ from integration.kit.waiting import wait_until
 from integration.server import census
 from integration.server.census import take_census
 from integration.server.soak import Soak
+
+pytestmark = pytest.mark.not_deployed("it measures the memory of its servers")
 
 MIB = 1 << 20
 CACHE_BYTES = 9 * MIB

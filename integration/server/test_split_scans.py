@@ -13,6 +13,8 @@ from rethinkdb.errors import ReqlDriverError, ReqlOpIndeterminateError
 from integration.kit.readers import DEADLINE_S, wait_for_readers
 from integration.kit.waiting import wait_until
 
+pytestmark = pytest.mark.not_deployed("it is about the reader processes of one server")
+
 ROWS = r.table("rows")
 CACHE = ("--cache-bytes", "400000000")
 COUNT = 40_000

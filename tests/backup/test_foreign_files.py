@@ -14,7 +14,7 @@ from rewinddb.backup.vaults.planning.inventory import list_vault
 from tests.backup.vault_kit import CLUSTER, FOLDERS, OfflineVault, no_progress, put_image, put_segment
 
 SERVICE = 65534
-as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can create files for another user")
+as_root = pytest.mark.needs("root")
 
 
 @pytest.fixture

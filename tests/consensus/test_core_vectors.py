@@ -1,4 +1,4 @@
-"""The runner of etcd's Raft cases. `make conformance-upstream` runs the cases themselves."""
+"""The runner of etcd's Raft cases. `make explore IN=upstream` runs the cases themselves."""
 
 from __future__ import annotations
 

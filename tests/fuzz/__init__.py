@@ -1,1 +1,1 @@
-"""Coverage-guided fuzzing of the project's parsers: `make fuzz`."""
+"""Coverage-guided fuzzing of the project's parsers: `make explore IN=fuzz`."""

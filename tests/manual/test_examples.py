@@ -9,8 +9,9 @@ from rewinddb.cli.dump import restore as restore_archive
 from rewinddb.cli.main import main
 from rewinddb.cli.restore import restore_point_in_time
 from rewinddb.conf.settings import load
-from tests.manual.code_blocks import BLOCK, EXECUTABLE, SHOWN_ONLY, parse, read_blocks, written_pages
+from tests.manual.code_blocks import BLOCK, EXECUTABLE, SHOWN_ONLY, parse, read_blocks
 from tests.manual.outputs import matches
+from tests.manual.pages import written_pages
 from tests.manual.reference import ROOT
 from tests.manual.steps import STEPS, Step, merge, read_with_steps, steps_file
 

@@ -9,6 +9,8 @@ from integration.kit.console import capture, run
 from integration.kit.vaults import SYSTEM
 from integration.kit.waiting import wait_until
 
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
 
 

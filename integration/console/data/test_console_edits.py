@@ -7,6 +7,8 @@ from rethinkdb.errors import ReqlOpFailedError, ReqlPermissionError
 from integration.kit.console import now, paste
 from integration.kit.vaults import add_vault
 
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 SYSTEM = r.db("rethinkdb")
 F2 = "\ue032"
 RIGHT = "\ue014"

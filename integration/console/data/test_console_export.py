@@ -6,11 +6,14 @@ import json
 import shlex
 import tarfile
 
+import pytest
 from rethinkdb import r
 
 from integration.kit.cli import run_cli
 from integration.kit.console import capture, now, run
 from integration.kit.vaults import SYSTEM, add_vault, done, shipped
+
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
 
 FORMULAS = ["=1+1", "+1", "-1", "@SUM(A1)", "\t=1", " \r\n=1", "\uff1d1"]
 DOWNLOAD = ".dialog footer .main"

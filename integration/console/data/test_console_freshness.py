@@ -9,6 +9,8 @@ from integration.kit.console import now
 from integration.kit.vaults import add_vault, done, shipped
 from integration.kit.waiting import wait_until
 
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 SYSTEM = r.db("rethinkdb")
 # Records the text of the given elements after each DOM mutation.
 WATCH = """

@@ -1,8 +1,11 @@
 """The grid shows groups as rows and nested fields as columns, and leaves room beside long keys."""
 
+import pytest
 from rethinkdb import r
 
 from integration.kit.console import capture, people, run  # noqa: F401
+
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
 
 HEADERS = "return [...document.querySelectorAll('[role=columnheader] b')].map(one => one.innerText)"
 LINES = "return [...document.querySelectorAll('.grid .line')].map(one => [...one.children].map(cell => cell.innerText))"

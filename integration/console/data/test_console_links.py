@@ -5,6 +5,8 @@ from rethinkdb import r
 
 from integration.kit.console import now, paste
 
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 
 def from_explore(browser, page, people, conn):
     page("explore")

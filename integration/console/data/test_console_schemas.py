@@ -1,9 +1,12 @@
 """The editors mark a syntax error, and a refused schema leads to the documents that do not match."""
 
+import pytest
 from rethinkdb import r
 
 from integration.kit.console import capture, people  # noqa: F401
 from integration.kit.waiting import wait_until
+
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
 
 MISTAKES = {
     '{\n  "a": 1\n  "b": 2\n}': (2, "column 9: Expected a comma or }"),

@@ -15,6 +15,8 @@ from integration.kit.random_scripts import JAVASCRIPT, ROWS, RandomScript
 from integration.kit.waiting import wait_until
 from tests.manual.code_blocks import read_blocks
 
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 DUPLICATE = "t.insert({id: 0})"
 RUN_TO_THE_END = """
 const button = () => document.querySelector('.explore .button.main');
@@ -40,6 +42,7 @@ def error_of(browser, text):
     return browser.text(".explore > [role=alert]")
 
 
+@pytest.mark.needs("npm")
 def test_random_scripts_match_node(server, conn, table, page, programs):  # noqa: F811
     scripts = [RandomScript(JAVASCRIPT, seed) for seed in range(80)]
     request = json.dumps({"port": server.port, "rows": ROWS, "scripts": [script.reference for script in scripts]})

@@ -9,6 +9,8 @@ from integration.cli.test_hints import check_index_hints
 from integration.kit.console import run
 from integration.kit.waiting import wait_until
 
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 ORDERS = [{"id": 77, "customer_id": 5}, {"id": 1, "customer_id": 77}, {"id": 2, "customer_id": 77}]
 
 PYTHON = [

@@ -8,6 +8,8 @@ from rethinkdb import r
 from integration.kit.browser import ALT
 from integration.kit.console import capture, now, paste, run
 
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 DATABASE = "select[aria-label=Database]"
 ADD_USER = "r.table('users').insert({})"
 

@@ -3,9 +3,13 @@
 import json
 import subprocess
 
+import pytest
+
 from integration import DEADLINE_S, ROOT
 from integration.kit.javascript import programs  # noqa: F401
 from rewinddb.proxy.web.pages import terms_json
+
+pytestmark = pytest.mark.needs("chromedriver", "console packages", "npm")
 
 
 def test_every_method_matches_the_driver_in_node(programs):  # noqa: F811

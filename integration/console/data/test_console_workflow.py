@@ -8,6 +8,8 @@ from rethinkdb import r
 from integration.kit.console import capture, run
 from integration.kit.waiting import wait_until
 
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 FOCUSED = "return document.activeElement"
 
 

@@ -5,6 +5,8 @@ from rethinkdb import r
 
 from integration.kit.console import capture, paste, people, run  # noqa: F401
 
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 SHIFT, CONTROL, HOME = "\ue008", "\ue009", "\ue011"
 WRITTEN = "[aria-label='Written rows']"
 

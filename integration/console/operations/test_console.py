@@ -11,6 +11,8 @@ from integration.kit.console import address, now, run
 from integration.kit.vaults import add_vault, done, shipped
 from integration.kit.waiting import wait_until
 
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 EVIL = '<img src=x onerror="document.title=1"><b>Jo</b>'
 
 

@@ -6,6 +6,8 @@ from rethinkdb import r
 from integration.kit.console import violations
 from integration.kit.waiting import wait_until
 
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 PAGES = {
     "": "Reads and writes",
     "data/test/people": "P3",
@@ -23,6 +25,7 @@ PAGES = {
 }
 
 
+@pytest.mark.needs("console packages")
 @pytest.mark.parametrize("is_dark", [False, True])
 def test_no_page_has_a_serious_accessibility_violation(conn, people, page, is_dark):
     found = {}

@@ -9,6 +9,8 @@ from integration.kit.vaults import SYSTEM
 from integration.kit.waiting import wait_until
 from tests.server.alerts.receivers import Web
 
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 
 @pytest.fixture
 def web():

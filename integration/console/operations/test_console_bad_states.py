@@ -11,6 +11,8 @@ from integration.kit.faults.small_disk import SmallDisk
 from integration.kit.vaults import SYSTEM, add_vault, done, job, shipped, vault
 from integration.kit.waiting import wait_until
 
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 TABLE_TABS = [f"data/test/people/{tab}" for tab in ("documents", "indexes", "changes", "settings")]
 PAGES = ["overview", "data", *TABLE_TABS, "explore", "time", "time/writes", "branches", "backups", "cluster", "users"]
 PAGES += ["queries", "logs"]
@@ -127,6 +129,7 @@ def small_disk(tmp_path):
     disk.close()
 
 
+@pytest.mark.needs("mounts")
 def test_full_disk(small_disk, start, tmp_path, browser):
     server = start(data_dir=small_disk.folder / "data", command=small_disk.server)
     with server.connect() as conn:

@@ -10,6 +10,8 @@ from integration.kit.branches import enter, make
 from integration.kit.clusters import Cluster, branch_port_flags
 from integration.kit.console import address, capture, now, paste
 
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 BRANCHES = r.db("rethinkdb").table("branches")
 
 

@@ -7,6 +7,8 @@ from integration.kit.cutovers import Front, make_shop, prepared
 from integration.kit.replication import SHOP
 from integration.kit.waiting import wait_until
 
+pytestmark = pytest.mark.needs("chromedriver")
+
 
 @pytest.fixture
 def server(source, tmp_path):

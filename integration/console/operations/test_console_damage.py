@@ -1,10 +1,13 @@
 """The Cluster page shows the checks of a server's storage and their findings."""
 
+import pytest
 from rethinkdb import r
 
 from integration.kit.cli import run_cli
 from integration.kit.console import address, capture
 from integration.kit.damage import TABLE, flip_bit, largest_file, make_rows
+
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
 
 
 def test_cluster_page_shows_damage(start, browser):

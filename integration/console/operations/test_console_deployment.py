@@ -1,10 +1,16 @@
 """Undoing a bad deployment in the console: one line in the history, and a preview with fields and a period."""
 
+import pytest
 from rethinkdb import r
 
 from integration.kit.client_addresses import ADDRESSES, connect_from
 from integration.kit.console import capture, people, violations  # noqa: F401
 from integration.kit.waiting import wait_until
+
+pytestmark = [
+    pytest.mark.needs("chromedriver", "console packages"),
+    pytest.mark.not_deployed("it needs the web port of a single server"),
+]
 
 LOCAL_TIME = "return new Date(arguments[0] * 1000).toLocaleString('sv').replace(' ', 'T')"
 

@@ -6,6 +6,8 @@ from rethinkdb import r
 from integration.kit.console import capture
 from integration.kit.vaults import SYSTEM
 
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 ERASE = ".dialog footer .danger"
 
 

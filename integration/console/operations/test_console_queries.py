@@ -10,6 +10,8 @@ from integration.kit.console import capture
 from integration.kit.vaults import SYSTEM
 from integration.kit.waiting import wait_until
 
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
 FIRST_SHAPE = ".shapes tbody tr"
 
 

@@ -1,9 +1,13 @@
 """Replication from another server in the console, and warnings about its gaps."""
 
+import pytest
+
 from integration.kit.console import address, now
 from integration.kit.replication import SHOP, follow, in_sync, status
 from integration.kit.vaults import SYSTEM
 from integration.kit.waiting import wait_until
+
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
 
 
 def test_replication_is_started_and_stopped(source, there, conn, page):

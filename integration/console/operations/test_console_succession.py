@@ -1,9 +1,13 @@
 """The Cluster page follows a switchover, on the old cluster and on its successor. A standby has its own page."""
 
+import pytest
+
 from integration.kit.cli import run_cli
 from integration.kit.console import address, capture
 from integration.kit.standbys import Standby
 from integration.kit.vaults import SYSTEM, add_vault, done
+
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
 
 
 def test_switchover_is_shown_on_both_clusters(start, browser, tmp_path):

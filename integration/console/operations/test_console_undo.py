@@ -13,6 +13,8 @@ from integration.kit.console import address, capture, violations
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
+pytestmark = pytest.mark.needs("chromedriver")
+
 LAMPS = 2300
 ITEMS = r.db("shop").table("items")
 ORDERS = r.db("shop").table("orders")
@@ -105,6 +107,7 @@ def test_document_versions_link_to_their_queries(shop, browser):
     assert "3" in browser.until(".returned", "price")
 
 
+@pytest.mark.needs("console packages")
 def test_frequent_value_selects_its_writes(shop, browser):
     server, conn, _ = shop
     r.table_create("people").run(conn)
@@ -139,6 +142,7 @@ def test_older_versions_are_loaded_on_request(shop, browser):
     ORDERS.get("edited").delete().run(conn)
 
 
+@pytest.mark.needs("console packages")
 def test_conflict_is_overwritten_on_request(shop, browser):
     server, conn, _ = shop
     app = server.connect(user="app")

@@ -2,12 +2,15 @@
 
 import tempfile
 
+import pytest
 from rethinkdb import r
 
 from integration.kit.cli import run_cli
 from integration.kit.console import address, capture
 from integration.kit.vaults import SYSTEM, add_vault, done, vault
 from integration.kit.waiting import wait_until
+
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
 
 
 def test_vault_on_the_disk_of_the_data(start, browser, tmp_path):

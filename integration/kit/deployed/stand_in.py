@@ -1,7 +1,10 @@
 """A pytest plugin: with `--deployed`, the fixtures `server` and `start` provide a deployment in place of one server.
 
 The tests themselves do not change, so each failure is a difference between the two. Tests that use neither fixture are
-deselected. A test is skipped as soon as it needs more than a driver or the command line, or if `opt_outs` lists it.
+deselected. A test that needs more than a driver or the command line fails, unless it opts out. A different answer is no
+reason for that: it is a bug.
+
+    @pytest.mark.not_deployed("it stops its server")
 """
 
 import json
@@ -14,7 +17,6 @@ from rethinkdb import r
 
 from integration.kit import raw_driver
 from integration.kit.deployed.deployment import Deployment
-from integration.kit.deployed.opt_outs import has_own_vault, opt_out_reason
 from integration.kit.deployed.site import sitecustomize
 from rewinddb.app.server_process import COMMAND, ServerProcess
 from rewinddb.dump.driver_client import get_socket
@@ -28,11 +30,14 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
+    config.addinivalue_line("markers", "not_deployed(reason): `--deployed` leaves this test of one server out")
+    config.addinivalue_line("markers", "own_vaults: the test adds its own vaults, so its deployment starts without one")
     if config.getoption("--deployed"):
         logins = tempfile.TemporaryDirectory(prefix="logins-")
         config.add_cleanup(logins.cleanup)
         os.environ["DEPLOYED_LOGINS"] = logins.name
         os.environ["PYTHONPATH"] = str(Path(sitecustomize.__file__).parent)
+        os.environ["NODE_OPTIONS"] = f'--require "{Path(sitecustomize.__file__).with_name("logins.js")}"'
         sitecustomize.supply_logins(logins.name)
         raw_driver.log_in = _socket_of_a_driver
 
@@ -50,13 +55,21 @@ def share_login(port, other_port):
 
 
 def pytest_collection_modifyitems(config, items):
+    others = {item for item in items if _opts_out(item) or {"shared_servers", "start"}.isdisjoint(item.fixturenames)}
     if config.getoption("--deployed"):
-        others = {item for item in items if {"shared_servers", "start"}.isdisjoint(item.fixturenames)}
         config.hook.pytest_deselected(items=list(others))
         items[:] = [item for item in items if item not in others]
-        for item in items:
-            if reason := opt_out_reason(item):
-                item.add_marker(pytest.mark.skip(f"not on the deployment: {reason}"))
+
+
+def _opts_out(item):
+    marker = item.get_closest_marker("not_deployed")
+    if marker and not any(marker.args):
+        raise pytest.UsageError(f"{item.nodeid}: `not_deployed` needs a reason.")
+    return bool(marker)
+
+
+def _fail_unmarked(reason):
+    pytest.fail(f"The test cannot run on the deployment: {reason}. Say so with `@pytest.mark.not_deployed(REASON)`.")
 
 
 def start_server(request, data_dir, *flags, **options):
@@ -69,8 +82,9 @@ def start_server(request, data_dir, *flags, **options):
         return server, server.kill
     options = {name: value for name, value in options.items() if value is not COMMAND}
     if own := {*options, *(flag for flag in flags if flag.startswith("--"))} - CLUSTER_WIDE_FLAGS:
-        pytest.skip(f"not on the deployment: it starts its server with {', '.join(sorted(own))}")
-    stand_in = StandIn(Deployment(data_dir, *flags, is_proxied=False), has_vault=not has_own_vault(request.node))
+        _fail_unmarked(f"it starts its server with {', '.join(sorted(own))}")
+    has_vault = not request.node.get_closest_marker("own_vaults")
+    stand_in = StandIn(Deployment(data_dir, *flags, is_proxied=False), has_vault)
     return stand_in, stand_in.close
 
 
@@ -105,12 +119,12 @@ class StandIn:
             file.unlink(missing_ok=True)
 
     def __enter__(self):
-        pytest.skip("not on the deployment: it kills its server at the end of a block")
+        _fail_unmarked("it kills its server at the end of a block")
 
     def __exit__(self, *error):
         self.close()
 
     def __getattr__(self, name):
         if name in PROCESS_ATTRIBUTES:
-            pytest.skip(f"not on the deployment: it uses `{name}` of its server's process")
+            _fail_unmarked(f"it uses `{name}` of its server's process")
         raise AttributeError(name)

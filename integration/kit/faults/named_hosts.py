@@ -4,31 +4,17 @@ All share one hosts file, so a name can be unresolvable at first and change its 
 namespace that ends with the process that holds it, and has no route to the outside.
 """
 
-import functools
-import shutil
 import subprocess
-
-import pytest
 
 from integration import ROOT
 
 NET = "10.77.0"
 
 
-@functools.cache
-def can_be_made():
-    """Whether this machine permits creating network namespaces."""
-    script = "ip link add name probe type bridge && mount --bind /etc/hosts /etc/hosts"
-    probe = ["unshare", "-rnm", "sh", "-c", script]
-    return bool(shutil.which("unshare")) and not subprocess.run(probe, check=False, capture_output=True).returncode
-
-
 class Namespace:
-    """A process in new namespaces, which exist until it exits. Skips the test where that is not permitted."""
+    """A process in new namespaces, which exist until it exits. Its test has the marker `needs("networks")`."""
 
     def __init__(self, *how, as_root=False):
-        if not can_be_made():
-            pytest.skip("the test needs ip, and permission to create network namespaces with `unshare`")
         self._holder = subprocess.Popen(
             [*how, "sh", "-c", "echo made && exec cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )

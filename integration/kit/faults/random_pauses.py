@@ -1,4 +1,4 @@
-"""Runs a command, and keeps pausing random descendants of it, as a busy machine would: `make pauses`. Needs Linux.
+"""Runs a command, and keeps pausing random descendants of it, as a busy machine would. Needs Linux.
 
 python -m integration.kit.faults.random_pauses SEED COMMAND...
 """

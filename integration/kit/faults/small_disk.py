@@ -4,14 +4,10 @@ It is a tmpfs in its own mount namespace, so commands must be prefixed with `ins
 permission to create a namespace, which some containers deny.
 """
 
-import functools
 import json
-import shutil
 import subprocess
 import sys
 from pathlib import Path
-
-import pytest
 
 from integration import ROOT
 from rewinddb.app.server_process import COMMAND
@@ -19,19 +15,10 @@ from rewinddb.app.server_process import COMMAND
 FREE = "import os, sys; s = os.statvfs(sys.argv[1]); print(s.f_bavail * s.f_frsize)"
 
 
-@functools.cache
-def is_supported():
-    """Whether this machine allows mounting a private file system."""
-    probe = ["unshare", "-rm", "mount", "-t", "tmpfs", "none", "/mnt"]
-    return bool(shutil.which("unshare")) and not subprocess.run(probe, check=False, capture_output=True).returncode
-
-
 class SmallDisk:
-    """Mounted at a directory until `close`. The size is in MiB. Skips the test where that is not permitted."""
+    """Mounted at a directory until `close`. The size is in MiB. Its test has the marker `needs("mounts")`."""
 
     def __init__(self, directory, megabytes):
-        if not is_supported():
-            pytest.skip("the test needs permission to mount a file system with `unshare`")
         directory.mkdir(parents=True)
         self.folder = directory
         script = 'mount -t tmpfs -o size="$1" none "$2" && echo mounted && exec cat'

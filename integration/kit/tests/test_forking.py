@@ -16,7 +16,10 @@ from integration.kit.forking.template import WORKER
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import StartupFailed
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="servers are forked only on Linux")
+pytestmark = [
+    pytest.mark.skipif(sys.platform != "linux", reason="servers are forked only on Linux"),
+    pytest.mark.not_deployed("it uses its server's process"),
+]
 
 
 def is_fork(process):

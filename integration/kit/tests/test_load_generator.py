@@ -9,6 +9,11 @@ from benchmarks.closed_loop import encode
 from benchmarks.load.generator import STAMP, expecting, frames, generate
 from benchmarks.scale.serving import Endpoint
 
+pytestmark = [
+    pytest.mark.needs("cc"),
+    pytest.mark.not_deployed("the load generator cannot be given the certificate and the password"),
+]
+
 TABLE = r.table("t")
 
 

@@ -5,7 +5,7 @@ const r = require('rethinkdb');
 const { runScenario } = require('./scenario');
 
 async function main(port) {
-  const conn = await r.connect({ host: '127.0.0.1', port });
+  let conn = await r.connect({ host: '127.0.0.1', port });
   const run = (query, options) => query.run(conn, options || {});
   await run(r.dbCreate('official'));
   await run(r.db('official').tableCreate('t'));
@@ -13,7 +13,10 @@ async function main(port) {
   for (let n = 0; n < 100; n += 1) await run(table.insert({ id: n }, { durability: 'soft' }), { noreply: true });
   await conn.noreplyWait();
   assert.equal(await run(table.count()), 100);
-  await conn.reconnect();
+  if (conn.ssl) {
+    await conn.close(); // `reconnect` would forget TLS and the password
+    conn = await r.connect({ host: '127.0.0.1', port });
+  } else await conn.reconnect();
   assert.equal(await run(table.count()), 100);
   assert.equal((await conn.server()).proxy, false);
   await new Promise((resolve, reject) => {

@@ -1,0 +1,63 @@
+"""What a job's result depends on: the working tree, without the test files and pages that the job does not read."""
+
+import ast
+import fnmatch
+import functools
+import os
+import re
+import subprocess
+import sys
+from hashlib import sha256
+from pathlib import Path
+
+TEST_OR_PAGE = re.compile(r"(?:.*/)?test_\w+\.py|.*\.md")
+FILE_PATTERN = re.compile(r"([\w*.-]*)\.(md|py)$")
+VARIABLES = ("RETHINKDB", "REWINDDB_PREVIOUS", "REWINDDB_SIM_SEEDS", "RACE_SEEDS", "PYTEST_ADDOPTS")
+
+
+def _digest(*values):
+    return sha256(repr(values).encode()).hexdigest()[:24]
+
+
+class Tree:
+    """The files in the current directory that git does not ignore, committed or not."""
+
+    def __init__(self):
+        names = subprocess.check_output(["git", "ls-files", "-zco", "--exclude-standard"], text=True).split("\0")
+        self._contents = {name: Path(name).read_bytes() for name in sorted(names) if Path(name).is_file()}
+        hashes = {name: sha256(content).digest() for name, content in self._contents.items()}
+        self._leaves = {name: hashes.pop(name) for name in self._contents if TEST_OR_PAGE.fullmatch(name)}
+        self.seed = int(_digest(hashes)[:6], 16) + 2  # CI has seed 1
+        packages = sorted(one.name for folder in sys.path for one in Path(folder).glob("*.dist-info"))
+        self._shared = _digest(hashes, sys.version, packages, os.geteuid(), *map(os.environ.get, VARIABLES))
+
+    def key(self, file, patterns=()):
+        return _digest(self._shared, [(name, self._leaves[name]) for name in sorted(self.read_by(file, patterns))])
+
+    def read_by(self, file, patterns=()):
+        """The test files and pages that match `patterns`, or that `file` imports or names, directly or not."""
+        patterns, seen, waiting = set(patterns), set(), {file}
+        while waiting := (waiting - seen) & self._contents.keys():
+            seen.add(name := waiting.pop())
+            imported, named = _references(name, self._contents[name])
+            waiting, patterns = waiting | imported, patterns | named
+        return (seen & self._leaves.keys()).union(*(fnmatch.filter(self._leaves, one) for one in patterns))
+
+
+@functools.cache
+def _references(file, source):
+    """The files that a module may import, and a pattern for each file name in its strings, such as "*undo.md"."""
+    parents, patterns = Path(file).parents, set()
+    modules = {str(parent / name) for parent in parents for name in ("conftest", "__init__")}
+    try:
+        nodes = ast.walk(ast.parse(source))
+    except SyntaxError:  # pytest will report it
+        nodes = ()
+    for node in nodes:
+        if isinstance(node, ast.Import | ast.ImportFrom):
+            top = parents[node.level - 1] if getattr(node, "level", 0) else Path()
+            package = top / (getattr(node, "module", "") or "")
+            modules |= {str(package), *(str(package / alias.name) for alias in node.names)}
+        elif isinstance(node, ast.Constant) and isinstance(node.value, str):
+            patterns.update(f"*{name}.{suffix}" for name, suffix in FILE_PATTERN.findall(node.value[-100:]))
+    return {module.replace(".", "/") + end for module in modules for end in (".py", "/__init__.py")}, patterns
