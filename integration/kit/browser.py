@@ -39,9 +39,17 @@ ALT = "\ue00a"
 class Browser:
     """One window. A selector is CSS, or text=... for the innermost element with exactly that text."""
 
-    def __init__(self):
+    def __init__(self, ca_file=None):
+        """With `ca_file`, the browser trusts that certificate authority, as after a user has imported it."""
+        environment = dict(os.environ)
+        if ca_file:
+            environment["HOME"] = f"{ca_file}.browser"
+            (store := Path(environment["HOME"], ".pki/nssdb")).mkdir(parents=True)
+            subprocess.run(["certutil", "-d", f"sql:{store}", "-A", "-n", "ca", "-t", "C,,", "-i", ca_file], check=True)
         port = free_port()  # with --port=0, chromedriver can choose a port that is in use
-        self._driver = subprocess.Popen(["chromedriver", f"--port={port}"], stdout=subprocess.PIPE, text=True)
+        self._driver = subprocess.Popen(
+            ["chromedriver", f"--port={port}"], stdout=subprocess.PIPE, text=True, env=environment
+        )
         assert any("started successfully" in line for line in self._driver.stdout), "chromedriver did not start"
         # Chromium's sandbox does not start as root.
         flags = [*FLAGS, "--no-sandbox"] if hasattr(os, "geteuid") and os.geteuid() == 0 else FLAGS
