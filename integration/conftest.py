@@ -21,7 +21,7 @@ from integration.kit.readers import BY_READERS
 from integration.kit.replication import impatient, source, there  # noqa: F401  (fixtures
 from integration.kit.server_watch import pytest_runtest_teardown, watch_servers  # noqa: F401  (a hook and a fixture
 from integration.kit.upstream import behind, front  # noqa: F401  (fixtures
-from integration.suites import is_extended, is_left_to_upgrades, needs_real_starts, starts_first
+from integration.suites import is_extended, is_left_to_upgrades, needs_real_starts, needs_slow_restarts, starts_first
 from rewinddb.app.server_process import COMMAND
 
 
@@ -43,9 +43,9 @@ def pytest_collection_modifyitems(config, items):
 
 @pytest.hookimpl(tryfirst=True)  # before fixtures start servers
 def pytest_runtest_setup(item):
-    item.config.stash[FORKED_SERVERS].is_enabled = not (
-        item.config.getoption("--real-starts") or needs_real_starts(item)
-    )
+    forked = item.config.stash[FORKED_SERVERS]
+    forked.is_enabled = not (item.config.getoption("--real-starts") or needs_real_starts(item))
+    forked.restart_delays = random.Random(item.config.getoption("--seed") or 1) if needs_slow_restarts(item) else None
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -74,7 +74,7 @@ REAL_STARTS = (
     "test_daemon.py*",
     "test_deploy.py*",
     "test_dist.py*",
-    "test_guides.py*",
+    "test_guides.py::*quick-start]",
     "test_install.py*",
     "test_lifecycle.py*",
     "test_many_feeds.py*",
@@ -83,29 +83,29 @@ REAL_STARTS = (
     "test_production.py*",
     "test_public_surface.py*",
     "test_query_limits.py*",
-    "test_recovery_time.py*",
-    "test_released_data.py*",
-    "test_rolling_upgrade.py*",
     "test_soak.py*",
     "test_temporary_server.py*",
+    "test_time_travel.py::test_killed_restore_leaves_nothing_and_can_be_repeated",
     "test_user_limits.py*",
-    # Libraries that read their settings when they are imported
-    "test_backup_stores.py*",
-    # Faults and failovers, in which a restart must take as long as it does in production
+    # One test of faults, since forks hide a missing import
     "test_chaos.py*",
+)
+"""The tests whose servers and commands start as new interpreters. The others fork them: see `kit/forking/`."""
+
+SLOW_RESTARTS = (
     "test_cluster.py*",
-    "test_crash.py*",
     "test_cutover_crashes.py*",
     "test_cutover_faults.py*",
-    "test_disk.py*",
+    "test_failover_drills.py*",
     "test_load_failover.py*",
     "test_lost_disk.py*",
+    "test_random_damage.py*",
     "test_replaced_members.py*",
     "test_replication_stress.py*",
+    "test_rolling_upgrade.py*",
     "test_runbooks.py*",
-    "test_time_travel.py::test_killed_restore_leaves_nothing_and_can_be_repeated",
 )
-"""The tests whose servers start as new interpreters. The others fork them: see `forking/`."""
+"""Tests of faults and failovers, in which a restart must take as long as it does in production."""
 
 
 def matches(item, patterns):
@@ -122,6 +122,10 @@ def is_left_to_upgrades(item):
 
 def starts_first(item):
     return matches(item, LONGEST)
+
+
+def needs_slow_restarts(item):
+    return matches(item, SLOW_RESTARTS)
 
 
 def needs_real_starts(item):

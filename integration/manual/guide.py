@@ -20,13 +20,14 @@ from rethinkdb import r
 from integration import DEADLINE_S, ROOT
 from integration.kit.clusters import branch_port_flags, free_port
 from integration.kit.waiting import wait_until
-from rewinddb.app.server_process import ServerProcess
+from rewinddb.app.server_process import COMMAND, ServerProcess
 from tests.manual.outputs import matches
 from tests.manual.steps import Step, steps_file
 
 PROGRAMS = {"rewinddb", "cat", "chmod", "cp", "echo", "jq", "ls", "mkdir", "mv", "openssl"}
 ADDRESS = re.compile(r"\b(?!file:|s3:)\w+://\S*|\b2[89]01\d\b|\bhost=|--(?:advertise|peers) +[^ -]")
 COMMENT = re.compile(r"\s# .*")
+PLAIN_COMMAND = re.compile(r"""rewinddb (?:[\w ,./:=@+-]|'[^']*'|"[^"$`\\]*")*(?: # .*)?""")  # needs no shell
 COMMAND_IN_TABLE = re.compile(r"^\| [^|]+ \| `(rewinddb [^`]+)` \|$", re.MULTILINE)
 
 
@@ -160,8 +161,11 @@ class Guide:
 
     def _bash(self, command, name):
         machine = self.machine(name)
+        words = ["bash", "-e", "-o", "pipefail", "-c", command]
+        if PLAIN_COMMAND.fullmatch(command):  # which can be forked
+            words = [*COMMAND, *shlex.split(command, comments=True)[1:]]
         return subprocess.run(
-            ["bash", "-e", "-o", "pipefail", "-c", command],
+            words,
             cwd=machine.directory,
             env=machine.environment,
             stdin=subprocess.DEVNULL,

@@ -12,7 +12,7 @@ from pathlib import Path
 
 TEST_OR_PAGE = re.compile(r"(?:.*/)?test_\w+\.py|.*\.md")
 FILE_PATTERN = re.compile(r"([\w*.-]*)\.(md|py)$")
-VARIABLES = ("RETHINKDB", "REWINDDB_PREVIOUS", "REWINDDB_SIM_SEEDS", "RACE_SEEDS", "PYTEST_ADDOPTS")
+VARIABLES = re.compile(r"RETHINKDB|REWINDDB_\w+|\w+_SEEDS|PYTEST_ADDOPTS")
 
 
 def _digest(*values):
@@ -29,7 +29,8 @@ class Tree:
         self._leaves = {name: hashes.pop(name) for name in self._contents if TEST_OR_PAGE.fullmatch(name)}
         self.seed = int(_digest(hashes)[:6], 16) + 2  # CI has seed 1
         packages = sorted(one.name for folder in sys.path for one in Path(folder).glob("*.dist-info"))
-        self._shared = _digest(hashes, sys.version, packages, os.geteuid(), *map(os.environ.get, VARIABLES))
+        variables = sorted(one for one in os.environ.items() if VARIABLES.fullmatch(one[0]))
+        self._shared = _digest(hashes, sys.version, packages, os.geteuid(), variables)
 
     def key(self, file, patterns=()):
         return _digest(self._shared, [(name, self._leaves[name]) for name in sorted(self.read_by(file, patterns))])

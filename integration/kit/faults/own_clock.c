@@ -13,13 +13,15 @@ CLOCK_BOOTTIME is moved of the clocks that nobody can set: threads wait by the o
 
 static const volatile double *ahead;
 
-__attribute__((constructor)) static void begin(void) {
-    const char *name = getenv("OWN_CLOCK");
+/* A forked server calls this itself. */
+void use_clock(const char *name) {
     int file = name ? open(name, O_RDONLY | O_CLOEXEC) : -1;
     void *found = file < 0 ? MAP_FAILED : mmap(NULL, 2 * sizeof(double), PROT_READ, MAP_SHARED, file, 0);
     if (file >= 0) close(file);
     if (found != MAP_FAILED) ahead = found;
 }
+
+__attribute__((constructor)) static void begin(void) { use_clock(getenv("OWN_CLOCK")); }
 
 int clock_gettime(clockid_t clock, struct timespec *now) {
     int result = syscall(SYS_clock_gettime, clock, now);

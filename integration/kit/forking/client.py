@@ -41,6 +41,7 @@ class Request(NamedTuple):
     directory: str
     descriptors: dict[int, int]
     has_own_session: bool
+    namespaces_of: str = ""  # the PID of a process whose user and mount namespaces it joins
 
 
 def fork_from(control, request):
@@ -95,7 +96,11 @@ def intercept_starts(fork):
 
     def offer(words, passed, streams=(-1, -1, -1), environment=None, directory=None, has_own_session=False):
         command, environment = list(map(os.fsdecode, words)), dict(os.environ if environment is None else environment)
-        if command[:1] == ["env"]:
+        holder = ""
+        match command:  # as `SmallDisk.inside`
+            case ["nsenter", "-t", pid, "-U", "-m", "--preserve-credentials", working_directory, "--", *rest]:
+                holder, directory, command = pid, working_directory.removeprefix("--wd="), rest
+        while command[:1] == ["env"]:
             del command[0]
             while command and "=" in command[0]:
                 name, _, environment[name] = command.pop(0).partition("=")
@@ -103,6 +108,7 @@ def intercept_starts(fork):
             return None
         descriptors = {number: number if stream < 0 else stream for number, stream in enumerate(streams)}
         descriptors |= {int(number): int(number) for number in passed}
-        return fork(Request(command, environment, str(Path(directory or ".").absolute()), descriptors, has_own_session))
+        directory = str(Path(directory or ".").absolute())
+        return fork(Request(command, environment, directory, descriptors, has_own_session, holder))
 
     subprocess.Popen._execute_child, util.spawnv_passfds = execute_child, spawn_with_descriptors

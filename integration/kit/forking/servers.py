@@ -1,9 +1,11 @@
 """Decides which servers a test process forks, and keeps their templates."""
 
+import os
 import socket
 import subprocess
 import sys
 import threading
+import time
 from collections import Counter
 from contextlib import contextmanager
 
@@ -12,26 +14,28 @@ import pytest
 from integration import ROOT
 from integration.kit.forking.client import fork_from, intercept_starts
 
-FORKABLE_PROGRAMS = (
-    ("rewinddb", "serve"),
-    ("integration.kit.faults.altered_server", "by-readers"),
-    ("integration.kit.faults.altered_server", "impatient"),
-    ("integration.kit.faults.altered_server", "jumping"),
-    ("integration.kit.faults.altered_server", "killing"),
-    ("integration.kit.faults.pausing_server",),
-)
+FORKABLE_PROGRAMS = {
+    "rewinddb",
+    "integration.kit.faults.altered_server",
+    "integration.kit.faults.failing_sync",
+    "integration.kit.faults.pausing_server",
+    "integration.kit.faults.power_cut",
+    "integration.kit.faults.proving_server",
+}
 """What follows `python -m`. These also work if all modules have been imported before them."""
-FORKABLE_RESTORE = ("-m", "rewinddb", "restore", "--to", "latest")
-"""How tests read back a vault. The imports are nine tenths of its cost."""
 FORKABLE_PATCHES = {
+    "constant_checks",
     "fast_aging",
     "fast_compaction",
+    "fast_rivals",
     "fast_standby",
+    "hasty_findings",
     "patient_supervisor",
     "promotion_steps",
+    "short_fence",
     "small_caches",
 }
-"""The patches that do the same in every process: on import, they read no arguments and set no signal handlers."""
+"""The patches that are worth a template. On import, they read no arguments and set no signal handlers."""
 STARTUP_VARIABLES = (
     "PYTHON",
     "SERVER_PATCHES",
@@ -41,11 +45,12 @@ STARTUP_VARIABLES = (
     "MALLOC_",
     "OPENSSL_",
     "SSL_",
-    "HOME",
+    "LD_PRELOAD",
     "TMPDIR",
     "FSSPEC_",
 )
 """The prefixes of variables that take effect before or during the imports. A template has its forks' values."""
+IMPORTS_S = (1.0, 3.0)  # how long a new interpreter takes to start a server
 HASH_SEEDS = 2
 MAX_TEMPLATES = 6  # of about 100 MB each
 COMMAND_LINE_BYTES = 600
@@ -55,6 +60,7 @@ class Template:
     def __init__(self, environment):
         self.control, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         command = [sys.executable, "-m", "integration.kit.forking.template", " " * COMMAND_LINE_BYTES]
+        environment = {name: value for name, value in environment.items() if name != "OWN_CLOCK"}
         with theirs:
             self._process = subprocess.Popen(
                 command, stdin=theirs, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, cwd=ROOT, env=environment
@@ -70,12 +76,14 @@ class Template:
 
 
 class ForkedServers:
-    """While `is_enabled`, this process forks the servers that it starts."""
+    """While `is_enabled`, this process forks the servers and commands that it starts."""
 
     def __init__(self):
         self.is_enabled = False
         self._templates = {}  # the most recently used is last
         self._starts = Counter()
+        self.restart_delays = None  # with a `Random`, a restart takes as long as that of a new interpreter
+        self._directories = set()
         self._lock = threading.RLock()
         if sys.platform == "linux":
             intercept_starts(self._fork)
@@ -97,25 +105,43 @@ class ForkedServers:
     def _fork(self, request):
         if not self.is_enabled or not _is_forkable(request):
             return None
-        variables = frozenset(one for one in request.environment.items() if one[0].startswith(STARTUP_VARIABLES))
+        variables = _startup_variables(request.environment)
+        if "serve" in request.command:
+            self._delay_restart(request.command)
+        elif variables != _startup_variables(os.environ):
+            return None  # a template costs as much as several commands
         with self._lock:
-            self._starts[variables] += 1
-            key = variables, self._starts[variables] % HASH_SEEDS
+            self._starts[variables] += "serve" in request.command
+            copies = HASH_SEEDS if variables == _startup_variables(os.environ) else 1
+            key = variables, self._starts[variables] % copies
             template = self._templates[key] = self._templates.pop(key, None) or Template(request.environment)
             if len(self._templates) > MAX_TEMPLATES:
                 self._templates.pop(next(iter(self._templates))).close()
             return fork_from(template.control, request)
+
+    def _delay_restart(self, command):
+        if self.restart_delays and "--data-dir" in command:
+            directory = command[command.index("--data-dir") + 1]
+            if directory in self._directories:
+                time.sleep(self.restart_delays.uniform(*IMPORTS_S))
+            self._directories.add(directory)
 
 
 FORKED_SERVERS = pytest.StashKey[ForkedServers]()
 
 
 def _is_forkable(request):
-    words, variables = tuple(request.command[1:]), request.environment
-    is_server = "serve" in words[:5] and any(words[: len(one) + 1] == ("-m", *one) for one in FORKABLE_PROGRAMS)
+    variables = request.environment
     return (
-        (is_server or words[: len(FORKABLE_RESTORE)] == FORKABLE_RESTORE)
+        request.command[1] == "-m"
+        and request.command[2] in FORKABLE_PROGRAMS
         and len(request.descriptors) == 3
-        and not variables.keys() & {"LD_PRELOAD", "PYTHONSAFEPATH"}
+        and "PYTHONSAFEPATH" not in variables
+        and ("LD_PRELOAD" not in variables or "OWN_CLOCK" in variables)
         and FORKABLE_PATCHES.issuperset(variables.get("SERVER_PATCHES", "").split())
     )
+
+
+def _startup_variables(environment):
+    found = {one for one in environment.items() if one[0].startswith(STARTUP_VARIABLES)}
+    return frozenset(found - {("PYTHONUNBUFFERED", "1"), ("PYTHONPATH", str(ROOT))})  # a fork applies these itself

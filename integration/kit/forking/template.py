@@ -6,6 +6,7 @@ The last argument is padding, which makes room for the command lines of its fork
 import ctypes
 import fcntl
 import gc
+import io
 import multiprocessing.process
 import os
 import pickle
@@ -28,6 +29,7 @@ PRELOADED = (
     "rewinddb.cli.main",
     "rewinddb.cli.serve",
     "rewinddb.cli.restore",
+    "rewinddb.cli.dump",
     "rewinddb.app.daemon",
     "rewinddb.app.assembly",
     "rewinddb.app.lifecycle",
@@ -137,6 +139,26 @@ def place_descriptors(numbers, received):
         os.close(spare)
 
 
+def reopen_streams():
+    """Python chooses the buffering of the standard streams, and finds out whether they can seek, when it starts."""
+    for number, name in enumerate(("stdin", "stdout", "stderr")):
+        old, is_unbuffered = getattr(sys, name), bool(number and os.environ.get("PYTHONUNBUFFERED"))
+        binary = os.fdopen(number, "wb" if number else "rb", 0 if is_unbuffered else -1, closefd=False)
+        getattr(binary, "raw", binary).name = f"<{name}>"
+        by_line = not is_unbuffered and (name == "stderr" or binary.isatty())
+        stream = io.TextIOWrapper(binary, old.encoding, old.errors, "\n", by_line, is_unbuffered)
+        stream.mode = old.mode
+        vars(sys).update({name: stream, f"__{name}__": stream})
+
+
+def join_namespaces(pid):
+    setns = ctypes.CDLL(None, use_errno=True).setns
+    for kind in ("user", "mnt"):
+        with Path(f"/proc/{pid}/ns/{kind}").open() as namespace:
+            if setns(namespace.fileno(), 0):
+                raise OSError(ctypes.get_errno(), f"cannot join the {kind} namespace of process {pid}")
+
+
 def unshare_memory():
     """Copies the inherited pages at once. Faults would otherwise use up the time slices of a server's first queries."""
     madvise = ctypes.CDLL(None).madvise
@@ -158,6 +180,7 @@ def run(command):
     """Runs `python -m` or `python -c`. The interpreter then exits as it always does."""
     _, kind, program, *arguments = sys.orig_argv = command
     sys.argv[:] = [kind, *arguments]
+    sys.path[:0] = [one for one in os.environ.get("PYTHONPATH", "").split(os.pathsep) if one and one not in sys.path]
     if not os.environ.get("PYTHONSAFEPATH"):
         sys.path.insert(0, str(Path.cwd()) if kind == "-m" else "")
     if "MALLOC_MMAP_THRESHOLD_" in os.environ:  # the C library has read its variables long ago
@@ -176,6 +199,10 @@ def main():
     control = socket.socket(fileno=os.dup(0))
     control.send(b"ready")
     request, status, descriptors = wait_for_request(control)
+    if request.namespaces_of:
+        join_namespaces(request.namespaces_of)
+    if "OWN_CLOCK" in request.environment:
+        ctypes.CDLL(None).use_clock(os.fsencode(request.environment["OWN_CLOCK"]))
     if of_worker := fork_own_template(descriptors):
         request, status, descriptors = of_worker
     reply, *received = descriptors
@@ -184,6 +211,7 @@ def main():
     os.write(reply, str(os.getpid()).encode())
     os.close(reply)
     place_descriptors(list(request.descriptors), received)
+    reopen_streams()
     if not of_worker and "serve" in request.command:
         unshare_memory()
     run(request.command)
