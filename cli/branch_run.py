@@ -19,7 +19,8 @@ from typing import Final
 from rewinddb.cli.admin_client import AdminClient, Row, system_table, times_to_iso
 from rewinddb.cli.branch_diff import read_branch_diff
 from rewinddb.cli.branch_location import branch_host, client_for_branch
-from rewinddb.cli.options import TLS_CERT_VARIABLE, same_server
+from rewinddb.cli.certificate_scope import export_certificate
+from rewinddb.cli.options import same_server
 from rewinddb.cli.output import Output
 from rewinddb.dump.driver_client import ConnectionParams, r
 from rewinddb.model.errors import BadSetting, ToolFailed
@@ -73,7 +74,8 @@ def run_in_branch(
         if branch.get("password"):
             variables["RETHINKDB_PASSWORD"] = branch["password"]
         if server.tls_cert:
-            variables[TLS_CERT_VARIABLE] = str(Path(server.tls_cert).absolute())
+            hosts, ports = [server.host, variables["RETHINKDB_HOSTNAME"]], [server.port, int(branch["port"])]
+            variables |= export_certificate(str(Path(server.tls_cert).absolute()), hosts, ports, options.environment)
         process = subprocess.Popen(command, env={**options.environment, **variables})
         code = _wait_for_exit(process, client, branch["name"], output)
         if options.keeps_failed and code:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.core import ParameterSource
 
+from rewinddb.cli.certificate_scope import TLS_CERT_VARIABLE, certificate_for
 from rewinddb.cli.click_classes import GENERAL, SERVER, PathArgument, SectionOption
 from rewinddb.control_groups import core_count
 from rewinddb.model.digits import parse_port
@@ -29,7 +30,6 @@ Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 # Not REWINDDB_PASSWORD_FILE: that has a server's initial password, which may be outdated.
 PASSWORD_FILE_VARIABLE: Final = "REWINDDB_CLIENT_PASSWORD_FILE"
-TLS_CERT_VARIABLE: Final = "REWINDDB_CLIENT_TLS_CERT"
 DIRECTORY: Final = PathArgument(exists=True, file_okay=False, path_type=Path)
 RECOVERY_TARGETS: Final = (
     'latest; index:N; 2026-03-01T12:00:00Z; "2026-03-01 12:00 Europe/Berlin"; -10m; before-drop:DB.TABLE; image:NAME.'
@@ -139,20 +139,24 @@ def pop_connection_params(flags: dict[str, Any]) -> ConnectionParams:
         host = host.strip("[]") or "localhost"
     password_file = flags.pop("password_file")
     password = read_password(password_file) if password_file else None
+    source = f"{password_file} (--password-file)" if password_file else ""
     user = flags.pop("user")
     if flags.pop("ask_password") and password is None:
         password = click.prompt(f"Password for `{user}`", hide_input=True, err=True)
     named = os.environ.get("RETHINKDB_HOSTNAME", "localhost"), os.environ.get("RETHINKDB_DRIVER_PORT")
     if password is None and (host, str(port)) == named:  # `branch run` sets all three; other servers have their own
         password = os.environ.get("RETHINKDB_PASSWORD")
-    if password is None and (file := _file_from_environment(PASSWORD_FILE_VARIABLE)):
-        password = read_password(file)
-    tls_cert = flags.pop("tls_cert") or _file_from_environment(TLS_CERT_VARIABLE)
-    return ConnectionParams(host, port, user, password, tls_cert)
+        source = "" if password is None else "$RETHINKDB_PASSWORD"
+    if password is None and (file := _readable(PASSWORD_FILE_VARIABLE, os.environ.get(PASSWORD_FILE_VARIABLE, ""))):
+        password, source = read_password(file), f"{file} (${PASSWORD_FILE_VARIABLE})"
+    tls_cert, tls_source = flags.pop("tls_cert"), "--tls-cert"
+    if not tls_cert:
+        tls_cert, tls_source = _readable(TLS_CERT_VARIABLE, certificate_for(host, port)), f"${TLS_CERT_VARIABLE}"
+    return ConnectionParams(host, port, user, password, tls_cert, source, tls_source)
 
 
-def _file_from_environment(variable: str) -> str | None:
-    file = expand_home(os.environ.get(variable, ""))
+def _readable(variable: str, value: str) -> str | None:
+    file = expand_home(value)
     if file and (not os.access(file, os.R_OK) or Path(file).is_dir()):
         raise BadSetting(f"{variable} names {file}, which is not a readable file.", "Correct or unset the variable.")
     return file or None

@@ -17,7 +17,7 @@ import ssl
 import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
@@ -55,13 +55,18 @@ CONNECTION_ERRORS = (ReqlDriverError, ReqlTimeoutError)
 
 @dataclass(frozen=True)
 class ConnectionParams:
-    """Connection parameters of a server. `tls_cert` is a file of trusted certificates and enables TLS."""
+    """Connection parameters of a server. `tls_cert` is a file of trusted certificates and enables TLS.
+
+    `password_source` and `tls_source` name the flag or variable that supplied each, for errors.
+    """
 
     host: str = "localhost"
     port: int = 28015
     user: str = "admin"
     password: str | None = None
     tls_cert: str | None = None
+    password_source: str = field(default="", compare=False)
+    tls_source: str = field(default="", compare=False)
 
     def connect(self) -> Any:
         """Opens a connection with the official driver, which fails if the server's host vanishes. Raises ToolFailed."""
@@ -93,19 +98,30 @@ class ConnectionParams:
                 hint = "Check --user, and give the password with --password or --password-file."
                 if self.password is not None and self.password != self.password.strip():  # as `echo` writes on Windows
                     hint = "The password that was given begins or ends with white space. " + hint
+                if self.password_source:
+                    hint = f"The password came from {self.password_source}. {hint}"
             elif isinstance(cause, ConnectionRefusedError):
                 hint = "No server is listening there; check --connect HOST:PORT."
             elif isinstance(error, ReqlTimeoutError) or type(cause) in PROTOCOL_ERRORS:
                 raise ServerUnreachable(
                     f"Unable to connect to server: {self.host}:{self.port} does not respond like a driver port.",
-                    "A server prints its ports when it starts; the driver port is 28015 by default.",
+                    "A server prints its ports when it starts; the driver port is 28015 by default." + self._tls_origin,
                 ) from error
             elif tls is None and "closed" in error.message:
                 hint = "It may not be the driver port. If the server uses TLS, give --tls-cert."
             elif "WRONG_VERSION_NUMBER" in error.message:
-                hint = "The server does not use TLS on that port: leave out --tls-cert."
+                remedy = f"unset {self.tls_source[1:]}" if self.tls_source.startswith("$") else "leave out --tls-cert"
+                hint = f"The server does not use TLS on that port: {remedy}.{self._tls_origin}"
+            elif self.tls_cert:
+                problem = "" if _has_certificates(self.tls_cert) else " It has no certificate in the PEM format."
+                hint = (self._tls_origin + problem).strip()
             failed = ToolFailed if isinstance(error, ReqlAuthError) else ServerUnreachable
             raise failed(f"Unable to connect to server: {error.message.rstrip('.')}.", hint) from error
+
+    @property
+    def _tls_origin(self) -> str:
+        source = self.tls_source and f", from {self.tls_source}"
+        return f" The file of trusted certificates was {self.tls_cert}{source}." if self.tls_cert else ""
 
     def _may_be_driver_port(self) -> bool:
         """Whether the port answers the driver handshake, as a busy server does before it checks the password.
@@ -125,6 +141,14 @@ class ConnectionParams:
                     return True
         except OSError:
             return False
+
+
+def _has_certificates(file: str) -> bool:
+    try:
+        ssl.create_default_context(cafile=file)
+    except OSError:
+        return False
+    return True
 
 
 def _is_timeout(error: ReqlError) -> bool:

@@ -90,6 +90,8 @@ def _open_session(flags: dict[str, Any]) -> QuerySession:
         if flags["branch"] is None or not isinstance(error.__cause__, ReqlAuthError):
             raise
         hint = f"Give the password of the branch `{flags['branch']}` with --branch-password-file."
+        if server.password_source:
+            hint = f"The password came from {server.password_source}. {hint}"
         raise ToolFailed(error.message, hint) from error
 
 
@@ -97,8 +99,10 @@ def _branch_address(server: ConnectionParams, name: str, password_file: str | No
     with client_for_branch(server, name) as client:
         branch = client.row_by_name("branches", name)
         host = branch_host(client, server, branch)
-    password = read_password(password_file) if password_file else server.password
-    return replace(server, host=host, port=int(branch["port"]), password=password)
+    if password_file:
+        source = f"{password_file} (--branch-password-file)"
+        server = replace(server, password=read_password(password_file), password_source=source)
+    return replace(server, host=host, port=int(branch["port"]))
 
 
 def _pin_target(server: ConnectionParams, target: str) -> str:

@@ -97,6 +97,12 @@ def test_wrong_protocol_is_reported(answer, short_timeouts):
         ConnectionParams("127.0.0.1", port.number).connect()
 
 
+def test_unusable_certificate_file_is_named_with_its_variable(tmp_path):
+    (file := tmp_path / "empty.pem").touch()
+    with Port(b"") as port, pytest.raises(ServerUnreachable, match=r"empty\.pem, from \$CERT\. It has no certificate"):
+        ConnectionParams("127.0.0.1", port.number, tls_cert=str(file), tls_source="$CERT").connect()
+
+
 @pytest.mark.parametrize(("has_tls", "hint"), [(False, "give --tls-cert"), (True, "leave out --tls-cert")])
 def test_tls_mismatch_is_reported(tmp_path, has_tls, hint):
     certificate, _ = pem.make(tmp_path)

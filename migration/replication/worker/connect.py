@@ -36,7 +36,8 @@ def find_reachable_server(url: str, password_file: str, tls_ca_file: str) -> Con
         except ServerUnreachable as error:
             refused.append(error)
         except ToolFailed as error:  # its hint names the flags of other commands
-            raise ToolFailed(error.message, "Check the user in the address, and the password file.") from error
+            file = f"password file {password_file}" if password_file else "password file"
+            raise ToolFailed(error.message, f"Check the user in the address, and the {file}.") from error
         else:
             return target
     reasons = " ".join(error.message for error in refused)
