@@ -41,6 +41,7 @@ def check_settings(settings: Settings, launch: Launch = FOREGROUND) -> tuple[str
     checks: tuple[Check, ...] = (
         *FILE_CHECKS,
         *(() if problems else (lambda settings: _check_directory_and_ports(settings, own_files),)),
+        _check_handshakes,
         _check_password,
         _check_declared_vaults,
         lambda settings: bootstrap_vault_access(settings.bootstrap) if settings.bootstrap.vault else None,
@@ -114,6 +115,19 @@ def _check_certificates(settings: Settings) -> None:
             except BadSetting as error:
                 raise BadSetting(f"{name}.{error.message}") from error
     check_cluster_tls(settings.cluster.tls)
+
+
+def _check_handshakes(settings: Settings) -> None:
+    """A server starts with a certificate that its peers reject, but raises a critical issue."""
+    for name in ("driver", "cluster", "http"):
+        section = getattr(settings, name)
+        if (tls := section.tls).is_on and (name == "driver" or section.enabled):
+            try:
+                loaded = FileCertificate(tls.certificate_file, tls.key_file, tls.ca_file, is_mutual=name == "cluster")
+            except BadSetting:
+                continue  # `_check_certificates` reports it
+            if loaded.problem:
+                raise BadSetting(f"{name}.tls: {tls.certificate_file} cannot be used: {loaded.problem}")
 
 
 def _check_secrets(settings: Settings) -> None:

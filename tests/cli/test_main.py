@@ -12,6 +12,7 @@ from rewinddb.cli.serve import pop_password_variables
 from rewinddb.model.errors import BadSetting
 from rewinddb.server import VERSION
 from rewinddb.server.host.data_directory import DataDirectory
+from tests import pem
 
 
 def run(*arguments):
@@ -69,6 +70,18 @@ def test_check_config_compares_the_role_with_the_directory(tmp_path, has_log, wa
             StandbyFiles(directory.path).path.mkdir()
         flags = ["--standby", "--bootstrap-vault", f"file://{tmp_path}/vault"] if is_standby else []
         assert expected in run("serve", "--data-dir", str(directory.path), *flags, *FREE_PORTS, "--check-config").output
+
+
+@pytest.mark.parametrize(("issuer", "code"), [("ca", 0), ("other", 2)])
+def test_check_config_tries_the_handshake_of_members(tmp_path, issuer, code):
+    authorities = {name: pem.authority(tmp_path, name) for name in ("ca", "other")}
+    certificate, key = pem.signed(tmp_path, *authorities[issuer], "member")
+    settings = tmp_path / "settings.yaml"
+    settings.write_text(
+        f"cluster:\n tls: {{certificate_file: {certificate}, key_file: {key}, ca_file: {tmp_path}/ca.pem}}"
+    )
+    result = run("serve", "--config", str(settings), "--data-dir", f"{tmp_path}/data", *FREE_PORTS, "--check-config")
+    assert (result.exit_code, "would reject it" in result.output) == (code, bool(code))
 
 
 def test_check_config_reports_all_problems(tmp_path):

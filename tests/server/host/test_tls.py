@@ -4,6 +4,7 @@ import contextlib
 import datetime
 
 import pytest
+from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 from OpenSSL import SSL
 
 from rewinddb.model.errors import BadSetting
@@ -107,6 +108,31 @@ def test_expiry_issues(tmp_path):
     assert issues(tmp_path, now_s=until.timestamp() - 20 * day_s) == []
     assert issues(tmp_path, now_s=until.timestamp() - 10 * day_s) == [("certificate_expires", False)]
     assert issues(tmp_path, now_s=until.timestamp() + 1) == [("certificate_expires", True)]
+
+
+@pytest.mark.parametrize("usage", [Usage.SERVER_AUTH, Usage.CLIENT_AUTH], ids=["server", "client"])
+def test_members_need_both_usages(tmp_path, usage):
+    ca = pem.authority(tmp_path)
+    files = (*map(str, pem.signed(tmp_path, *ca, "member", [Usage.SERVER_AUTH, Usage.CLIENT_AUTH])), str(ca[0]))
+    cluster, driver, reloads = load_certificate(*files, is_mutual=True), load_certificate(*files), []
+    cluster.listeners.append(lambda: reloads.append(cluster.certificate))
+    reload_certificates()
+    assert issues(tmp_path) == []
+    pem.signed(tmp_path, *ca, "member", [usage])
+    reload_certificates()
+    assert issues(tmp_path) == [("certificate_unusable", True)]
+    assert reloads == [cluster.certificate] != [driver.certificate]
+    assert "clientAuth" in load_certificate(*files, is_mutual=True).problem, "a server still starts"
+
+
+@pytest.mark.parametrize(("issuer", "expected"), [("old", [("certificate_expires", False)]), ("new", [])])
+def test_only_the_issuing_authority_of_a_bundle_expires(tmp_path, issuer, expected):
+    until = datetime.datetime(2100, 1, 1, tzinfo=datetime.UTC)
+    authorities = {"old": pem.make(tmp_path, "old", until=until), "new": pem.make(tmp_path, "new")}
+    (bundle := tmp_path / "ca.pem").write_bytes(b"".join(file.read_bytes() for file, _ in authorities.values()))
+    options = load_certificate(*map(str, pem.signed(tmp_path, *authorities[issuer], "member")), str(bundle))
+    assert not options.problem
+    assert issues(tmp_path, now_s=until.timestamp() - 86_400) == expected
 
 
 def test_mutual_certificate_of_another_ca_is_not_reloaded(tmp_path):
