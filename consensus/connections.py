@@ -49,6 +49,9 @@ _log = logging.getLogger("rewinddb.consensus")
 SLICE_BYTES: Final = 128 << 10
 """Larger frames are authenticated and written in slices of this size (0.05 ms each), yielding between slices."""
 
+CONGESTED_BYTES: Final = 1 << 20
+"""Forwarded queries wait while this much is queued, so that they hardly delay Raft's messages."""
+
 CLOSED_BY_PEER: Final = "the peer closed the connection or stopped"  # a stop and a kill are indistinguishable
 
 NO_TLS_BANNER: Final = b"This port does not use TLS.\n"
@@ -176,10 +179,14 @@ class PeerConnection(TwistedProtocol):
         )
         self._socket: Any = None
         self._last_received_s = links.reactor.seconds()
-        """When data was last received or the socket last became writable."""
+        """When data was last received, or queued data last made progress."""
+        self._seen_received_s: float | None = None  # its value at the last ping
+        self._silent_pings = 0
         self._timer: Any = None
         self._send_queue: deque[tuple[Channel, bytes]] = deque()
         self.queued_bytes = 0
+        self.on_drained: Callable[[], None] | None = None
+        """Called once, when the link is no longer congested."""
         self._sliced: SlicedFrame | None = None
         """The large frame being sent, ahead of all queued frames."""
         self._is_send_scheduled = False
@@ -250,7 +257,10 @@ class PeerConnection(TwistedProtocol):
         self.on_authenticated()
 
     def _ping(self) -> None:
-        if self._reactor.seconds() - self._last_received_s > self._limits.ping_timeout_s:
+        """Counts silence in calls, because the time that this process was stalled says nothing about its peer."""
+        self._silent_pings = self._silent_pings + 1 if self._last_received_s == self._seen_received_s else 0
+        self._seen_received_s = self._last_received_s
+        if self._silent_pings * self._limits.ping_interval_s >= self._limits.ping_timeout_s:
             self.abort("the peer stopped responding")
         else:
             self.ping()
@@ -264,7 +274,7 @@ class PeerConnection(TwistedProtocol):
         if self._timer is not None and self._timer.active():
             self._timer.cancel()
         self._send_queue.clear()
-        self._sliced = None
+        self._sliced = self.on_drained = None
         self.queued_bytes = 0
         self.problem = self.problem or describe_tls_error(reason.value)
         why = (
@@ -287,9 +297,12 @@ class PeerConnection(TwistedProtocol):
         if size <= SLICE_BYTES and self._sliced is None and not self._send_queue and not self._is_paused:
             self._write(self._handshake.outgoing.pack(channel, payload))
             return True
-        if self.queued_bytes and self.queued_bytes + size > self._limits.buffer_bytes:
+        if channel is Channel.PING:
+            self._send_queue.appendleft((channel, payload))
+        elif self.queued_bytes and self.queued_bytes + size > self._limits.buffer_bytes:
             return False
-        self._send_queue.append((channel, payload))
+        else:
+            self._send_queue.append((channel, payload))
         self.queued_bytes += size
         self._schedule_send()
         return True
@@ -319,11 +332,15 @@ class PeerConnection(TwistedProtocol):
             else:
                 self.queued_bytes -= len(payload)
                 self._write(self._handshake.outgoing.pack(channel, payload))
-        frame = self._sliced
-        if frame is None or self._is_paused:
-            return
-        part = frame.step(SLICE_BYTES)
-        self._write(part)
+        if self._sliced is not None and not self._is_paused:
+            self._send_slice(self._sliced)
+        if self.on_drained is not None and self.queued_bytes < CONGESTED_BYTES:
+            call, self.on_drained = self.on_drained, None
+            call()
+
+    def _send_slice(self, frame: SlicedFrame) -> None:
+        self._last_received_s = self._reactor.seconds()  # the socket of a dead peer soon accepts no more
+        self._write(frame.step(SLICE_BYTES))
         if frame.is_complete:
             self._sliced = None
             self.queued_bytes -= frame.size
@@ -398,6 +415,7 @@ class IncomingConnection(PeerConnection):
     """A connection opened by another server, on which this one receives."""
 
     _receiver: SnapshotReceiver | None = None
+    _last_pong_s = 0.0
 
     def connectionMade(self) -> None:
         self._links.unauthenticated.add(self)
@@ -409,6 +427,7 @@ class IncomingConnection(PeerConnection):
     def on_authenticated(self) -> None:
         links = self._links
         links.unauthenticated.discard(self)
+        self._last_pong_s = self._last_received_s
         peer = self.peer
         assert peer is not None
         self._member_id, self._on_message = peer.member_id, links.member.on_message
@@ -437,7 +456,13 @@ class IncomingConnection(PeerConnection):
             self.send(Channel.SNAPSHOT, data)
 
     def ping(self) -> None:
-        """Does nothing: only the dialer pings."""
+        """Reports progress if data arrives without a ping, which on a slow network waits in the socket's buffer."""
+        if self._last_received_s - self._last_pong_s > self._limits.ping_interval_s:
+            self._send_pong(b"")
+
+    def _send_pong(self, payload: bytes) -> None:
+        self._last_pong_s = self._last_received_s
+        self.send(Channel.PONG, payload)
 
     def _receive(self, channel: Channel, payload: bytes) -> None:
         if channel is RAFT_CHANNEL:
@@ -445,7 +470,7 @@ class IncomingConnection(PeerConnection):
         elif channel is QUERY_CHANNEL:
             self._links.on_query(self._member_id, payload)
         elif channel is Channel.PING:
-            self.send(Channel.PONG, payload)
+            self._send_pong(payload)
         elif channel is Channel.SNAPSHOT:
             transfer_message = decode_transfer_message(payload)
             message = getattr(transfer_message, "message", None)

@@ -756,6 +756,26 @@ def test_member_that_drains_data_is_not_silent() -> None:
     assert caller.is_open
 
 
+def test_link_stays_up_while_its_ping_waits_in_a_slow_network() -> None:
+    servers = Servers()
+    servers.open()
+    caller, called = servers.wires.pipes[0]
+    caller.write = (in_transit := bytearray()).extend  # type: ignore[method-assign]
+    servers.links[1].send_query(2, bytes(20_000))
+    for _ in range(21):
+        called.protocol.dataReceived(bytes(in_transit[:1000]))
+        del in_transit[:1000]
+        servers.wires.let_pass(1, step=1.0)
+    assert (caller.is_open, len(servers.queries)) == (True, 1)
+
+
+def test_own_stall_is_not_the_silence_of_a_peer() -> None:
+    servers = Servers()
+    servers.open()
+    servers.wires.let_pass(30, step=10.0)
+    assert all(caller.is_open for caller, _ in servers.wires.pipes)
+
+
 def test_one_ping_is_outstanding_until_timeout() -> None:
     servers = Servers()
     servers.open()
