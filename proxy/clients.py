@@ -30,12 +30,14 @@ from rewinddb.proxy.latencies import LatencyHistogram
 from rewinddb.proxy.logins import Logins
 from rewinddb.proxy.query_log import QueryLog
 from rewinddb.proxy.scan_throttle import ScanThrottle
-from rewinddb.proxy.session import KILLED, MAX_RUNNING, Query, Session
+from rewinddb.proxy.session import KILLED, MAX_RUNNING, SHUTTING_DOWN, Query, Session
 from rewinddb.proxy.user_connections import ABORT_AFTER_S, UserConnections, UserLimitsLookup, no_limits
 from rewinddb.proxy.write_batch import WriteBatch
 from rewinddb.reql.context.responses import Evaluator
 
 log = logging.getLogger("rewinddb.proxy")
+
+FAILURE_LOG_INTERVAL_S: Final = 10.0  # failed noreply queries get two lines in this time
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,8 +75,11 @@ class ClientConnection(Protocol):
     @property
     def query_count(self) -> int: ...
     def kill(self, query: Query, message: str) -> None: ...
+    def close_when_idle(self) -> None:
+        """Ends the changefeeds, and closes as soon as no query is running. Until then, new queries run as usual."""
+
     def finish(self, message: str | None) -> None:
-        """Stops accepting queries and closes once running ones finish. With a message, cancels them immediately."""
+        """Refuses new queries, and closes once running ones finish. With a message, cancels them immediately."""
 
     def abort(self) -> None:
         """Closes immediately."""
@@ -166,6 +171,8 @@ class Clients:
         self.queries_total = 0
         self.latencies = LatencyHistogram()
         self.connections_total = 0
+        self.noreply_failures = 0
+        self._unlogged_failures: int | None = None  # None unless one was logged within the last interval
         self.is_draining = False
         self.throttle = ScanThrottle(fibers, lambda: self.queries_total, waited_s)
         self.set_server(server_id, server_name)
@@ -200,7 +207,7 @@ class Clients:
     def refusal(self) -> str | None:
         """Returns the reason to refuse a new connection, or None."""
         if self.is_draining:
-            return "Server is shutting down."
+            return SHUTTING_DOWN
         return "Too many connections." if self.connection_count >= self.limits.max_connections else None
 
     @property
@@ -228,6 +235,22 @@ class Clients:
                 "closing connection from %s:%d: %d unauthenticated connections from that host", *oldest.address, count
             )
             oldest.abort()
+
+    def on_noreply_failed(self, connection: ClientConnection, body: bytes, reason: str) -> None:
+        """Counts and logs a `noreply` query that failed as unavailable, since its client will not learn of that."""
+        self.noreply_failures += 1
+        if self._unlogged_failures is None:
+            name = self.query_log.name(connection.user, connection.address, body)
+            log.warning("a noreply query failed: %s: %s", name, reason)
+            self._unlogged_failures = 0
+            self.timers.callLater(FAILURE_LOG_INTERVAL_S, self._log_further_failures)
+        else:
+            self._unlogged_failures += 1
+
+    def _log_further_failures(self) -> None:
+        if self._unlogged_failures:
+            log.warning("%d more noreply queries failed", self._unlogged_failures)
+        self._unlogged_failures = None
 
     # -- for the system tables ------------------------------------------------------------------------------------
 
@@ -328,12 +351,12 @@ class Clients:
         """Closes the connections that have changefeeds, once their other queries are answered."""
         for connection in list(self.connections.values()):
             if connection.session is not None and any(query.is_feed for query in connection.session.queries.values()):
-                connection.finish(None)
+                connection.close_when_idle()
 
     def drain(self, grace_s: float) -> defer.Deferred[None]:
-        """Stops accepting connections and queries, and cancels the queries still running after grace_s.
+        """Closes each connection once it is idle. The Deferred fires when all are closed.
 
-        The Deferred fires when all connections are closed.
+        Busy ones refuse new queries after half of `grace_s`, and cancel the running ones at its end.
         """
         self.is_draining = True
         if not self.connections:
@@ -341,20 +364,27 @@ class Clients:
         when_empty: defer.Deferred[None] = defer.Deferred()
         self._when_empty = when_empty
         for connection in list(self.connections.values()):
-            connection.finish(None)
-        grace_timer = self.timers.callLater(grace_s, self._cancel_remaining)
+            connection.close_when_idle()
+        later = self.timers.callLater
+        timers = later(grace_s / 2, self._refuse_queries), later(grace_s, self._cancel_remaining)
 
         def stop_waiting(result: Any) -> Any:
-            if grace_timer.active():
-                grace_timer.cancel()
+            for timer in timers:
+                if timer.active():
+                    timer.cancel()
+            self._log_further_failures()
             return result
 
         return when_empty.addBoth(stop_waiting)
 
+    def _refuse_queries(self) -> None:
+        for connection in list(self.connections.values()):
+            connection.finish(None)
+
     def _cancel_remaining(self) -> None:
         log.warning("%d connections did not close in time; cancelling their queries", len(self.connections))
         for connection in list(self.connections.values()):
-            connection.finish("Server is shutting down.")
+            connection.finish(SHUTTING_DOWN)
         self.timers.callLater(ABORT_AFTER_S, self._abort_remaining)
 
     def _abort_remaining(self) -> None:

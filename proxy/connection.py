@@ -37,6 +37,7 @@ from rewinddb.proxy.session_runner import SessionRunner
 log = logging.getLogger("rewinddb.proxy")
 
 _MAX_COALESCED_BYTES: Final = 128 << 10  # maximum size of responses coalesced into one write
+_UPLOAD_READ_BYTES: Final = 32 << 10  # after a read of this size, more is probably waiting
 _SLICE_S: Final = 0.002  # time slice for one connection's queued frames
 
 _REFUSED_ABORT_S: Final = 1.0  # a refused connection is aborted after this time
@@ -432,6 +433,8 @@ class Connection(SessionRunner, asyncio.Protocol):
             self._track_partial_query(session)
         if session.held and self.clients.scheduler.is_busy:
             self.clients.scheduler.enqueue(self._run_scheduled)
+            if len(data) >= _UPLOAD_READ_BYTES:  # or the loop would read megabytes more before it runs a timer
+                self._update_reading(session)
         else:
             self._process(session, session.process_next())
 
@@ -456,6 +459,8 @@ class Connection(SessionRunner, asyncio.Protocol):
             self.flush()
             clients.scheduler.charge(seconds() - start_s)
         self._update_reading(session)
+        if self._is_finishing:
+            self._disconnect_if_finished()
 
     def _run_scheduled(self) -> None:
         self._is_scheduled_run = True

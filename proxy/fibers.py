@@ -241,6 +241,10 @@ class FiberPool:
         return item.fiber is not None and item.fiber.wait is None
 
     @property
+    def timers(self) -> Timers:
+        return self._timers
+
+    @property
     def run_queue_length(self) -> int:
         """The length of the run queue."""
         return len(self._ready)

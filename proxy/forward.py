@@ -9,18 +9,21 @@ leader fails those that it does not know, and stops those that are not listed.
 
 Messages are MessagePack arrays; the follower assigns each query its `number`:
 
-    follower ─► leader   [START, number, user, host, port, flags, body, login]     older leaders get no login
+    follower ─► leader   [START, number, user, host, port, flags, body, login, chain]     the last two are optional
                          [MORE, number]              fetch the next batch of an open stream
                          [STOP, number]              cancel the query
                          [OPEN, 0, numbers]          all open queries; no query has number 0, so older leaders ignore it
     leader ─► follower   [ANSWER, number, kind, items, notes, profile, is open, rows read, index]
                          [ERROR, number, class, message, path]
                          [AFTER, number, log index, one of these]   only to a member that has announced feeds
+
+`chain` is [number of its first query, Raft term]; see `connection_order`. Older leaders get one write at a time.
 """
 
 from __future__ import annotations
 
 import logging
+from collections import defaultdict, deque
 from collections.abc import Callable
 from functools import cached_property, partial
 from typing import Any, Final, Protocol
@@ -44,12 +47,23 @@ from rewinddb.model.errors import (
 from rewinddb.model.users import USERS, Login
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import RunningQuery
+from rewinddb.proxy.connection_order import Chain, ConnectionOrder, Place, RefusedChains
+from rewinddb.proxy.connection_scheduler import ConnectionScheduler
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.frames import as_atom
 from rewinddb.proxy.logins import login_revoked
-from rewinddb.proxy.query_analysis import is_emergency_repair, may_write, rewrite_for_any_member, root_has_trait
+from rewinddb.proxy.query_analysis import (
+    CHANGES_MARKER,
+    Ordering,
+    is_emergency_repair,
+    may_write,
+    ordering_of,
+    rewrite_for_any_member,
+    root_has_trait,
+)
 from rewinddb.proxy.query_start import QueryEntryPoint
 from rewinddb.proxy.session import KILLED
+from rewinddb.reql.context.noreply_order import connection_of
 from rewinddb.reql.context.responses import (
     ATOM,
     Cursor,
@@ -78,6 +92,7 @@ RETRY_INTERVAL_S: Final = 0.05
 LIST_OPEN_EVERY_TICKS: Final = 3
 LEADERLESS_AFTER_MS: Final = 3000  # longer than an election; after this, cluster status queries run without a leader
 
+OUTCOME_UNKNOWN: Final = "Lost the connection to the leader during this query.  It may or may not have been applied."
 EMERGENCY_REPAIR_UNSUPPORTED: Final = (
     "The cluster has no leader because a majority of its members is unreachable.  If they are lost permanently, stop "
     "the surviving server with the longest log and start it with `rewinddb serve --as-new-cluster`.  This repairs all "
@@ -92,6 +107,15 @@ class MemberChannel(Protocol):
 
     def send(self, member: int, payload: bytes) -> bool:
         """Sends to a member. Returns False if the link is full or down in either direction."""
+
+    def offer(self, member: int, payload: bytes) -> bool:
+        """Like `send`, but also returns False if the link is congested, which leaves room for other messages."""
+
+    def when_drained(self, member: int, call: Callable[[], None]) -> bool:
+        """Returns whether the link is congested. If so, calls `call` when that ends, unless the link breaks."""
+
+    def checks_chains(self, member: int) -> bool:
+        """Whether a member's version accepts a START with a chain."""
 
     def checks_logins(self, member: int) -> bool:
         """Whether a member's version accepts a START with a login."""
@@ -121,8 +145,7 @@ class Forwarder:
         silent_ms: Returns the time since a leader was last heard from.
         pool: Runs the queries forwarded by other members.
         catalog: The applied catalog. A forwarded query runs only while its login is valid there.
-        noreply_in_flight: Receives the number of unanswered `noreply` queries by connection ID. `local` forwards the
-            reads of those connections too, so that the leader starts them in order.
+        raft_term: Returns the current term. A chain of writes is valid in one term only.
     """
 
     def __init__(
@@ -137,11 +160,17 @@ class Forwarder:
         catalog: Catalog,
         seconds: MonotonicClock = monotonic_seconds,
         feed_order: FeedOrder | None = None,
-        noreply_in_flight: dict[int, int] | None = None,
+        raft_term: Callable[[], int] = lambda: 0,
     ) -> None:
         self.feed_order = feed_order
         self._catalog = catalog
-        self._noreply_in_flight = {} if noreply_in_flight is None else noreply_in_flight
+        self._raft_term = raft_term
+        self._is_relay = isinstance(local, Forwarder)  # it passes a reader's queries on to the server's forwarder
+        schedule = ConnectionScheduler(pool.timers, pool.seconds).enqueue
+        self._order: ConnectionOrder = local._order if isinstance(local, Forwarder) else ConnectionOrder(schedule)
+        self._queues = self._order.queues
+        self._refused: defaultdict[int, RefusedChains] = defaultdict(RefusedChains)
+        self._backlogs: dict[int, deque[_ForwardedQuery]] = {}  # the queries that wait for a congested link
         self.seconds = seconds
         self._local = local
         self.try_inline = local.try_inline
@@ -162,57 +191,103 @@ class Forwarder:
 
     def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
         """Runs a query here or on the leader; raises ReqlError."""
+        if (context.noreply or self._queues) and (place := self._order.enter(context)) is not None:
+            try:
+                if self._is_ordered(body, place):
+                    return self._start_in_order(body, context, place)
+            finally:
+                place.leave()
+            if connection_of(context) in self._queues and self._takes_path_of_writes(body):
+                return self._start_on_leader(body, context)
         try:
             return self._local.start(body, context)
         except NotLeader:
             pass
-        waited_s = 0.0
+        return self._start_on_leader(body, context)
+
+    def _is_ordered(self, body: bytes, place: Place) -> bool:
+        """Classifies a query. It takes its place first, because parsing may yield."""
+        ordering = ordering_of(body, self._pool.maybe_yield)
+        place.is_blocking &= ordering is Ordering.FULL
+        return ordering is not Ordering.NONE
+
+    def _takes_path_of_writes(self, body: bytes) -> bool:
+        """Whether a read goes to the leader behind its connection's `noreply` writes, instead of overtaking them."""
+        return not any(marker in body for marker in (CHANGES_MARKER, b'"outdated"', b'"view"'))
+
+    def _start_in_order(self, body: bytes, context: QueryContext, place: Place) -> Response | DeferredResponse:
+        while (chain := place.wait()) is not None:
+            place.join(chain)
+            try:
+                return self.forward(chain.member, body, context, chain)
+            except NotLeader:
+                place.on_refused()
+            except LinkLost:
+                raise ReqlOpIndeterminateError(OUTCOME_UNKNOWN, ()) from None
+        try:
+            answer = self._local.start(body, context)
+        except NotLeader:
+            answer = self._start_on_leader(body, context, place, place.stalled_s)
+        place.on_success()
+        return answer
+
+    def _start_on_leader(
+        self, body: bytes, context: QueryContext, place: Place | None = None, waited_s: float = 0.0
+    ) -> Response | DeferredResponse:
+        """Retries a query until a leader accepts it. A query with a `place` is the first of its connection."""
         while True:
             leader = self._leader()
             try:
                 if leader == self._own_id:
                     return self._local.start(body, context)
                 if leader is not None:
-                    return self.forward(leader, body, context)
+                    chain = None if place is None else self._begin_chain(leader, place)
+                    return self.forward(leader, body, context, chain)
                 local_body = rewrite_for_any_member(body) if self._silent_ms() > LEADERLESS_AFTER_MS else None
                 if local_body is not None:
                     return self._local.start(local_body, context)
                 if self._silent_ms() > LEADERLESS_AFTER_MS and is_emergency_repair(body):
                     raise ReqlOpFailedError(EMERGENCY_REPAIR_UNSUPPORTED, ())
-            except NotLeader:
-                pass  # the leader changed; the query had no effect
+            except NotLeader:  # the leader changed; the query had no effect
+                if place is not None:
+                    place.on_refused()
             except LinkLost:
                 if may_write(body):
-                    raise ReqlOpIndeterminateError(
-                        "Lost the connection to the leader during this query.  It may or may not have been applied.", ()
-                    ) from None
+                    raise ReqlOpIndeterminateError(OUTCOME_UNKNOWN, ()) from None
             if waited_s >= LEADER_WAIT_S or not self.expects_leader():
                 raise ReqlOpFailedError(NO_LEADER, ())
-            waited_s += self._pool.sleep_before_retry(RETRY_INTERVAL_S)
+            slept_s = self._pool.sleep_before_retry(RETRY_INTERVAL_S)
+            waited_s += slept_s
+            if place is not None:
+                place.on_stalled(slept_s)
 
-    def forward(self, leader: int, body: bytes, context: QueryContext) -> Response:
+    def _begin_chain(self, leader: int, place: Place) -> Chain | None:
+        if self._channel.checks_chains(leader):
+            place.join(Chain(leader, self._raft_term(), self._last_number + 1))
+        return place.chain
+
+    def forward(self, leader: int, body: bytes, context: QueryContext, chain: Chain | None = None) -> Response:
         """Runs a query on another server. Raises NotLeader (no effect), LinkLost or the query's ReqlError."""
         login = context.login
-        checked: tuple[Login, ...] = ()
+        checked: tuple[Any, ...] = ()
         if login is not None and login.is_bound:
             if self._channel.checks_logins(leader):
                 checked = (login,)
             elif login.unconfirmed_key is not None:
                 raise NotLeader("the login has to be confirmed first")
+        if chain is not None:
+            if chain.raft_term != self._raft_term():
+                raise NotLeader("the leader has changed")
+            checked = (checked[0] if checked else None, (chain.first, chain.raft_term))
         self._last_number += 1
-        query = _ForwardedQuery(self, leader, self._last_number, context)
+        query = _ForwardedQuery(self, leader, self._last_number, context, chain)
         flags = RETURNS_EMPTY * context.returns_empty_batches | NOREPLY * context.noreply | REPORTS_READS
         host, port = context.address
-        if context.noreply:
-            self._count_noreply(context.connection_id, 1)
         try:
             response = query.exchange((START, query.number, context.user, host, port, flags, body, *checked))
         except ReqlError:  # it may have written before it failed
             self._wait_for_feeds(query.changed_index, body)
             raise
-        finally:
-            if context.noreply:
-                self._count_noreply(context.connection_id, -1)
         if query.changed_index:
             try:
                 self._wait_for_feeds(query.changed_index, body)
@@ -221,9 +296,29 @@ class Forwarder:
                 raise
         return response
 
-    def _count_noreply(self, connection_id: int, change: int) -> None:
-        if count := self._noreply_in_flight.pop(connection_id, 0) + change:
-            self._noreply_in_flight[connection_id] = count
+    def _send_later(self, query: _ForwardedQuery) -> None:
+        """Queues a request that its link has not accepted. It waits for as long as the link stays up."""
+        member = query.leader
+        if member in self._backlogs or self._channel.when_drained(member, partial(self._send_backlog, member)):
+            self._backlogs.setdefault(member, deque()).append(query)
+        else:
+            query.fail(LinkLost())
+
+    def _send_backlog(self, member: int) -> None:
+        backlog = self._backlogs.get(member)
+        while backlog:
+            query = backlog[0]
+            if query.unsent is None:  # sent or ended
+                backlog.popleft()
+            elif query.chain is not None and query.chain.is_broken:
+                query.fail(NotLeader("an earlier write was refused"))
+            elif self._channel.offer(member, msgspec.msgpack.encode(query.unsent)):
+                query.unsent = None
+            elif self._channel.when_drained(member, partial(self._send_backlog, member)):
+                return
+            else:
+                query.fail(LinkLost())
+        self._backlogs.pop(member, None)
 
     def _wait_for_feeds(self, log_index: int, body: bytes) -> None:
         order = self.feed_order
@@ -258,7 +353,8 @@ class Forwarder:
             return
         numbers: dict[int, list[int]] = {member: [] for member in self._missed_stop}
         for query in self._forwarded.values():
-            numbers.setdefault(query.leader, []).append(query.number)
+            if query.unsent is None or query.unsent[0] != START:
+                numbers.setdefault(query.leader, []).append(query.number)
         for member, open_numbers in numbers.items():
             if self._channel.send(member, msgspec.msgpack.encode((OPEN, 0, open_numbers))):
                 self._missed_stop.discard(member)
@@ -312,6 +408,7 @@ class Forwarder:
 
         A response in transit may have been lost too, and would not be resent.
         """
+        self._backlogs.pop(member, None)
         for query in [query for query in self._forwarded.values() if query.leader == member]:
             query.fail(LinkLost())
         for served in [served for (sender, _), served in self._serving.items() if sender == member]:
@@ -349,13 +446,19 @@ class Forwarder:
         ]
         for query in queries:
             if query.is_waiting:
-                query.close()
+                query.send_stop()
                 query.fail(LinkLost())
 
     def _serve(self, member: int, message: list[Any]) -> None:
         _, number, user, host, port, flags, body, *checked = message
-        login = Login(*checked[0]) if checked else None
+        login = Login(*checked[0]) if checked and checked[0] else None
+        chain = None
+        if len(checked) > 1:
+            chain = checked[1]
+            self._refused[member].on_arrival(number)
         if login is not None and not self._is_valid(login):
+            if chain is not None:
+                self._refused[member].add(chain[0])
             # One of the two catalogs is behind. The sender retries until this one catches up, or its own does and
             # it closes the connection.
             self.answer(member, (ERROR, number, *encode_error(NotLeader(login_revoked(user)))))
@@ -371,6 +474,8 @@ class Forwarder:
             login=login,
         )
         query = _ServedQuery(self, member, number, body, context)
+        if chain is not None or (self._queues and connection_of(context) in self._queues):
+            query.chain, context.needs_fiber = chain, True
         query.reports_reads = bool(flags & REPORTS_READS)
         text = query.start(number, body, context)
         if text is not None:
@@ -381,14 +486,18 @@ class _ForwardedQuery:
     """A query that the leader runs for this server, and the cursor of its stream."""
 
     changed_index = 0  # see `FeedOrder`
+    unsent: tuple[Any, ...] | None = None  # its request, while that waits for the link
+    _done: DoneCallback | None = None
+    _is_open = False
 
-    def __init__(self, forwarder: Forwarder, leader: int, number: int, context: QueryContext) -> None:
+    def __init__(
+        self, forwarder: Forwarder, leader: int, number: int, context: QueryContext, chain: Chain | None
+    ) -> None:
+        self.chain = chain
         self._forwarder = forwarder
         self.leader = leader
         self.number = number
         self._context = context
-        self._done: DoneCallback | None = None
-        self._is_open = False
         forwarder._forwarded[number] = self
 
     def exchange(self, message: tuple[Any, ...]) -> Response:
@@ -396,8 +505,10 @@ class _ForwardedQuery:
 
         def begin(done: DoneCallback) -> None:
             self._done = done
-            if not self._forwarder._channel.send(self.leader, msgspec.msgpack.encode(message)):
-                done(NotLeader("no connection to the leader"))
+            forwarder, leader = self._forwarder, self.leader
+            if leader in forwarder._backlogs or not forwarder._channel.offer(leader, msgspec.msgpack.encode(message)):
+                self.unsent = message
+                forwarder._send_later(self)
 
         try:
             answer = self._context.fibers.wait_for(begin)
@@ -428,8 +539,12 @@ class _ForwardedQuery:
         """Ends the stream on the leader, if it is still open."""
         if self.number in self._forwarder._forwarded:
             self._forget()
-            if not self._forwarder._channel.send(self.leader, msgspec.msgpack.encode((STOP, self.number))):
-                self._forwarder._missed_stop.add(self.leader)
+            self.unsent = None
+            self.send_stop()
+
+    def send_stop(self) -> None:
+        if not self._forwarder._channel.send(self.leader, msgspec.msgpack.encode((STOP, self.number))):
+            self._forwarder._missed_stop.add(self.leader)
 
     def on_answer(self, message: list[Any]) -> None:
         if message[0] == AFTER:
@@ -446,6 +561,12 @@ class _ForwardedQuery:
 
     def fail(self, error: Exception) -> None:
         """Ends the query. Without a waiting request, the next one fails."""
+        if self.unsent is not None:
+            self.unsent, error = None, NotLeader("the request was not sent")
+            if self._is_open:
+                self.send_stop()
+        if self.chain is not None and not isinstance(error, ReqlError):
+            self.chain.is_broken = True
         self._forget()
         done, self._done = self._done, None
         if done is not None:
@@ -459,6 +580,7 @@ class _ServedQuery(QueryEntryPoint):
     """A query that another server forwarded to this one. It acts as its own `QueryEntryPoint`."""
 
     reports_reads = False
+    chain: tuple[int, int] | None = None  # as in START
 
     def __init__(self, forwarder: Forwarder, member: int, number: int, body: bytes, context: QueryContext) -> None:
         super().__init__(forwarder._local, forwarder._pool)
@@ -499,12 +621,35 @@ class _ServedQuery(QueryEntryPoint):
         return self
 
     def _evaluate(self, query: _ServedQuery) -> Response | DeferredResponse:
-        return self._forwarder._local.start(self._body, self._context)
+        forwarder, body, context = self._forwarder, self._body, self._context
+        if not context.needs_fiber:
+            return forwarder._local.start(body, context)
+        refused, chain = forwarder._refused[self._member], self.chain
+        place = None if forwarder._is_relay else forwarder._order.enter(context)
+        try:
+            if place is not None:
+                place.wait() if forwarder._is_ordered(body, place) else place.leave()
+            if chain is not None and not (
+                refused.admits(chain[0], self._number) and chain[1] == forwarder._raft_term()
+            ):
+                raise NotLeader("an earlier write was refused, or the leader has changed")
+            return forwarder._local.start(body, context)
+        except NotLeader:
+            if chain is not None:
+                refused.add(chain[0])
+            raise
+        finally:
+            if place is not None:
+                place.leave()
 
     def _answered(self, query: _ServedQuery, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
-        cause = None if error is None else error.__cause__
-        # Pass NotLeader on: the query had no effect, so the sender can retry on the new leader.
-        self.finished(answer, cause if isinstance(cause, NotLeader) else error)
+        # Pass NotLeader on, so that the sender retries, unless the write was waiting for the log and has let the next
+        # one of its chain begin.
+        if error is not None and isinstance(error.__cause__, NotLeader):
+            is_overtaken = self.chain is not None and self._context.noreply and self.write_count
+            self.finished(answer, error if is_overtaken else error.__cause__)
+        else:
+            self.finished(answer, error)
 
     def _next_batch(self) -> Response:
         assert self._cursor is not None

@@ -39,5 +39,10 @@ class ClientsCollector(Collector):
         yield latencies
         yield CounterMetricFamily("rewinddb_queries", "Queries and batches run.", value=clients.query_count)
         yield CounterMetricFamily(
+            "rewinddb_noreply_failures",
+            "`noreply` queries that failed with an availability error.",
+            value=clients.noreply_failures,
+        )
+        yield CounterMetricFamily(
             "rewinddb_client_connections_opened", "Connections opened since startup.", value=clients.connections_total
         )

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
+from enum import Enum, auto
 from typing import Any, Final
 
 from rewinddb.model.datum import dumps
@@ -31,9 +32,37 @@ _MAY_WRITE: Final = WRITES_ROWS | ADMINISTERS | NEEDS_LEADER
 BEYOND_READS: Final = _MAY_WRITE | NEEDS_MAIN_PROCESS  # traits of terms that do more than read rows
 _SYSTEM_DB_TERM: Final = [int(Term.DB), [SYSTEM_DB]]
 _ROOT_TERM: Final = re.compile(rb"\[1,\[(\d+),")
+_MAY_BE_EXEMPT: Final = re.compile(  # matches every query with a term that is exempt from the order of writes
+    rb'\[\s*(?:"%b"|(?:%b)\b)'
+    % (SYSTEM_DB.encode(), b"|".join(b"%d" % id for id in Term if has_trait(id, MAY_WAIT_FOREVER)))
+)
 
 OUTDATED: Final = "outdated"
 TERMS_PER_YIELD: Final = 2000
+
+
+class Ordering(Enum):
+    """How a query takes part in the order of its connection's writes."""
+
+    NONE = auto()  # a read, or a write that names the system database and so can cancel another
+    FOLLOWS = auto()  # a write that may wait forever, so that nothing waits for it
+    FULL = auto()
+
+
+def ordering_of(body: bytes, maybe_yield: Callable[[], object]) -> Ordering:
+    """Classifies a query. An ordinary write is not parsed. Raises ReqlError for a malformed query."""
+    if root_has_trait(body, WRITES_ROWS) and _MAY_BE_EXEMPT.search(body) is None:
+        return Ordering.FULL
+    _, root, *options = parse_query(body, maybe_yield)
+    writes = may_wait = False
+    for count, term in enumerate(iter_terms([0, [root], *options]), 1):
+        if count % TERMS_PER_YIELD == 0:
+            maybe_yield()
+        if term[:2] == _SYSTEM_DB_TERM:
+            return Ordering.NONE
+        writes |= has_trait(term[0], WRITES_ROWS | ADMINISTERS)
+        may_wait |= has_trait(term[0], MAY_WAIT_FOREVER)
+    return Ordering.NONE if not writes else Ordering.FOLLOWS if may_wait else Ordering.FULL
 
 
 def may_write(body: bytes) -> bool:

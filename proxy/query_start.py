@@ -41,7 +41,7 @@ class QueryEntryPoint:
         """Starts a query. Returns its result as JSON, or None if it is (or will be) delivered to `_answered`."""
         promised = None
         start_s = self._pool.seconds() if self.logs_slow_queries else 0.0
-        if self._pool.current is None and not context.noreply:
+        if self._pool.current is None and not context.needs_fiber:
             done = self._try_inline(body, context)
             if isinstance(done, bytes):
                 if self.logs_slow_queries:

@@ -7,13 +7,15 @@ It takes bytes and query results, and returns actions that `session_runner` exec
     Query                fetch the next batch of an open stream: `cursor.next_batch`
     Interrupt            interrupt a running query (its run still ends in `finished` or `failed`)
     Close                close a cursor
+    Dropped              report a noreply query that was refused
     Disconnect           flush and close the connection
 
 The runner calls `finished` or `failed` exactly once for each run of a Query.
 
 Invariant: a frame is parsed only when it can be acted on. Up to `max_running` queries are in flight and are answered as
 they finish. At that limit, or while the session is blocked or held, frames are queued and the runner stops reading.
-Changefeeds do not count toward the limit, since they wait indefinitely.
+Changefeeds do not count toward the limit, since they wait indefinitely. A large noreply query counts several times,
+since nothing else slows its client down.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, Protocol
 
-from rewinddb.model.errors import ReqlClientError, ReqlError, ReqlOpIndeterminateError
+from rewinddb.model.errors import ReqlClientError, ReqlError, ReqlOpFailedError, ReqlOpIndeterminateError
 from rewinddb.proxy.frames import (
     CHUNK_ITEMS,
     HEADER_BYTES,
@@ -46,6 +48,8 @@ from rewinddb.reql.context.responses import Cursor, Interrupted, QueryContext, R
 from rewinddb.reql.syntax.query_parser import CONTINUE, NOREPLY_WAIT, START, STOP
 
 MAX_RUNNING: Final = 1024
+NOREPLY_BYTES_PER_SLOT: Final = 64 << 10
+CLOSING: Final = "The server is closing this connection, and has not run the query.  Send it on a new connection."
 KILLED: Final = "Query terminated by the `rethinkdb.jobs` table."
 _START_END: Final = HEADER_BYTES + 3
 _CONTINUE: Final = b"[2]"
@@ -70,6 +74,7 @@ class Query:
     is_running = True  # being run now; otherwise an open stream that waits for CONTINUE
     is_feed = False
     has_slot = True
+    extra_slots = 0  # for the size of a noreply query
     stopping = False
     cursor: Cursor | None = None
     reader: FeedResponder | None = None  # for an open changefeed; set by the runner
@@ -111,7 +116,12 @@ class Disconnect:
     reason: str
 
 
-Action = bytes | ChunkedFrame | Start | Query | Interrupt | Close | Disconnect
+@dataclass(frozen=True, slots=True)
+class Dropped:
+    body: bytes
+
+
+Action = bytes | ChunkedFrame | Start | Query | Interrupt | Close | Dropped | Disconnect
 
 
 def no_upstream_streams(token: int, body: bytes) -> bool:
@@ -142,6 +152,8 @@ class Session:
         self.is_blocked = False  # see set_blocked
         self.is_held = False  # see set_held
         self.is_closed = False
+        self._is_refusing = False  # see refuse_queries
+        self._has_dropped_noreply = False  # then no NOREPLY_WAIT may succeed, and the close reports the failure
         self._server_info = server_info
         self._max_running = max_running
         self._max_query_bytes = max_query_bytes
@@ -159,6 +171,15 @@ class Session:
     def is_idle(self) -> bool:
         """Whether there are no queries, open streams, queued frames or partial frames."""
         return self._can_start and not self.queries and not self._waits
+
+    @property
+    def has_work(self) -> bool:
+        """Whether a query is running, or is queued and will run."""
+        return bool(self.held and not self.is_held) or any(query.is_running for query in self.queries.values())
+
+    def is_unawaited(self, query: Query) -> bool:
+        """Whether a running query was started with `noreply`."""
+        return query.serial in self._noreply
 
     @property
     def is_draining(self) -> bool:
@@ -215,10 +236,13 @@ class Session:
         self.serial = serial = self.serial + 1
         self.queries[token] = query = Query(token, body, noreply, serial)
         self._running += 1
-        if self._running >= self._max_running:
-            self._can_start = False
         if noreply:
             self._noreply[serial] = query
+            if len(body) >= NOREPLY_BYTES_PER_SLOT:
+                query.extra_slots = min(len(body) // NOREPLY_BYTES_PER_SLOT, self._max_running // 2)
+                self._running += query.extra_slots
+        if self._running >= self._max_running:
+            self._can_start = False
         return query
 
     def set_blocked(self, is_blocked: bool) -> None:
@@ -242,7 +266,7 @@ class Session:
     def _update_can_start(self) -> None:
         """Recomputes whether the next START may take the fast path."""
         is_free = not self.is_blocked and not self.is_held and self._running < self._max_running
-        self._can_start = is_free and not self.held and self._reader.at_frame_boundary
+        self._can_start = is_free and not self.held and self._reader.at_frame_boundary and not self._is_refusing
 
     def receive(self, data: bytes) -> list[Action] | None:
         """Queues input and returns the result of `process_next`. Call that again until it returns None."""
@@ -349,8 +373,14 @@ class Session:
         self._close_cursor(query, actions)
         return actions
 
+    def refuse_queries(self) -> None:
+        """Answers all later STARTs with an error, so that the connection becomes idle."""
+        self._is_refusing = True
+        self._update_can_start()
+
     def stop_accepting(self) -> None:
-        """Stops processing frames. Running queries are still answered."""
+        """Stops processing frames. Running queries are still answered, but may be cancelled, so NOREPLY_WAIT is not."""
+        self._waits.clear()
         self._max_running = 0
         self.held.clear()
         self._update_can_start()
@@ -359,7 +389,6 @@ class Session:
         """Handles a closed connection: cancels all queries and streams, and sends nothing more."""
         self.is_closed = True
         self.stop_accepting()
-        self._waits.clear()
         actions: list[Action] = []
         for query in list(self.queries.values()):
             if query.is_running:
@@ -400,6 +429,9 @@ class Session:
         noreply = is_noreply(body)
         if token in self.queries:
             return [] if noreply else [_duplicate_token_error(token)]
+        if self._is_refusing:
+            self._has_dropped_noreply |= noreply
+            return [Dropped(body) if noreply else error_frame(token, ReqlOpFailedError(CLOSING, ()))]
         return [Start(token, body, noreply)]
 
     def _continue(self, token: int, noreply: bool) -> list[Action]:
@@ -411,6 +443,8 @@ class Session:
             query.pending.append((CONTINUE, noreply))
             return []
         if query.killed is not None:
+            if query.noreply and query.killed == SHUTTING_DOWN:
+                return []  # this feed ends with its connection
             del self.queries[token]
             return [error_frame(token, ReqlOpIndeterminateError(query.killed))]
         return [self._run_again(query, noreply)]
@@ -441,6 +475,8 @@ class Session:
     def _noreply_wait(self, token: int) -> list[Action]:
         if token in self.queries:
             return [_duplicate_token_error(token)]
+        if self._has_dropped_noreply:
+            return []
         if not self._noreply:
             return [wait_complete_frame(token)]
         self._running += 1
@@ -465,6 +501,7 @@ class Session:
                 actions.append(end_frame(query.token) if kind == STOP else _duplicate_token_error(query.token))
         query.pending = None
         if self._noreply.pop(query.serial, None) is not None:
+            self._running -= query.extra_slots
             self._end_waits(actions)
 
     def _end_waits(self, actions: list[Action]) -> None:

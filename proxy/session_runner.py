@@ -13,7 +13,7 @@ import math
 from collections.abc import Callable
 from typing import Any, cast
 
-from rewinddb.model.errors import ReqlError
+from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlOpIndeterminateError
 from rewinddb.model.users import Login
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.frames import ChunkedFrame, datum_frame, frame
@@ -21,10 +21,12 @@ from rewinddb.proxy.logins import login_revoked
 from rewinddb.proxy.query_start import QueryEntryPoint
 from rewinddb.proxy.scan_throttle import ThrottledCursor
 from rewinddb.proxy.session import (
+    CLOSING,
     SHUTTING_DOWN,
     Action,
     Close,
     Disconnect,
+    Dropped,
     Interrupt,
     Query,
     Session,
@@ -214,12 +216,15 @@ class SessionRunner(QueryEntryPoint):
         except Exception:
             self.abort_after_error()
 
+    def close_when_idle(self) -> None:
+        """See `ClientConnection`."""
+        self._finish(None)
+
     def finish(self, message: str | None) -> None:
-        """Stops accepting queries and closes once running ones finish. With a message, cancels them immediately."""
-        try:
-            self._finish(message)
-        except Exception:
-            self.abort_after_error()
+        """See `ClientConnection`."""
+        if self.session is not None:
+            self.session.refuse_queries() if message is None else self.session.stop_accepting()
+        self._finish(message)
 
     def revoke(self) -> None:
         """Closes the connection because its login is no longer valid."""
@@ -232,18 +237,23 @@ class SessionRunner(QueryEntryPoint):
 
     def _finish(self, message: str | None) -> None:
         self._is_finishing = True
-        session = self.session
-        if session is not None:
-            session.stop_accepting()
-            for query in list(session.queries.values()):
-                if message is not None or query.is_feed or not query.is_running:
-                    query.noreply = query.noreply or not self.reports_shutdown
-                    self._perform(session.kill(query, message or SHUTTING_DOWN))
-        self._disconnect_if_finished()
+        try:
+            if self.session is not None:
+                for query in list(self.session.queries.values()):
+                    if message is not None or query.is_feed:
+                        self._cancel(self.session, query, message or SHUTTING_DOWN)
+            self._disconnect_if_finished()
+        except Exception:
+            self.abort_after_error()
+
+    def _cancel(self, session: Session, query: Query, message: str) -> None:
+        if message == SHUTTING_DOWN and session.is_unawaited(query):
+            self.clients.on_noreply_failed(self, query.body, message)
+        query.noreply = query.noreply or not self.reports_shutdown
+        self._perform(session.kill(query, message))
 
     def _disconnect_if_finished(self) -> None:
-        session = self.session
-        if session is None or not any(query.is_running for query in session.queries.values()):
+        if self.session is None or not self.session.has_work:
             self._disconnect()
 
     # -- actions --------------------------------------------------------------------------------------------------
@@ -263,6 +273,8 @@ class SessionRunner(QueryEntryPoint):
                 self._interrupt(action.query, action.message)
             elif isinstance(action, Close):
                 close_cursor(action.cursor)
+            elif isinstance(action, Dropped):
+                self.clients.on_noreply_failed(self, action.body, CLOSING)
             elif isinstance(action, Disconnect):
                 log.info("connection from %s:%d closed: %s", *self.address, action.reason)
                 self._disconnect()
@@ -362,6 +374,8 @@ class SessionRunner(QueryEntryPoint):
         assert session is not None
         try:
             if error is not None:
+                if isinstance(error, ReqlOpFailedError | ReqlOpIndeterminateError) and session.is_unawaited(query):
+                    self.clients.on_noreply_failed(self, query.body, error.message)
                 self._perform(session.failed(query, error))
             else:
                 assert answer is not None
@@ -371,6 +385,8 @@ class SessionRunner(QueryEntryPoint):
             if session.held:
                 self._resume()
             if self._is_finishing:
+                if query.is_feed and query.cursor is not None and query.killed is None:
+                    self._cancel(session, query, SHUTTING_DOWN)  # a new feed would keep the connection open
                 self._disconnect_if_finished()
         except Exception:
             self.abort_after_error()

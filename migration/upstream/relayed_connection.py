@@ -43,6 +43,7 @@ class RelayedConnection(Connection):
         self._upstream = UpstreamConnection(self)
         self._server: Any = None  # the upstream transport, while it is connected
         self._is_full = False  # its write buffer is full
+        self._has_stopped_reading = False  # see `finish`
         self._is_client_slow = False  # the client does not read its responses
         self._connecting: asyncio.Task[None] | None = None
         self._login = LoginObserver()
@@ -132,7 +133,7 @@ class RelayedConnection(Connection):
         """Pauses or resumes reading from the client while the upstream cluster serves it."""
         is_waiting = (self._server is None and not self._refusal) or bool(self._early)
         is_held = self._login.is_done and self._queries.is_held and not self._queries.is_passing
-        self._pause(is_waiting or is_held or self._is_full or self._is_finishing)
+        self._pause(is_waiting or is_held or self._is_full or self._has_stopped_reading)
 
     # -- upstream connection
 
@@ -389,6 +390,7 @@ class RelayedConnection(Connection):
 
     def finish(self, message: str | None) -> None:
         """Stops forwarding, and closes when the running queries are answered, or at once if there is a message."""
+        self._has_stopped_reading = True
         if message is not None:
             self._upstream.in_flight.clear()
         if self._upstream.in_flight:

@@ -196,16 +196,20 @@ class QueryContext:
         noreply: The response is discarded, so a stream is evaluated for its first batch and then dropped.
         accepts_deferred: A write may return a `DeferredResponse`, so that no fiber has to wait for the log.
         login: Checked by a process to which the query is forwarded. None for internal queries.
+        needs_fiber: Its queries may not run inline, since they need a place in their connection's order.
+        awaited: For a connection's `noreply` queries, the context of its other queries.
     """
 
     __slots__ = (
         "accepts_deferred",
         "address",
+        "awaited",
         "client",
         "connection_id",
         "deadline",
         "fibers",
         "login",
+        "needs_fiber",
         "noreply",
         "queries",
         "returns_empty_batches",
@@ -233,12 +237,13 @@ class QueryContext:
         self.fibers = fibers
         self.deadline = deadline
         self.returns_empty_batches = returns_empty_batches
-        self.noreply = noreply
+        self.noreply = self.needs_fiber = noreply
+        self.awaited: QueryContext | None = None
         self.accepts_deferred = accepts_deferred
 
     def without_reply(self) -> QueryContext:
         """Returns a copy for noreply queries."""
-        return QueryContext(
+        context = QueryContext(
             self.user,
             self.address,
             self.connection_id,
@@ -249,6 +254,8 @@ class QueryContext:
             accepts_deferred=self.accepts_deferred,
             login=self.login,
         )
+        context.awaited = self
+        return context
 
 
 class Evaluator(Protocol):

@@ -23,7 +23,7 @@ from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.atomic import split_atomic_option
 from rewinddb.reql.context.env import Env, World
 from rewinddb.reql.context.historical_permissions import HistoricalPermissions
-from rewinddb.reql.context.noreply_order import NoreplyOrder, connection_of
+from rewinddb.reql.context.noreply_order import UnappliedWrites, connection_of
 from rewinddb.reql.context.profile import STREAM, TimedData, describe, is_profile_requested
 from rewinddb.reql.context.query_stats import SAMPLE_MASK, Call, Entry, rows_in
 from rewinddb.reql.context.responses import (
@@ -167,7 +167,7 @@ class CompiledQuery:
         stats_texts: Its description for the statistics; None if it is not recorded.
         may_be_slow_per_row: A single row may be expensive.
         ends_with_write: Its root is its only write, so no work follows the last commit, and no second attempt.
-        follows_noreply: It is a write that waits for its connection's `noreply` writes. A write to a system table does
+        follows_noreply: It is a write that must see its connection's `noreply` writes. A write to a system table does
             not, so that it can cancel one.
         notes_time: It has `r.now()` and no table, so its time is one that no write shares.
         reads_applied_rows: Unlike a write by key, it does not see pending writes.
@@ -248,7 +248,7 @@ class ReqlEvaluator:
         self._old_cache: dict[bytes, tuple[CompiledQuery, list[Any]]] = {}
         self._templates = QueryTemplates(self._parse_known)
         self._queries: dict[tuple[str, str], dict[str, WritingQuery]] = {}  # write origins, by client and text
-        self._order = NoreplyOrder()
+        self._unapplied = UnappliedWrites()
         # reused by `run` after a failed inline attempt
         self._tried_inline: tuple[bytes, tuple[CompiledQuery, list[Any]]] | None = None
 
@@ -258,42 +258,17 @@ class ReqlEvaluator:
 
     def run(self, body: bytes, context: QueryContext, parts: ScanStrategy | None = None) -> Response | DeferredResponse:
         """Like `start`. `parts` distributes the query's scans over several processes."""
-        if context.noreply:
-            return self._run_noreply(body, context, parts)
         tried_inline = self._tried_inline
         if tried_inline is not None and tried_inline[0] is body:
             (shape, parameters), self._tried_inline = tried_inline[1], None
         else:
             shape, parameters = self._compiled(body, context)
-        if shape.follows_noreply and (self._order.queues or self._order.unapplied):
-            self._order.wait_for_earlier(connection_of(context), context.fibers)
-            self._show_noreply_writes(shape, context)
-        return self._run(shape, parameters, context, parts)
-
-    def _run_noreply(
-        self, body: bytes, context: QueryContext, parts: ScanStrategy | None
-    ) -> Response | DeferredResponse:
-        """Runs a `noreply` query. If it writes, it does so in its connection's order (see `noreply_order`)."""
-        order = self._order
-        turn = order.enter(connection_of(context))  # before parsing, which may yield
-        try:
-            shape, parameters = self._compiled(body, context)
-            if shape.follows_noreply:
-                order.wait(turn, context.fibers)
-                self._show_noreply_writes(shape, context)
-            if not shape.follows_noreply or shape.may_wait_forever:
-                order.leave(turn)
-            answer = self._run(shape, parameters, context, parts)
-        finally:
-            order.leave(turn)
-        if isinstance(answer, DeferredResponse):
-            answer.begin = partial(order.await_commit, turn.connection, answer.begin)
-        return answer
-
-    def _show_noreply_writes(self, shape: CompiledQuery, context: QueryContext) -> None:
-        """Waits until the query's reads will see the `noreply` writes that its connection has finished."""
-        if shape.reads_applied_rows and connection_of(context) in self._order.unapplied:
+        if shape.follows_noreply and shape.reads_applied_rows and connection_of(context) in self._unapplied.counts:
             self._world.data.confirm()
+        answer = self._run(shape, parameters, context, parts)
+        if context.noreply and isinstance(answer, DeferredResponse):
+            answer.begin = partial(self._unapplied.await_commit, connection_of(context), answer.begin)
+        return answer
 
     def _compiled(self, body: bytes, context: QueryContext) -> tuple[CompiledQuery, list[Any]]:
         self._tried_inline = None
@@ -346,7 +321,7 @@ class ReqlEvaluator:
                 )
             except NeedsFiber:
                 shape.short_reads = None
-        elif shape.write is not None and not (self._order.queues and connection_of(context) in self._order.queues):
+        elif shape.write is not None:
             text = shape.texts.of(parameters)
             query = (context.queries or self._queries_of(context)).get(text) or self._add_query(context, text)
             stats = shape.kept_stats.get(query)

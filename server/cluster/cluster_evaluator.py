@@ -8,6 +8,7 @@ other members. A query that has already written is never retried.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from rewinddb.consensus.core import Role
@@ -16,8 +17,8 @@ from rewinddb.consensus.node import Node
 from rewinddb.model.errors import NotLeader, ReqlOpIndeterminateError
 from rewinddb.proxy.forward import RETRY_INTERVAL_S
 from rewinddb.proxy.query_analysis import CHANGES_MARKER, accepts_outdated, rewrite_for_any_member, root_has_trait
-from rewinddb.reql.context.noreply_order import NoreplyOrder, connection_of
-from rewinddb.reql.context.responses import DeferredResponse, Evaluator, QueryContext, Response
+from rewinddb.reql.context.noreply_order import Connection, connection_of
+from rewinddb.reql.context.responses import DeferredResponse, DoneCallback, Evaluator, QueryContext, Response
 from rewinddb.reql.syntax.traits import WRITES_ROWS
 from rewinddb.server.data.replica import Replica
 
@@ -51,8 +52,7 @@ class ClusterEvaluator:
         self._fibers = fibers
         self._is_local = is_local
         self._confirm_leadership = replica.confirm_leadership
-        self._order = NoreplyOrder()  # of the queries that wait for their admission
-        self._waiting = self._order.queues
+        self._waiting: dict[Connection, dict[object, DoneCallback | None]] = {}  # fibers, and how to wake them
         fibers.on_task_end = replica.writers.discard
 
     def try_inline(self, body: bytes, context: QueryContext) -> bytes | DeferredResponse | None:
@@ -99,18 +99,28 @@ class ClusterEvaluator:
         return self._leads.can_serve and self._core.has_lease and (context.noreply or not self._catalog_lock.is_locked)
 
     def _wait_for_quorum(self, body: bytes, context: QueryContext) -> bool:
-        """Returns whether this member is confirmed as the leader. No query overtakes a write of its connection."""
-        connection = connection_of(context)
-        is_ordered = context.noreply or connection in self._waiting or root_has_trait(body, WRITES_ROWS)
-        turn = self._order.enter(connection) if is_ordered else None
+        """Returns whether this member is confirmed as the leader. No query overtakes a write that is waiting here."""
+        connection, fiber = connection_of(context), self._fibers.current
+        if not (context.noreply or connection in self._waiting or root_has_trait(body, WRITES_ROWS)):
+            return self._is_confirmed(context)
+        waiting = self._waiting.setdefault(connection, {})
+        waiting[fiber] = None
+        try:
+            is_confirmed = self._is_confirmed(context)
+            if is_confirmed and next(iter(waiting)) is not fiber:
+                self._fibers.wait_for(partial(waiting.__setitem__, fiber))
+        finally:
+            del waiting[fiber]
+            if not waiting:
+                del self._waiting[connection]
+            elif (wake := next(iter(waiting.values()))) is not None:
+                wake(None)
+        return is_confirmed and self._leads.can_serve
+
+    def _is_confirmed(self, context: QueryContext) -> bool:
         try:
             if not (self._leads.can_read() or self._admits_by_lease(context)):
                 self._confirm_leadership()
-            if turn is not None:
-                self._order.wait(turn, self._fibers)
         except NotLeader:
             return False
-        finally:
-            if turn is not None:
-                self._order.leave(turn)
         return self._leads.can_serve

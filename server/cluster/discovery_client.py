@@ -31,7 +31,12 @@ class DiscoveryClient:
     def __init__(self, key: bytes, tls: Tls) -> None:
         """`key` is derived from the shared secret."""
         self._key = key
+        self._settings = tls
         self._tls = client_tls_context(tls) if tls.is_on else None
+
+    def reload_certificate(self) -> None:
+        """Call once the cluster port has accepted the same files."""
+        self._tls = client_tls_context(self._settings)
 
     async def send(self, name: str, request: PeerRequest, timeout_s: float = RESPONSE_TIMEOUT_S) -> PeerResponse:
         """Sends a request to the server at `name` and returns its response. Raises one of PROBLEMS."""

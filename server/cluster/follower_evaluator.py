@@ -101,11 +101,7 @@ class _NoSystemTables:
 
 
 class FollowerEvaluator(ReqlEvaluator):
-    """Raises NotLeader for the queries that the leader must run. `world` is that of the server's main evaluator.
-
-    A read goes to the leader while its connection has a `noreply` query there. That query may be waiting for a quorum
-    to admit it, and a read index would overtake it.
-    """
+    """Raises NotLeader for the queries that the leader must run. `world` is that of the server's main evaluator."""
 
     def __init__(
         self, world: World, rows: LiveRows, reads: FollowerReads, feeds: FollowerFeeds, fibers: FiberWaiter
@@ -117,13 +113,10 @@ class FollowerEvaluator(ReqlEvaluator):
         self._reads = reads
         self._feeds = feeds
         self._live = world.data
-        self.noreply_in_flight: dict[int, int] = {}  # see `Forwarder`
 
     def try_inline(self, body: bytes, context: QueryContext) -> DeferredRead | None:
         """Defers a point get or short read, so that it waits for the confirmation without a fiber."""
         if len(body) > MAX_CACHED_QUERY_BYTES or not self._reads.can_confirm():
-            return None
-        if context.connection_id in self.noreply_in_flight:
             return None
         shape, _ = self._cache.get(body) or self._find_compiled(body) or (_FOR_THE_LEADER, None)
         if shape is _FOR_THE_LEADER or (shape.point_get is None and shape.short_reads is None):
@@ -143,8 +136,6 @@ class FollowerEvaluator(ReqlEvaluator):
             if STREAM_MARKER in body and self._feeds.leader_lacks(STREAMS_FEATURE):
                 raise _leader_required()  # so that all members give the same answer
             return self._open_feed(shape, parameters, context)
-        if context.connection_id in self.noreply_in_flight:
-            raise _leader_required()
         fibers.wait_for(self._reads.confirm)
         return self._run(shape, parameters, context, None)
 

@@ -6,10 +6,9 @@ import os
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from twisted.internet.ssl import CertificateOptions
-
 from rewinddb.conf.settings import Tls
 from rewinddb.consensus.catch_up_limiter import LatencyTotals
+from rewinddb.consensus.connections import CONGESTED_BYTES, QUERY_CHANNEL
 from rewinddb.consensus.messages import Kind, Message
 from rewinddb.consensus.node import Node
 from rewinddb.consensus.peers import IncomingFactory, PeerLinks, is_catching_up
@@ -19,7 +18,7 @@ from rewinddb.proxy.forward import Forwarder
 from rewinddb.server.cluster.listener import ClusterPortFactory, DiscoveryEndpoint, JoinResponder
 from rewinddb.server.cluster.network import LoopPort
 from rewinddb.server.host.loop_timers import LoopTimers
-from rewinddb.server.host.tls import load_certificate
+from rewinddb.server.host.tls import FileCertificate, load_certificate
 from rewinddb.storage.machine import Machine
 
 COMMIT_STALL_S: Final = 0.2
@@ -56,6 +55,21 @@ class ClusterLinks(PeerLinks):
         """Whether the outgoing connection to a member is up."""
         link = self._links.get(member)
         return link is not None and link.connection is not None
+
+    def offer_query(self, member: int, payload: bytes) -> bool:
+        """Sends a request, unless the link is congested or the member could not answer."""
+        link = self._links.get(member)
+        if link is None or (connection := link.connection) is None or member not in self.incoming:
+            return False
+        return connection.queued_bytes < CONGESTED_BYTES and connection.send(QUERY_CHANNEL, payload)
+
+    def when_drained(self, member: int, call: Callable[[], None]) -> bool:
+        """Returns whether the link to a member is congested. If so, calls `call` when that ends."""
+        link = self._links.get(member)
+        if link is None or link.connection is None or link.connection.queued_bytes < CONGESTED_BYTES:
+            return False
+        link.connection.on_drained = call
+        return True
 
     def all_have_feature(self, feature: str) -> bool:
         """Whether all connected members have announced a feature in their `LinkIdentity`."""
@@ -137,7 +151,7 @@ def check_cluster_tls(tls: Tls) -> None:
         )
 
 
-def cluster_certificate(tls: Tls) -> CertificateOptions | None:
+def cluster_certificate(tls: Tls) -> FileCertificate | None:
     """Returns the mutual TLS options for links, or None without TLS. Raises BadSetting."""
     check_cluster_tls(tls)
     return load_certificate(tls.certificate_file, tls.key_file, tls.ca_file, is_mutual=True)

@@ -87,10 +87,12 @@ still allows 100 MiB/s at a round-trip time of 10 ms.
 LOW_DISK_SEGMENTS: Final = 4  # the leader steps down when there is room for fewer WAL segments than this
 POLL_INTERVAL_S: Final = 0.05
 CHECKS_LOGINS: Final = "forwarded logins"
+CHECKS_CHAINS: Final = "chained writes"
 CHECKS_STORAGE: Final = "refills"
 LINK_FEATURES: Final = (
     FORMAT,
     CHECKS_LOGINS,
+    CHECKS_CHAINS,
     CHECKS_STORAGE,
     departure.LINK_FEATURE,
     follower_feeds.LINK_FEATURE,
@@ -209,12 +211,13 @@ class ClusterService:
         identity = directory.identity
         secret = bytes.fromhex(identity.cluster_secret)
         self._data_loss_guard = DataLossGuard(settings.cluster, directory, on_fatal)
+        self._certificate = cluster_certificate(settings.cluster.tls)
         self.links: ClusterLinks = ClusterLinks(
             LinkIdentity(identity.cluster_id, identity.member_id, identity.server_id, secret, features=LINK_FEATURES),
             lambda: self._linked_node,
             reactor=LoopNetwork(timers),
             contents=self.snapshots,
-            tls=cluster_certificate(settings.cluster.tls),
+            tls=self._certificate,
             admit=lambda member, server: self.cluster.admit(member, server),
             on_query=self._on_link_message,
             on_incoming_lost=lambda member: self._forwarder.lost(member),
@@ -269,7 +272,7 @@ class ClusterService:
             silent_ms=lambda: node.silent_ms,
             pool=fibers,
             feed_order=feeds,
-            noreply_in_flight=on_follower.noreply_in_flight,
+            raft_term=lambda: node.core.raft_term,
             catalog=self._machine.catalog,
         )
         probe = LatencyProbe(node, self._timers)
@@ -347,6 +350,8 @@ class ClusterService:
         if cluster.secret_file:
             names, key = normalize_peers(cluster.peers, cluster.port), read_peer_key(cluster.secret_file)
             client, predecessor = DiscoveryClient(key, cluster.tls), read_discovery_state(self._directory).predecessor
+            if self._certificate is not None:
+                self._certificate.listeners.append(client.reload_certificate)
             peers = DiscoveryEndpoint(
                 key, DiscoveryHandler(self.cluster, secret, names, self._last_entry, predecessor).answer
             )
@@ -538,10 +543,15 @@ class LinkChannel:
     def __init__(self, links: ClusterLinks) -> None:
         self._links = links
         self.max_bytes = links.limits.frame_bytes
+        self.offer = links.offer_query
+        self.when_drained = links.when_drained
 
     def send(self, member: int, payload: bytes) -> bool:
         """Sends to a member. Returns False unless both directions are connected."""
         return self._links.has_incoming(member) and self._links.send_query(member, payload)
+
+    def checks_chains(self, member: int) -> bool:
+        return self._links.has_feature(member, CHECKS_CHAINS)
 
     def checks_logins(self, member: int) -> bool:
         return self._links.has_feature(member, CHECKS_LOGINS)

@@ -65,6 +65,7 @@ class ReaderChannel(asyncio.Protocol):
         self._on_close = on_close
         self._transport: Any = None
         self._received = bytearray()
+        self._on_drained: Callable[[], None] | None = None
 
     def connection_made(self, transport: Any) -> None:
         self._transport = transport
@@ -106,6 +107,17 @@ class ReaderChannel(asyncio.Protocol):
             transport.writelines((head, payload))
         return True
 
+    def when_drained(self, call: Callable[[], None]) -> bool:
+        """Returns whether the buffer is full. If so, calls `call` once it has room."""
+        is_full = self._transport is not None and self._transport.get_write_buffer_size() > MAX_BUFFERED_BYTES
+        self._on_drained = call if is_full else None
+        return is_full
+
+    def resume_writing(self) -> None:
+        call, self._on_drained = self._on_drained, None
+        if call is not None:
+            call()
+
     def close(self) -> None:
         if self._transport is not None:
             self._transport.close()
@@ -121,6 +133,14 @@ class QueryChannel:
 
     def send(self, member: int, payload: bytes) -> bool:
         return self._channel.send(MessageKind.QUERY, payload)
+
+    offer = send
+
+    def when_drained(self, member: int, call: Callable[[], None]) -> bool:
+        return self._channel.when_drained(call)
+
+    def checks_chains(self, member: int) -> bool:
+        return True
 
     def checks_logins(self, member: int) -> bool:
         return True

@@ -11,6 +11,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final, NoReturn
 
 from rewinddb.model.catalog import Catalog
+from rewinddb.proxy.connection_order import Chain
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import Forwarder
 from rewinddb.proxy.query_analysis import accepts_outdated
@@ -33,9 +34,6 @@ POINT_GET: Final = b"[1,[%d," % Term.GET
 class ReaderEvaluator(ScanningEvaluator):
     """Raises NotLeader, before any side effect, for queries that the server must run.
 
-    While a connection has noreply queries in progress on the server, all its other queries are forwarded too, to
-    preserve their order.
-
     Args:
         wait_for_watch_ack: Waits, in a fiber, until the server knows which tables have changefeeds here.
         forwards_scans: Whether another reader is dedicated to long scans.
@@ -56,7 +54,6 @@ class ReaderEvaluator(ScanningEvaluator):
         self.forwards_scans = forwards_scans
         self._data = data
         self._wait_for_watch_ack = wait_for_watch_ack
-        self.noreply_in_flight: dict[int, int] = {}  # by connection: noreply queries in progress on the server
 
     def forward_long_scan(self, body: bytes) -> None:
         if self.forwards_scans:
@@ -72,12 +69,12 @@ class ReaderEvaluator(ScanningEvaluator):
 
     def try_inline(self, body: bytes, context: QueryContext) -> bytes | DeferredResponse | None:
         """See `reql.context.responses.Evaluator`."""
-        if self.noreply_in_flight or not body.startswith(POINT_GET):
+        if not body.startswith(POINT_GET):
             return None
         return super().try_inline(body, context)
 
     def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
-        if context.connection_id in self.noreply_in_flight or root_needs_server(body):
+        if root_needs_server(body):
             raise forward_to_server()
         self.prepare_part(body)
         answer = super().start(body, context)
@@ -116,12 +113,14 @@ class ReaderForwarder(Forwarder):
             silent_ms=lambda: 0,
             pool=pool,
             catalog=catalog,
-            noreply_in_flight=evaluator.noreply_in_flight,
         )
         self._on_forwarded = on_forwarded
 
-    def forward(self, leader: int, body: bytes, context: QueryContext) -> Response:
-        answer = super().forward(leader, body, context)
+    def _takes_path_of_writes(self, body: bytes) -> bool:
+        return True
+
+    def forward(self, leader: int, body: bytes, context: QueryContext, chain: Chain | None = None) -> Response:
+        answer = super().forward(leader, body, context, chain)
         if not context.noreply:
             self._on_forwarded(context.connection_id)
         return answer

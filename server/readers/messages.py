@@ -80,6 +80,7 @@ class ReaderStatus(msgspec.Struct, frozen=True, kw_only=True):
         is_scan_free: No long scan has run recently.
         users: The number of connections per user.
         query_stats: Those of the queries since the previous report.
+        noreply_failures: Their number since the previous report.
     """
 
     applied_index: int = 0
@@ -95,6 +96,7 @@ class ReaderStatus(msgspec.Struct, frozen=True, kw_only=True):
     resources: QueryResources = QueryResources()
     users: dict[str, int] = {}
     query_stats: list[ShapeStats] = []
+    noreply_failures: int = 0
 
 
 class ScanPartRequest(msgspec.Struct, frozen=True, array_like=True):

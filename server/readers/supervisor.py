@@ -346,6 +346,7 @@ class ReaderSupervisor:
                 self._traffic(table_id).read += rows
             self._query_stats.add_all(body.query_stats, monotonic_seconds())
             self.clients.connections_total += body.opened
+            self.clients.noreply_failures += body.noreply_failures
             self.clients.latencies.add(*body.durations)
         elif kind == MessageKind.LOGGED:
             self._on_log_record(*body)

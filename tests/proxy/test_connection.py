@@ -8,7 +8,7 @@ import pytest
 from twisted.internet import defer
 from twisted.internet.task import Clock
 
-from rewinddb.model.errors import LeadershipLost
+from rewinddb.model.errors import LeadershipLost, ReqlOpFailedError, ReqlOpIndeterminateError, ReqlQueryLogicError
 from rewinddb.model.users import Login
 from rewinddb.proxy.auth import UserDirectory, make_credential, passwordless_admin
 from rewinddb.proxy.clients import ClientLimits, Clients
@@ -590,7 +590,7 @@ def test_cursor_close_error_is_only_logged(world, frame, caplog):
     assert "a bug in a stream" in caplog.text
 
 
-def test_drain_finishes_running_queries_and_rejects_new_ones(world, frame):
+def test_drain_serves_a_connection_until_it_is_idle(world, frame):
     w = world()
     connection, wire = w.connect()
     _, idle = w.connect()
@@ -606,6 +606,9 @@ def test_drain_finishes_running_queries_and_rejects_new_ones(world, frame):
     assert w.take_responses(wire) == []  # a feed would never finish, so its connection closes
     assert not wire.is_closed
     connection.data_received(frame(4, b"[1,5]"))
+    assert w.take_responses(wire) == [(4, {"t": 1, "r": [5]})]
+    connection.data_received(frame(5, [1, [CHANGES, []]]) + frame(5, [2]))
+    assert [token for token, _ in w.take_responses(wire)] == [5]
     refused, late = w.connect(log_in=b"")
     assert late.written == b"ERROR: Server is shutting down.\n\0"
     refused.connection_lost(None)
@@ -616,6 +619,52 @@ def test_drain_finishes_running_queries_and_rejects_new_ones(world, frame):
         member.connection_lost(None)
     assert drained == [None]
     assert w.reactor.getDelayedCalls() == []
+
+
+def test_drain_makes_a_busy_connection_idle_by_refusing_queries(world, frame, caplog):
+    w = world()
+    connection, wire = w.connect()
+    connection.data_received(frame(1, [1, [WAIT, []]]))
+    w.clients.drain(10)
+    w.reactor.advance(5)
+    connection.data_received(frame(2, b"[1,5]"))
+    assert [(token, response["e"]) for token, response in w.take_responses(wire)] == [(2, 4100000)]
+    connection.data_received(frame(3, [1, 5, {"noreply": True}]) + frame(4, [4]))
+    w.evaluator.waiting[0].callback(b"5")
+    assert [token for token, _ in w.take_responses(wire)] == [1], "noreply_wait must not succeed"
+    assert (wire.is_closed, w.clients.noreply_failures) == (True, 1)
+    assert "a noreply query failed" in caplog.text
+
+
+def test_noreply_wait_does_not_succeed_for_a_query_that_a_stop_cancels(world, frame):
+    w = world()
+    connection, wire = w.connect()
+    connection.data_received(frame(1, [1, [WAIT, []], {"noreply": True}]) + frame(2, [4]))
+    w.clients.drain(10)
+    w.reactor.advance(10)
+    assert (w.take_responses(wire), wire.is_closed, w.clients.noreply_failures) == ([], True, 1)
+
+
+def test_unavailable_noreply_queries_are_counted_and_logged(world, frame, caplog):
+    w = world()
+    connection, _ = w.connect()
+    failed, unknown = ReqlOpFailedError("no leader"), ReqlOpIndeterminateError("lost")
+    for error, noreply in ((failed, True), (unknown, True), (failed, False), (ReqlQueryLogicError("wrong"), True)):
+        connection.data_received(frame(1, [1, [WAIT, []], {"noreply": noreply}]))
+        w.evaluator.waiting.pop().errback(error)
+    w.reactor.advance(10)
+    assert w.clients.noreply_failures == 2
+    assert "no leader" in caplog.text and "1 more noreply" in caplog.text
+
+
+def test_large_noreply_queries_slow_their_client(world, frame):
+    w = world(max_running=8)
+    connection, wire = w.connect()
+    for token in range(3):
+        connection.data_received(frame(token, [1, [WAIT, []], {"noreply": True, "query_label": "x" * 200_000}]))
+    assert (len(w.evaluator.waiting), wire.is_reading) == (2, False)
+    w.evaluator.waiting[0].callback(b"5")
+    assert (len(w.evaluator.waiting), wire.is_reading) == (3, True)
 
 
 def test_drain_times_out(world, frame):

@@ -88,6 +88,14 @@ class Pair:
                     self.wire.append((me, member, payload))
                 return self.linked
 
+            offer = send
+
+            def when_drained(link, member: int, call: Callable[[], None]) -> bool:
+                return False
+
+            def checks_chains(link, member: int) -> bool:
+                return True
+
             def checks_logins(link, member: int) -> bool:
                 return self.checks_logins
 

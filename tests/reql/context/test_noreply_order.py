@@ -5,6 +5,7 @@ from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.proxy.fibers import FiberPool
+from rewinddb.proxy.forward import Forwarder
 from tests.reql.conftest import LaggingWorld
 from tests.reql.feeds.test_subscribers import Server, T
 
@@ -16,6 +17,9 @@ def server(monkeypatch):
     """A server whose queries are suspended at every yield point."""
     monkeypatch.setattr(FiberPool, "maybe_yield", lambda pool: pool.sleep(0.001))
     server = Server()
+    server.clients.evaluator = Forwarder(
+        server.world.evaluator, None, own_id=1, leader=lambda: 1, silent_ms=int, pool=server.fibers, catalog=None
+    )
     server.write(T.insert([{"id": n} for n in range(9, ROWS)]))
     server.write(T.insert({"id": -1}))  # compiles the shape, so that the next one may run inline
     return server
@@ -39,7 +43,7 @@ def test_delete_spares_later_inserts(server, optargs):
         send(driver, token, T.insert({"id": key}), **optargs)
     finish(server)
     assert server.world.run(T["id"]) == [ROWS - 1, ROWS + 1]
-    assert not server.world.evaluator._order.queues
+    assert not server.clients.evaluator._queues
 
 
 def test_later_update_wins(server):
@@ -87,4 +91,4 @@ def test_scan_of_a_write_sees_an_unapplied_noreply_write():
     context = world.context("admin", accepts_deferred=True).without_reply()
     world.evaluator.start(ReQLEncoder().encode([1, T.insert({"id": 1}), {}]).encode(), context).begin(lambda _: None)
     assert world.run(T.delete())["deleted"] == 1
-    assert not world.evaluator._order.unapplied
+    assert not world.evaluator._unapplied.counts

@@ -8,7 +8,7 @@ from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 from twisted.internet.task import Clock
 
-from rewinddb.model.errors import NotLeader, ReqlNonExistenceError, ReqlOpFailedError, ReqlPermissionError
+from rewinddb.model.errors import NotLeader, ReqlNonExistenceError, ReqlPermissionError
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.query_start import QueryEntryPoint
 from rewinddb.reql.context.responses import ATOM
@@ -150,13 +150,3 @@ def test_index_that_is_not_ready_here_is_forwarded(follower):
     follower.world.run(T.index_create("b", r.row["a"]))
     with pytest.raises(NotLeader):
         follower.run(T.get_all(1, index="b"))
-
-
-def test_read_follows_a_noreply_query_of_its_connection_to_the_leader(follower):
-    client, connection_id = Client(follower), follower.world.context("admin").connection_id
-    follower.evaluator.noreply_in_flight[connection_id + 1] = 1
-    assert client.run(T.get(1)["a"]) == client.run(T.get(1)["a"]) == 1
-    follower.evaluator.noreply_in_flight[connection_id] = 1
-    assert client.run(T.get(1)["a"]) is ReqlOpFailedError
-    with pytest.raises(NotLeader):
-        follower.run(T.count())
