@@ -85,7 +85,6 @@ def pytest_addoption(parser, pluginmanager):
     pluginmanager.register(stand_in)
     pluginmanager.import_plugin("integration.kit.recovery_plugin")
     parser.addoption("--rounds", type=int, default=3, help="scales the number of faults in random tests")
-    parser.addoption("--cluster-seconds", type=int, default=20, help="duration of fault injection in the cluster test")
     parser.addoption("--cluster-members", type=int, default=5, help="how many servers the cluster test has")
     parser.addoption("--soak-seconds", type=int, default=0, help="minimum duration of test_soak's measured load")
     parser.addoption("--soak-servers", type=int, default=1, help="how many servers test_soak has")

@@ -77,6 +77,7 @@ REAL_STARTS = (
     "test_guides.py::*quick-start]",
     "test_install.py*",
     "test_lifecycle.py*",
+    "test_peers.py::test_many_starts*",
     "test_many_feeds.py*",
     "test_many_tables.py::test_no_operation*",
     "test_open_files.py*",
@@ -93,7 +94,7 @@ REAL_STARTS = (
 """The tests whose servers and commands start as new interpreters. The others fork them: see `kit/forking/`."""
 
 SLOW_RESTARTS = (
-    "test_cluster.py*",
+    "test_cluster.py::*linearizable*",
     "test_cutover_crashes.py*",
     "test_cutover_faults.py*",
     "test_failover_drills.py*",

@@ -9,6 +9,7 @@ from rethinkdb.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQueryLo
 
 from integration.kit.replication import rewinddb
 from integration.kit.vaults import SYSTEM, add_vault, done, shipped
+from rewinddb.backup.service.time_travel.cache import MAX_OPEN_POINTS
 
 pytestmark = pytest.mark.own_vaults
 
@@ -142,7 +143,7 @@ def test_table_is_rebuilt_only_when_it_differs_between_targets(start, tmp_path):
 def test_finished_queries_do_not_keep_their_points_open(start):
     conn, table = start().connect(), r.table("t")
     r.table_create("t").run(conn)
-    for number in range(10):  # more than a user may have open
+    for number in range(MAX_OPEN_POINTS + 2):
         table.insert({"n": 1}).run(conn)
         assert table.sum("n").run(conn, at="latest") == number + 1
 

@@ -21,7 +21,7 @@ from rewinddb.app.server_process import ServerProcess
 
 ITEMS = r.db("shop").table("items")
 ORDERS = r.db("shop").table("orders")
-ROWS = 5000
+ROWS = 3000
 WRONG = 2300
 TEXT = "x" * 10_000  # per item, so that the rows span several entries
 

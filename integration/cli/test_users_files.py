@@ -17,6 +17,7 @@ from integration.kit.clusters import free_port
 from integration.kit.waiting import wait_until
 
 ROWS = [{"id": n, "text": "x" * 200} for n in range(20000)]
+MANY_ROWS = 100_000  # their load takes seconds, so that a test can interrupt it
 
 
 def packed(path, members):
@@ -130,14 +131,14 @@ def loading(server, folder, *arguments):
         stderr=subprocess.PIPE,
     )
     with server.connect() as conn:
-        wait_until(lambda: "t" in r.db("test").table_list().run(conn))
-        wait_until(lambda: r.db("test").table("t").count().run(conn) > 1000)
+        wait_until(lambda: "t" in r.db("test").table_list().run(conn), pause_s=0.05)
+        wait_until(lambda: r.db("test").table("t").count().run(conn) > 1000, pause_s=0.05)
     return process
 
 
 def write_many(file):
     with file.open("w") as opened:
-        opened.writelines(json.dumps({"id": n, "text": "x" * 300}) + "\n" for n in range(300_000))
+        opened.writelines(f'{{"id": {n}, "text": "{"x" * 300}"}}\n' for n in range(MANY_ROWS))
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT])
@@ -158,8 +159,9 @@ def test_server_restart_during_load(start, tmp_path):
     write_many(tmp_path / "rows.json")
     process = loading(server, tmp_path, "import", "-f", "rows.json", "--table", "test.t", "--hard-durability")
     server.kill()
+    assert process.poll() is None, "the load ended too soon"
     again = start("--driver-port", str(server.port))
     _, errors = process.communicate(timeout=DEADLINE_S)
     with again.connect() as conn:
         assert (process.returncode, errors) == (0, b"")
-        assert r.db("test").table("t").count().run(conn) == 300_000
+        assert r.db("test").table("t").count().run(conn) == MANY_ROWS

@@ -46,9 +46,8 @@ storage: {flush_interval_ms: 500, cache_bytes: 67_108_864}
 
 
 @pytest.mark.timeout(4000)
-def test_histories_are_linearizable_under_faults(cluster_of, rng, run_seed, request, tmp_path):
+def test_histories_are_linearizable_under_faults(cluster_of, rng, run_seed, rounds, request, tmp_path):
     """Odd seeds, such as CI's, have TLS on both ports."""
-    seconds = request.config.getoption("--cluster-seconds")
     count = request.config.getoption("--cluster-members")
     options = {"disk_megabytes": 0 if missing("mounts") else 100, "kind": SecureCluster if run_seed % 2 else Cluster}
     cluster = cluster_of(
@@ -58,8 +57,7 @@ def test_histories_are_linearizable_under_faults(cluster_of, rng, run_seed, requ
         prepare(conn)
     history, end = run_clients(6, cluster.members, rng.random())
     faults = Faults(cluster, rng)
-    until = time.monotonic() + seconds
-    while time.monotonic() < until and not history.problems:
+    while len(faults.done) < rounds + 3 and not history.problems:
         faults.one()
         wait_until(
             lambda before=history.done: history.done > before + 20 or history.problems,
@@ -115,7 +113,7 @@ def test_lagging_member_gets_a_snapshot_while_the_leader_serves(cluster_of, tmp_
         r.table("t").index_wait().run(conn)
         late = cluster.followers()[0]
         late.kill()
-        rows = fill(conn, r.table("t"), 110)
+        rows = fill(conn, r.table("t"), 24)  # many times the retained log, and the window of a transfer
         r.table("t").sync().run(conn)
         wait_until(lambda: not first_segment(cluster.leader()).endswith("-0000000000000001.wal"), "a shorter log")
         late.start()
@@ -125,6 +123,7 @@ def test_lagging_member_gets_a_snapshot_while_the_leader_serves(cluster_of, tmp_
             asked = time.monotonic()
             assert r.table("t").get(int(asked * 1000) % rows).run(conn) is not None
             longest = max(longest, time.monotonic() - asked)
+            time.sleep(0.01)
     cluster.wait_for_voters(3)
     assert "installed a snapshot" in late.process.output
     with late.connect() as conn:

@@ -125,8 +125,8 @@ def test_full_local_disk_is_reported(start, tmp_path):
 @pytest.mark.not_deployed("it limits the open files of one server")
 def test_more_tables_than_initial_file_limit(start, tmp_path):
     source = start(data_dir=tmp_path / "source")
-    copy = start(data_dir=tmp_path / "copy", command=("bash", "-c", 'ulimit -Sn 200; exec "$@"', "-", *COMMAND))
-    names = [f"t{number}" for number in range(250)]
+    copy = start(data_dir=tmp_path / "copy", command=("bash", "-c", 'ulimit -Sn 100; exec "$@"', "-", *COMMAND))
+    names = [f"t{number}" for number in range(125)]
     with source.connect() as there, copy.connect() as conn:
         r.db_create("shop").run(there)
         for name in names:

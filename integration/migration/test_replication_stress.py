@@ -14,12 +14,14 @@ import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlError
 
+from integration.kit.faults.patches import patched
 from integration.kit.replication import SHOP, follow, in_sync, rewinddb, same, status
 from integration.kit.waiting import wait_until
+from rewinddb.app.server_process import COMMAND
 
 KEYS = 300
 WRITERS = 3
-OVERFLOW_ROWS = 150_000  # a server keeps 100,000 changes for a slow reader
+OVERFLOW_ROWS = 15_000  # three times what the patch `short_feeds` lets the source keep for a slow reader
 COUNTED = SHOP.table("counted")  # rows whose numbers only grow
 DELETED = SHOP.table("deleted")
 
@@ -82,6 +84,7 @@ def write(source, seed, is_over, acknowledged):
                     DELETED.get(key).delete().run(conn)
                 else:
                     DELETED.insert({"id": key, "by": seed, "n": rng.random()}, conflict="replace").run(conn)
+        is_over.wait(0.05)  # the source is down
 
 
 def listen(conn, numbers):
@@ -124,14 +127,14 @@ def overflow(source, copy):
             kill(reader, signal.SIGCONT)
 
 
-@pytest.mark.not_deployed("it stops its server")
+@pytest.mark.not_deployed("it runs an altered server")
 def test_replica_converges_with_versions_in_order(source, start, tmp_path, rng, rounds):
     with source.connect() as conn:
         r.db_create("shop").run(conn)
         for name in ("counted", "deleted"):
             SHOP.table_create(name).run(conn)
         COUNTED.insert(r.range(KEYS).map(lambda at: {"id": at, "n": 0})).run(conn)
-    copy, wire = start(data_dir=tmp_path / "copy"), Wire(source.port)
+    copy, wire = start(data_dir=tmp_path / "copy", command=patched(COMMAND, "short_feeds")), Wire(source.port)
     is_over, numbers, acknowledged, kept = threading.Event(), defaultdict(list), [], {}
     writers = [
         threading.Thread(target=write, args=(source, rng.random(), is_over, acknowledged)) for _ in range(WRITERS)

@@ -19,5 +19,5 @@ A fork differs from a new interpreter in these ways:
 - A server has one idle child more, and a socket to it.
 
 A command that a fork cannot imitate is started normally: one with `preexec_fn`, a slow disk, a wrapper other than
-`env` or that of a small disk, or a patch that is not in `FORKABLE_PATCHES`. So is every command outside Linux.
+`env` or `nsenter`, or a patch that is not in `FORKABLE_PATCHES`. So is every command outside Linux.
 """

@@ -29,6 +29,7 @@ PLAIN_OPTIONS = {
 }
 """The arguments of `Popen._execute_child` that a fork supports only with these values."""
 PIPE_ENDS = ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")
+NAMESPACES = {"-U": "user", "-n": "net", "-m": "mnt"}  # the options of nsenter, in the order of joining
 
 _adoption_lock = threading.Lock()
 
@@ -41,7 +42,7 @@ class Request(NamedTuple):
     directory: str
     descriptors: dict[int, int]
     has_own_session: bool
-    namespaces_of: str = ""  # the PID of a process whose user and mount namespaces it joins
+    namespaces: tuple[str, ...] = ()  # the files of those that it joins
 
 
 def fork_from(control, request):
@@ -96,10 +97,11 @@ def intercept_starts(fork):
 
     def offer(words, passed, streams=(-1, -1, -1), environment=None, directory=None, has_own_session=False):
         command, environment = list(map(os.fsdecode, words)), dict(os.environ if environment is None else environment)
-        holder = ""
-        match command:  # as `SmallDisk.inside`
-            case ["nsenter", "-t", pid, "-U", "-m", "--preserve-credentials", working_directory, "--", *rest]:
-                holder, directory, command = pid, working_directory.removeprefix("--wd="), rest
+        namespaces = ()
+        if command[:2] == ["nsenter", "-t"] and "--preserve-credentials" in command:  # a small disk, or a named host
+            (_, _, pid, *flags), command = command[: command.index("--")], command[command.index("--") + 1 :]
+            namespaces = tuple(f"/proc/{pid}/ns/{kind}" for flag, kind in NAMESPACES.items() if flag in flags)
+            directory = flags[-1].removeprefix("--wd=")
         while command[:1] == ["env"]:
             del command[0]
             while command and "=" in command[0]:
@@ -109,6 +111,6 @@ def intercept_starts(fork):
         descriptors = {number: number if stream < 0 else stream for number, stream in enumerate(streams)}
         descriptors |= {int(number): int(number) for number in passed}
         directory = str(Path(directory or ".").absolute())
-        return fork(Request(command, environment, directory, descriptors, has_own_session, holder))
+        return fork(Request(command, environment, directory, descriptors, has_own_session, namespaces))
 
     subprocess.Popen._execute_child, util.spawnv_passfds = execute_child, spawn_with_descriptors

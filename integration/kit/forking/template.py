@@ -151,12 +151,10 @@ def reopen_streams():
         vars(sys).update({name: stream, f"__{name}__": stream})
 
 
-def join_namespaces(pid):
-    setns = ctypes.CDLL(None, use_errno=True).setns
-    for kind in ("user", "mnt"):
-        with Path(f"/proc/{pid}/ns/{kind}").open() as namespace:
-            if setns(namespace.fileno(), 0):
-                raise OSError(ctypes.get_errno(), f"cannot join the {kind} namespace of process {pid}")
+def join_namespace(file):
+    with Path(file).open() as namespace:
+        if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), 0):
+            raise OSError(ctypes.get_errno(), "cannot join the namespace", file)
 
 
 def unshare_memory():
@@ -199,8 +197,8 @@ def main():
     control = socket.socket(fileno=os.dup(0))
     control.send(b"ready")
     request, status, descriptors = wait_for_request(control)
-    if request.namespaces_of:
-        join_namespaces(request.namespaces_of)
+    for file in request.namespaces:
+        join_namespace(file)
     if "OWN_CLOCK" in request.environment:
         ctypes.CDLL(None).use_clock(os.fsencode(request.environment["OWN_CLOCK"]))
     if of_worker := fork_own_template(descriptors):
