@@ -14,8 +14,8 @@ from typing import Final
 from rewinddb.app.conversion.location import preview_location
 from rewinddb.app.initial_data import check_initial_password, initial_password, read_password_file
 from rewinddb.app.launch import FOREGROUND, Launch
-from rewinddb.app.new_cluster.bootstrap import bootstrap_vault_access
 from rewinddb.app.standby.role import check_role
+from rewinddb.backup.service.declared.bootstrap_access import bootstrap_url
 from rewinddb.backup.vaults.format.access import check_files
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import BadSetting, FolderInUse, RewindError
@@ -44,12 +44,14 @@ def check_settings(settings: Settings, launch: Launch = FOREGROUND) -> tuple[str
         _check_handshakes,
         _check_password,
         _check_declared_vaults,
-        lambda settings: bootstrap_vault_access(settings.bootstrap) if settings.bootstrap.vault else None,
+        lambda settings: bootstrap_url(settings.bootstrap) if settings.bootstrap.vault else None,
         lambda settings: decode_token(settings.cluster.join) if settings.cluster.join else None,
     )
     if problems := problems + find_problems(settings, checks):
         raise BadSetting("\n".join(problems))
-    return location.warnings
+    from rewinddb.backup.service.declared.entries import declaration_warnings  # slow to import
+
+    return *location.warnings, *declaration_warnings(settings)
 
 
 def find_problems(settings: Settings, checks: Iterable[Check]) -> list[str]:

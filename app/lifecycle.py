@@ -117,11 +117,11 @@ class Lifecycle:
         identity = server.directory.identity
         if identity.is_separating:
             await server.cluster_service.wait_until_leader()
-            machine, predecessor = server.machine, read_discovery_state(server.directory).predecessor
+            machine, state = server.machine, read_discovery_state(server.directory)
             effects = separation_effects(
-                machine.catalog, identity.cluster_id, machine.applied_index, server.log_time.now_ms(), predecessor
+                machine.catalog, identity.cluster_id, machine.applied_index, server.log_time.now_ms(), state.predecessor
             )
-            await server.propose([*effects, *recovery_effects(machine.catalog, identity.cluster_id, predecessor)])
+            await server.propose([*effects, *recovery_effects(machine.catalog, identity.cluster_id, state)])
             server.directory.separated()
 
     def refuse_writes(self, reason: str) -> None:

@@ -52,6 +52,7 @@ JOBS: Final = {
     "consolidate": "rewinddb.backup.vault_jobs",
     "sync": "rewinddb.backup.vault_jobs",
     "find_other_owner": "rewinddb.backup.service.declared.vault_jobs",
+    "try_bootstrap": "rewinddb.backup.service.declared.vault_jobs",
     "read_fencing_claim": "rewinddb.backup.service.succession.vault_jobs",
     "list_relatives": "rewinddb.backup.service.succession.vault_jobs",
     "inspect_family": "rewinddb.backup.service.succession.vault_jobs",
@@ -89,6 +90,7 @@ JOBS: Final = {
 NICENESS_OF: Final = {
     "ship": LOW_LATENCY_NICENESS,
     "find_other_owner": LOW_LATENCY_NICENESS,
+    "try_bootstrap": LOW_LATENCY_NICENESS,
     "probe": LOW_LATENCY_NICENESS,
     "read_fencing_claim": LOW_LATENCY_NICENESS,
     "inspect_family": LOW_LATENCY_NICENESS,

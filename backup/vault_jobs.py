@@ -218,7 +218,8 @@ def drill(request: RunDrill, pipe: SimplePipe) -> DrillReport:
     from rewinddb.backup.recovery.checks.drill import drill as run_drill  # loads all ReQL terms, which takes 0.3 s
 
     vault = request.writer.attach(request.vault.open())
-    work = partial(run_drill, vault, request.scratch, progress_reporter(pipe), request.url)
+    source = None if request.bootstrap is None else open_vault(request.bootstrap).at(vault.url)
+    work = partial(run_drill, vault, request.scratch, progress_reporter(pipe), request.url, source)
     return repeat_after_deletions(vault, work, lambda report: report.problems)
 
 

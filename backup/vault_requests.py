@@ -11,7 +11,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.stores.factory import BUCKET_SCHEMES, SSH_SCHEMES
 from rewinddb.backup.vaults.archiving.writers import ServerJob, Writer
-from rewinddb.backup.vaults.format.access import VaultRef
+from rewinddb.backup.vaults.format.access import VaultAccess, VaultRef
 from rewinddb.backup.vaults.format.claims import NewestClaim
 from rewinddb.backup.vaults.format.manifest import CaptureRequest, ImageSummary
 from rewinddb.backup.vaults.format.plan import IdleMark
@@ -374,10 +374,11 @@ class VerifyVault(WriteRequest[VerifySummary], tag="verify", frozen=True, kw_onl
 
 
 class RunDrill(WriteRequest[DrillReport], tag="drill", frozen=True, kw_only=True):
-    """`url` is the one that a user gave, and that has led to `vault`."""
+    """`url` is the one that a user gave, and that has led to `vault`. A recovery would read with `bootstrap`."""
 
     scratch: Path
     url: str | None = None
+    bootstrap: VaultAccess | None = None
 
 
 class SynthesiseImage(WriteRequest[ImageSummary], tag="synthesise", frozen=True, kw_only=True):

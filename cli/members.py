@@ -159,7 +159,11 @@ def cluster_problems(members: Sequence[Row], contacted: Row | None, *, has_leade
             age_s = contacted["leader_heard_ms_ago"] / 1000
             yield f"{_label(contacted)} last heard from a leader {age_s:.1f} s ago; its data may be that stale."
         if reachable < quorum:
-            yield "If the others are permanently lost, restart a survivor with `rewinddb serve --as-new-cluster`."
+            yield (
+                "If the others are permanently lost, first compare LOG with the vault's last entry, since a recovery "
+                "from the vault may lose less (docs/disaster-recovery.md). Otherwise restart a survivor with "
+                "`rewinddb serve --as-new-cluster`."
+            )
     for row in members:
         if row["health"] in (UNREACHABLE, DISK_LOW, DAMAGED):
             yield f"{_label(row)}: {row['health']}."

@@ -54,6 +54,9 @@ class RemoteServer:
     password_file: str
     tls_ca_file: str
 
+    def find(self) -> ConnectionParams:
+        return find_reachable_server(self.url, self.password_file, self.tls_ca_file, "--into-tls-ca")
+
 
 def restore_into_remote(
     output: Output, vault_args: VaultArguments, server: ConnectionParams, request: Row, remote: RemoteServer
@@ -62,7 +65,7 @@ def restore_into_remote(
     keys = list(map(primary_key_bytes, request["keys"])) if "keys" in request else None
     if keys is not None and (len(request["tables"]) != 1 or request["databases"]):
         raise BadSetting("--key needs exactly one table: name it with -i DB.TABLE.")
-    destination = find_reachable_server(remote.url, remote.password_file, remote.tls_ca_file)
+    destination = remote.find()
     with _open_past_tables(output, vault_args, server, request) as (tables, _):
         if not tables:
             raise ToolFailed("There were no tables at that time.")
@@ -78,7 +81,7 @@ def rescue_into_remote(
     """Like `restore_into_remote`, for the writes after `since`."""
     if request["replace"] or "keys" in request:
         raise BadSetting("--since cannot be combined with --replace or --key: it overwrites no row that has changed.")
-    destination = find_reachable_server(remote.url, remote.password_file, remote.tls_ca_file)
+    destination = remote.find()
     with (
         _open_past_tables(output, vault_args, server, request) as (later, end),
         _open_past_tables(output, vault_args, server, {**request, "to": since}) as (earlier, start),

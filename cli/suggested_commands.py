@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from collections.abc import Iterator
@@ -11,10 +12,12 @@ import click
 from click.core import ParameterSource
 
 from rewinddb.cli.click_classes import SERVER, VAULT, SectionOption
+from rewinddb.cli.options import PASSWORD_FILE_VARIABLE, TLS_CERT_VARIABLE
 
 _ON_VAULT: Final = ("backups", "verify", "drill", "consolidate", "expire", "hold")  # these accept --vault URL
 _ON_SERVER: Final = r"backup|vault (?:list|resume)|replicate(?= rethinkdb://)|writes(?= [^`]*--since \d)"
 _SUGGESTED: Final = re.compile(rf"`rewinddb ({'|'.join(_ON_VAULT)}|{_ON_SERVER})( [^`]*)?`")
+_RESCUE_DESTINATION: Final = re.compile(r"(?<= --into )'?rethinkdb://admin@[^`\s]+(?=`)")
 
 
 def complete_commands(message: str) -> str:
@@ -31,7 +34,20 @@ def complete_commands(message: str) -> str:
         options = [*server, *vault] if found[1] in _ON_VAULT and not names_vault else server
         return f"{found[0][:-1]} {shlex.join(options)}`" if options else found[0]
 
+    if "driver_port" in context.params and "connect" in context.params:
+        message = _RESCUE_DESTINATION.sub(lambda _: shlex.join(_as_destination(context)), message)
     return _SUGGESTED.sub(complete, message)
+
+
+def _as_destination(context: click.Context) -> Iterator[str]:
+    """Yields the current command's server and login as the value of --into and its options."""
+    given = context.params
+    address = given["connect"] or given["host_name"]
+    yield f"rethinkdb://admin@{address}" + ("" if ":" in address else f":{given['driver_port']}")
+    if file := given["password_file"] or os.environ.get(PASSWORD_FILE_VARIABLE):
+        yield from ("--into-password-file", str(file))
+    if file := given["tls_cert"] or os.environ.get(TLS_CERT_VARIABLE):
+        yield from ("--into-tls-ca", str(file))
 
 
 def _given_options(context: click.Context, section: str) -> Iterator[str]:

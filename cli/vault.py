@@ -128,7 +128,8 @@ def _parse_environment(texts: tuple[str, ...]) -> dict[str, str]:
 
 
 def _format_vault(row: Row) -> str:
-    return f"{row['name']}: {row['url']}, {format_status(row)}"
+    encryption = "encrypted" if row.get("key_file") or row.get("passphrase_file") else "not encrypted"
+    return f"{row['name']}: {row['url']}, {format_status(row)}, {encryption}"
 
 
 @vault.command("list", epilog=EXIT_CODES)

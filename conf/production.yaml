@@ -20,11 +20,9 @@ admin:
   initial_password_file: /etc/rewinddb/password
   require_password: true
 
-# If no server has data, they restore this vault. Its bucket or directory must exist.
+# If no server has data, they restore this vault, with the key and options below. Its bucket or directory must exist.
 bootstrap:
   vault: &vault s3://my-bucket/rewinddb
-  key_file: /etc/rewinddb/vault.key
-  options_file: /etc/rewinddb/s3.json
   standby: false
 
 # The leader creates these rows if they are missing, and takes the first backup.

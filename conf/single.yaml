@@ -224,7 +224,8 @@ bootstrap:
   vault: ""
   # A prefix of the cluster ID, needed if the vault holds several clusters and does not show which one is current.
   cluster: ""
-  # The same as a vault's fields of these names (docs/backup.md#vaults).
+  # The same as a vault's fields of these names (docs/backup.md#vaults). Empty: those of the entry of backup.vaults
+  # with this URL.
   key_file: ""
   passphrase_file: ""
   options_file: ""

@@ -101,7 +101,7 @@ class ConnectionParams:
                 if self.password_source:
                     hint = f"The password came from {self.password_source}. {hint}"
             elif isinstance(cause, ConnectionRefusedError):
-                hint = "No server is listening there; check --connect HOST:PORT."
+                hint = "No server is listening there; check --connect HOST:PORT. If one is starting, see its log."
             elif isinstance(error, ReqlTimeoutError) or type(cause) in PROTOCOL_ERRORS:
                 raise ServerUnreachable(
                     f"Unable to connect to server: {self.host}:{self.port} does not respond like a driver port.",

@@ -28,6 +28,8 @@ from rewinddb.model.effect import Effect
 KEY: Final = "cluster"
 SETTLED_AFTER_S: Final = 7 * 86_400  # a promoted cluster that has run for this long is no rehearsal
 Role = Literal["current", "demoted", "replaced"]
+TermEnds = tuple[tuple[int, int], ...]
+"""The end of a log as (log index, Raft term): an entry that is committed, then the last one of each Raft term."""
 
 
 class Ancestry(Document, frozen=True, kw_only=True, omit_defaults=True):
@@ -38,8 +40,11 @@ class Ancestry(Document, frozen=True, kw_only=True, omit_defaults=True):
         fork_index: the last log entry that it shares with its predecessor, if the predecessor's archived log is known
             to lead there.
         predecessor_index, predecessor_ms: where the predecessor's archived log ended when the successor was created.
-            The time is by the predecessor's clock.
+            The time is by the predecessor's clock. If a survivor lacks archived writes, they are the last shared entry
+            and 0, so that the predecessor counts as having continued.
         source: the `id` in the label of the location where that was observed.
+        survivor_log: where the log of the member ended that became this cluster by `--as-new-cluster`. A label has
+            the result of comparing it with that vault instead.
     """
 
     family: str
@@ -48,6 +53,7 @@ class Ancestry(Document, frozen=True, kw_only=True, omit_defaults=True):
     predecessor_index: int | None = None
     predecessor_ms: int | None = None
     source: str | None = None
+    survivor_log: TermEnds = ()
 
     def with_end(self, end: ArchiveEnd) -> Ancestry:
         return replace(self, predecessor_index=end.last_index, predecessor_ms=end.end_ms, source=end.source)
@@ -107,6 +113,11 @@ class Succession(Document, frozen=True, kw_only=True):
     @property
     def predecessor(self) -> str:
         return "" if self.ancestry is None else self.ancestry.predecessor
+
+    @property
+    def is_survivor(self) -> bool:
+        """Whether it continues the disk of a member of its predecessor, and not a vault."""
+        return self.ancestry is not None and self.ancestry.fork_index is None
 
     @property
     def role(self) -> Role:

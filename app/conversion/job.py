@@ -19,7 +19,7 @@ from typing import Final
 
 import msgspec
 
-from rewinddb.conf.settings import CONVERTED_DIR, Bootstrap
+from rewinddb.conf.settings import CONVERTED_DIR, Backup, Bootstrap
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import FolderInUse, RewindError
 
@@ -43,27 +43,30 @@ def _exit_with_parent() -> None:
     os.killpg(0, signal.SIGKILL)  # includes the worker processes
 
 
-def _restore(directory: Path, settings: Bootstrap) -> bool:
+def _restore(directory: Path, settings: Bootstrap, backup: Backup) -> bool:
     """Returns False if the vault is empty. Retries until it is that, or restored."""
-    from rewinddb.app.new_cluster.bootstrap import INITIAL_BACKOFF_S, MAX_BACKOFF_S, bootstrap_vault_access
+    from rewinddb.app.new_cluster.bootstrap import INITIAL_BACKOFF_S, MAX_BACKOFF_S
     from rewinddb.app.new_cluster.bootstrap_job import restore_newest
+    from rewinddb.app.new_cluster.live_cluster import ClusterAlive, Sighting
+    from rewinddb.backup.service.declared.bootstrap_access import bootstrap_access, bootstrap_url, declared_vaults
     from rewinddb.migration.directories.conversion_record import write_record
     from rewinddb.server.host.data_directory import DataDirectory
 
-    access, backoff = bootstrap_vault_access(settings), Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
-    destination = directory / CONVERTED_DIR
+    url, backoff = bootstrap_url(settings), Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
+    destination, sighting = directory / CONVERTED_DIR, Sighting.NONE
     while True:
-        _say(f"Checking for backups in {access.url} ...")
+        _say(f"Checking for backups in {url} ...")
         try:
-            made = restore_newest(access, settings.cluster, destination, _say, if_empty="the files are converted")
+            access = bootstrap_access(settings, declared_vaults(backup), _say)
+            made = restore_newest(
+                access, settings.cluster, destination, _say, if_empty="the files are converted", sighting=sighting
+            )
             break
         except RewindError as error:
             delay_s = backoff.next_delay_s()
             _say(" ".join(str(error).split()))
-            _say(
-                f"Not ready: the restore from bootstrap.vault failed, and is tried again in {delay_s:.0f} s. To "
-                "convert RethinkDB's files instead, which may be older, remove the setting"
-            )
+            sighting = error.sighting if isinstance(error, ClusterAlive) else sighting
+            _say(sighting.describe_wait(delay_s, "To convert RethinkDB's files instead, which may be older"))
             time.sleep(delay_s)
     if made is not None:
         with closing(DataDirectory(destination)) as restored:
@@ -96,10 +99,11 @@ def _printable(text: str) -> str:
 
 
 def main() -> int:
-    directory, bootstrap = Path(sys.argv[1]), msgspec.json.decode(sys.stdin.buffer.readline(), type=Bootstrap)
+    directory = Path(sys.argv[1])
+    bootstrap, backup = msgspec.json.decode(sys.stdin.buffer.readline(), type=tuple[Bootstrap, Backup])
     threading.Thread(target=_exit_with_parent, daemon=True).start()
     try:
-        if not (bootstrap.vault and _restore(directory, bootstrap)):
+        if not (bootstrap.vault and _restore(directory, bootstrap, backup)):
             _convert(directory)
     except RewindError as error:
         _send(Message(_printable(error.message), _printable(error.hint), is_error=True))

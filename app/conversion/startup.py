@@ -18,7 +18,7 @@ from twisted.internet.protocol import Factory
 
 from rewinddb.app.conversion.job import Message
 from rewinddb.app.standby.ports import DriverRefusal
-from rewinddb.conf.settings import Bootstrap, Settings
+from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import RewindError
 from rewinddb.proxy.web.probes import ProbesOnly
 from rewinddb.server.cluster.startup_ports import StartupInterrupted, StartupPorts
@@ -50,7 +50,7 @@ def convert_at_startup(settings: Settings, directory: Path, say: Callable[[str],
 
     async def convert(cleanup: ExitStack) -> None:
         probes = f", and probes are answered on port {ports.numbers['http']}" if settings.http.enabled else ""
-        child = cleanup.enter_context(_job(directory, settings.bootstrap))
+        child = cleanup.enter_context(_job(directory, settings))
         say(f"Until that is done, drivers are refused on port {ports.numbers['driver']}{probes}")
         await ports.deferred(_relay(child, directory, say))
 
@@ -65,14 +65,14 @@ def convert_at_startup(settings: Settings, directory: Path, say: Callable[[str],
 
 
 @contextmanager
-def _job(directory: Path, bootstrap: Bootstrap) -> Iterator[subprocess.Popen[bytes]]:
+def _job(directory: Path, settings: Settings) -> Iterator[subprocess.Popen[bytes]]:
     """Starts the child process, and kills it with its workers unless it has ended with the block."""
     command, pipe = [sys.executable, "-m", JOB_MODULE, str(directory)], subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, start_new_session=True) as child:
         try:
             assert child.stdin is not None
             with suppress(BrokenPipeError):  # the exit code reports the failure
-                os.write(child.stdin.fileno(), msgspec.json.encode(bootstrap) + b"\n")
+                os.write(child.stdin.fileno(), msgspec.json.encode((settings.bootstrap, settings.backup)) + b"\n")
             yield child
         finally:
             if child.poll() is None:

@@ -18,12 +18,10 @@ from typing import Final
 
 import msgspec
 
-from rewinddb.backup.vaults.format.access import VaultAccess, access_for_url
-from rewinddb.backup.vaults.format.locations import directory_url
-from rewinddb.backup.vaults.planning.url_resolution import CLUSTER_CHOICE
-from rewinddb.conf.settings import Bootstrap, Settings
+from rewinddb.app.new_cluster.live_cluster import Sighting
+from rewinddb.backup.service.declared.bootstrap_access import bootstrap_url
+from rewinddb.conf.settings import Settings
 from rewinddb.model.backoff import Backoff
-from rewinddb.model.errors import BadSetting
 from rewinddb.server.host.data_directory import RESTORING_SUFFIX, STAGING, DataDirectory
 
 WORKER_MODULE: Final = "rewinddb.app.new_cluster.bootstrap_job"
@@ -36,14 +34,7 @@ class BootstrapRequest(msgspec.Struct, frozen=True):
 
     settings: Settings
     staging: str
-
-
-def bootstrap_vault_access(settings: Bootstrap) -> VaultAccess:
-    """Returns the settings for opening the bootstrap vault. Raises BadSetting."""
-    if choice := CLUSTER_CHOICE.search(settings.vault):
-        raise BadSetting(f"bootstrap.vault cannot end with {choice[0]}.", f"Use --bootstrap-cluster {choice[1]}.")
-    url = settings.vault if "://" in settings.vault else directory_url(settings.vault)
-    return access_for_url(url, settings.key_file, settings.passphrase_file, settings.options_file)
+    sighting: Sighting = Sighting.NONE
 
 
 class Bootstrapper:
@@ -51,7 +42,7 @@ class Bootstrapper:
 
     def __init__(self, settings: Settings, directory: DataDirectory, say: Callable[[str], None]) -> None:
         """Raises BadSetting."""
-        self._url = bootstrap_vault_access(settings.bootstrap).url
+        self._url = bootstrap_url(settings.bootstrap)
         self._staging = directory.path / STAGING
         self._request = BootstrapRequest(settings, str(self._staging))
         self._say = say
@@ -67,11 +58,12 @@ class Bootstrapper:
         code = await self.run_child(WORKER_MODULE)
         if code == 0:
             return self._staging.exists()
+        if code in tuple(Sighting):
+            self._request = msgspec.structs.replace(self._request, sighting=max(self._request.sighting, Sighting(code)))
+        else:
+            self._say(f"The restore has ended unexpectedly (exit code {code})")
         delay_s = self._backoff.next_delay_s()
-        self._say(
-            f"Not ready: the restore from bootstrap.vault failed (exit code {code}), and is tried again in "
-            f"{delay_s:.0f} s. To start with an empty database instead, remove the setting"
-        )
+        self._say(self._request.sighting.describe_wait(delay_s, "To start with an empty database instead"))
         await asyncio.sleep(delay_s)
         return None
 

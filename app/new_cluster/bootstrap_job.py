@@ -1,7 +1,8 @@
 """The child process that restores the newest state of `bootstrap.vault` into a staging directory.
 
 It reads a `BootstrapRequest` from the first line of standard input and exits when that is closed. Its output is shown
-to the operator. The exit code is 0 if the vault was restored or is empty; only a restore creates the staging directory.
+to the operator. The exit code is 0 if the vault was restored or is empty, and otherwise a `Sighting`. Only a restore
+creates the staging directory.
 """
 
 from __future__ import annotations
@@ -12,24 +13,28 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
-from rewinddb.app.new_cluster.bootstrap import BootstrapRequest, bootstrap_vault_access
+from rewinddb.app.new_cluster.bootstrap import BootstrapRequest
+from rewinddb.app.new_cluster.live_cluster import ClusterAlive, Sighting
 from rewinddb.app.new_cluster.separation import successor_effects
 from rewinddb.app.new_cluster.stale_vault import check_not_stale
 from rewinddb.app.new_cluster.successor_vault import adopt_vault
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, retry_with_older_image
+from rewinddb.backup.recovery.reading.target_scan import scan_to_target
 from rewinddb.backup.recovery.restore.latest_state import cluster_to_recover, plan_latest
 from rewinddb.backup.recovery.restore.restore_directory import NewCluster, restore_to_directory
+from rewinddb.backup.service.declared.bootstrap_access import bootstrap_access, declared_vaults
 from rewinddb.backup.vaults.archiving.archive_job import MARK_INTERVAL_S
-from rewinddb.backup.vaults.format.access import VaultAccess, open_vault, parse_access
+from rewinddb.backup.vaults.format.access import VaultAccess, open_vault
 from rewinddb.backup.vaults.format.vault import LABEL, Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import IMAGES, list_segments
+from rewinddb.backup.vaults.inheritance.stopped import read_final_state
 from rewinddb.backup.vaults.planning.lineage import ClusterArchive
 from rewinddb.backup.vaults.planning.successors import base_url, read_lineage
 from rewinddb.backup.vaults.planning.vault_time import log_end_ms
@@ -40,6 +45,8 @@ from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_size, format_time, plural
 from rewinddb.model.succession import KEY, SUCCESSION, Succession
 from rewinddb.os_calls import wall_seconds
+from rewinddb.server.cluster.discovery_protocol import normalize_peers
+from rewinddb.server.cluster.members import VOTER, current_members
 
 QUIET_S: Final = MARK_INTERVAL_S + 5  # a running cluster writes into its vault more often than this
 PROGRESS_EVERY_S: Final = 30.0
@@ -55,10 +62,13 @@ def restore_newest(
     sleep: Callable[[float], None] = time.sleep,
     if_empty: str = "the cluster starts without data",
     declared: Sequence[VaultAccess] = (),
+    sighting: Sighting = Sighting.NONE,
+    peers: Collection[str] = (),
 ) -> NewCluster | None:
     """Restores into `staging` a successor of the vault's cluster. Returns None if the vault is empty.
 
-    For `cluster`, see `Lineage.current`. `declared` are the vaults of `backup.vaults`. Raises RewindError.
+    For `cluster`, see `Lineage.current`. `declared` are the vaults of `backup.vaults`, `sighting` is the result of
+    the earlier attempts, and `peers` are the addresses of `cluster.peers`. Raises RewindError.
     """
 
     def now_ms() -> int:
@@ -70,6 +80,8 @@ def restore_newest(
     if not cluster:
         check_not_stale(access.url, archive, declared, say)
     if archive is None:
+        if sighting is not Sighting.NONE:
+            raise VaultUnavailable(f"{access.url} had backups, and is now empty.", "Check that its volume is mounted.")
         _check_empty(open_at(base_url(access.url)))
         say(f"The vault {access.url} is empty, so {if_empty}")
         if not declared:
@@ -81,8 +93,11 @@ def restore_newest(
             "To start without data, use an empty vault.",
         )
     vault = open_at(archive.url)
-    sleep(min(max(archive.end_ms / 1000 + QUIET_S - now_s(), 0), QUIET_S))
-    _check_no_writer(vault, archive)
+    if sighting is Sighting.ALIVE and not ((final := read_final_state(vault, archive)) and final.is_demoted):
+        raise RewindError(f"The cluster {archive.cluster_id} last wrote at {format_time(archive.end_ms)}.")
+    age_s = now_s() - archive.end_ms / 1000 if sighting is Sighting.NONE else 0  # the clocks may differ
+    sleep(min(max(QUIET_S - age_s, 0), QUIET_S))
+    _check_no_writer(vault, archive, sighting, peers)
     for other in lineage.later_without_backup(archive):
         say(f"Warning: {other.url} was written later, but has no backup: its changes cannot be restored")
     for other in lineage.later_writers(archive):
@@ -92,6 +107,7 @@ def restore_newest(
         )
 
     def first_effects(catalog: Catalog, cluster_id: str, log_index: int) -> list[Effect]:
+        _check_no_writer(vault, archive, sighting, peers)  # an outage may have ended during the restore
         adopt_vault(catalog, access, vault.label(), say)
         predecessor = Succession(cluster_id=archive.cluster_id, ancestry=archive.ancestry)
         inherited = SUCCESSION.get(catalog, KEY)  # an earlier cluster's, if this one has archived nothing
@@ -131,12 +147,17 @@ def _check_empty(vault: Vault) -> None:
         )
 
 
-def _check_no_writer(vault: Vault, archive: ClusterArchive) -> None:
+def _check_no_writer(vault: Vault, archive: ClusterArchive, earlier: Sighting, peers: Collection[str]) -> None:
     if log_end_ms(vault) != archive.end_ms:
-        raise RewindError(
-            f"The cluster {archive.cluster_id} is still writing into {archive.url}.",
-            "Stop it, or use another vault. To copy a running cluster, use `rewinddb restore --data-dir`.",
-        )
+        may_retry = earlier is Sighting.NONE or (peers and _has_its_addresses(vault, archive, peers))
+        raise ClusterAlive(archive.cluster_id, archive.url, Sighting.WRITES if may_retry else Sighting.ALIVE)
+
+
+def _has_its_addresses(vault: Vault, archive: ClusterArchive, peers: Collection[str]) -> bool:
+    """Whether the peers, none of which has data, answer at the addresses of most of a cluster's voters."""
+    catalog = scan_to_target(plan_latest(vault).source).state.catalog
+    voters = [one for one in current_members(catalog, archive.cluster_id).values() if one.wanted == VOTER]
+    return 2 * sum(one.address in peers for one in voters) > len(voters)
 
 
 def _progress(say: Callable[[str], None]) -> Callable[[str, int, int], None]:
@@ -165,14 +186,21 @@ def receive_request() -> BootstrapRequest:
 
 def main() -> int:
     request, say = receive_request(), partial(print, flush=True)
-    bootstrap = request.settings.bootstrap
+    settings = request.settings
     try:
-        access = bootstrap_vault_access(bootstrap)
-        declared = list(map(parse_access, request.settings.backup.vaults))
-        restore_newest(access, bootstrap.cluster, Path(request.staging), say, declared=declared)
+        declared = declared_vaults(settings.backup)
+        restore_newest(
+            bootstrap_access(settings.bootstrap, declared, say),
+            settings.bootstrap.cluster,
+            Path(request.staging),
+            say,
+            declared=declared,
+            sighting=request.sighting,
+            peers=normalize_peers(settings.cluster.peers, settings.cluster.port),
+        )
     except RewindError as error:
         say(" ".join(str(error).split()))
-        return 1
+        return error.sighting if isinstance(error, ClusterAlive) else request.sighting
     return 0
 
 

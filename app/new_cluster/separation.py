@@ -47,10 +47,10 @@ from rewinddb.model.effect_types import DeleteSystem
 from rewinddb.model.formatting import format_time
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.stretches import inheriting_effects
-from rewinddb.model.succession import Succession, succession_of
+from rewinddb.model.succession import Ancestry, Succession, TermEnds, succession_of
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.server.alerts.documents import ALERTS
-from rewinddb.server.cluster.discovery_state import update_discovery_state
+from rewinddb.server.cluster.discovery_state import DiscoveryState, update_discovery_state
 from rewinddb.server.cluster.members import delete_foreign_members
 from rewinddb.server.cluster.new_log import CLUSTER_LOCAL_COLLECTIONS
 from rewinddb.server.cluster.snapshot_files import installed_snapshot
@@ -75,9 +75,9 @@ def separate(
     if not is_recovery and (directory.is_new or (directory.is_own_cluster and not is_flag_new)):
         directory.confirm()
         return
-    read_log_state(directory)  # refuses damaged storage while `rewinddb repair` can still use the cluster's vaults
+    end = read_log_state(directory)  # refuses damaged storage while `rewinddb repair` can still use the vaults
     before = directory.identity
-    update_discovery_state(directory, predecessor=before.cluster_id if is_recovery else "")
+    update_discovery_state(directory, predecessor=before.cluster_id if is_recovery else "", survivor_log=end.terms)
     directory.separate(before.name if is_recovery else "")
     last_index, last_ms, others = remove_other_members(directory)
     say(
@@ -88,6 +88,7 @@ def separate(
     say(f"It holds everything up to entry {last_index} of the log{when}")
     if is_recovery:
         say(f"It is the successor of the cluster {before.cluster_id}: the URLs of its vaults lead to the new backups")
+        say("If a vault has later writes, `rewinddb status` fails and says how to rescue them")
     else:
         say(
             f"It is a copy: the URLs of its vaults still lead to the cluster {before.cluster_id}. To verify or restore "
@@ -109,6 +110,7 @@ class LogEnd:
     raft_term: int
     last_index: int
     last_ms: int
+    terms: TermEnds
 
 
 def read_log_state(directory: DataDirectory) -> LogEnd:
@@ -130,7 +132,10 @@ def _opened_log(directory: DataDirectory) -> Iterator[tuple[LogStore, LogEnd]]:
             elif entry.index > applied_index:
                 changes.append(decode_conf_change(entry.data))
         conf = state_after(store.initial_state()[1], changes)
-        yield store, LogEnd(conf, store.term(last_index), last_index, last_ms)
+        committed = min(max(applied_index, store.initial_state()[0].commit, store.first_index() - 1), last_index)
+        ends = {store.term(index): index for index in range(committed + 1, last_index + 1)}
+        terms = ((committed, store.term(committed)), *((index, term) for term, index in ends.items()))
+        yield store, LogEnd(conf, store.term(last_index), last_index, last_ms, terms)
     finally:
         store.close()
     if store.failed is not None:
@@ -254,11 +259,13 @@ def successor_effects(
     return [*paused, *dropped, *separated, *stretches, successor.put(catalog)]
 
 
-def recovery_effects(catalog: Catalog, cluster_id: str, predecessor: str) -> list[Effect]:
+def recovery_effects(catalog: Catalog, cluster_id: str, state: DiscoveryState) -> list[Effect]:
     """Returns the effects that keep a survivor in its family. They can be repeated after a crash.
 
-    Its log may differ from the one in the vault, so no fork is recorded.
+    Its log may differ from the one in the vault, so its end is recorded in place of a fork.
     """
-    if not predecessor or succession_of(catalog, cluster_id).ancestry is not None:
+    if not state.predecessor or succession_of(catalog, cluster_id).ancestry is not None:
         return []
-    return [succession_of(catalog, predecessor).successor(cluster_id, None).put(catalog)]
+    lost = succession_of(catalog, state.predecessor)
+    ancestry = Ancestry(family=lost.family, predecessor=lost.cluster_id, survivor_log=state.survivor_log)
+    return [Succession(cluster_id=cluster_id, ancestry=ancestry, number=lost.number).put(catalog)]

@@ -52,9 +52,10 @@ def adopt_vault(catalog: Catalog, source: VaultAccess, label: Label | None, say:
 
 def _relocate(vault: VaultDocument, source: VaultAccess) -> VaultDocument:
     """The former location's credentials are dropped. Encryption is never turned off."""
-    if source.key_file or source.passphrase_file:
+    if source.is_encrypted:
         vault = replace(vault, key_file=source.key_file, passphrase_file=source.passphrase_file)
-    return replace(vault, url=source.url, options_file=source.options_file, options={}, environment={})
+    options, environment = dict(source.options), dict(source.environment)
+    return replace(vault, url=source.url, options_file=source.options_file, options=options, environment=environment)
 
 
 def _free_name(taken: Collection[str]) -> str:

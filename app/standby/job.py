@@ -5,12 +5,11 @@ from __future__ import annotations
 import os
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from rewinddb.app.new_cluster.bootstrap import bootstrap_vault_access
 from rewinddb.app.new_cluster.bootstrap_job import QUIET_S, receive_request
 from rewinddb.app.standby.control import MAX_LAG_S
 from rewinddb.app.standby.files import JobStatus, Refusal, Request, StandbyFiles, State
@@ -20,6 +19,8 @@ from rewinddb.app.standby.readiness import check_ready_to_serve
 from rewinddb.app.standby.replayed_rows import ReplayedRows
 from rewinddb.app.standby.row_checks import RowChecks
 from rewinddb.app.standby.vault_watch import VaultWatch
+from rewinddb.backup.service.declared.bootstrap_access import bootstrap_access, declared_vaults
+from rewinddb.backup.vaults.format.access import VaultAccess
 from rewinddb.conf.settings import Bootstrap
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.catalog import Catalog
@@ -43,6 +44,7 @@ class StandbyJob:
         files: StandbyFiles,
         say: Callable[[str], None],
         *,
+        declared: Sequence[VaultAccess] = (),
         scrub_bytes_per_s: int = 0,
         check_ready: Callable[[Catalog | None], list[str]] = lambda catalog: [],
         seconds: MonotonicClock = boot_seconds,
@@ -58,7 +60,7 @@ class StandbyJob:
         self._readiness_due_s: float = seconds()
         self._obstacle = ""  # why the server would not start
         self._warnings: list[str] = []
-        self._watch = VaultWatch(bootstrap_vault_access(settings), settings.cluster, seconds)
+        self._watch = VaultWatch(bootstrap_access(settings, declared, say), settings.cluster, seconds)
         self._rows = ReplayedRows(files, self._on_progress)
         self._checks = RowChecks(files, self._rows, scrub_bytes_per_s, say=say, seconds=seconds, sleep=sleep)
         self._follower = Follower(self._watch, self._rows, settings.delay_ms, say, seconds, now_s)
@@ -188,6 +190,7 @@ def main() -> int:
                 request.settings.bootstrap,
                 files,
                 say,
+                declared=declared_vaults(request.settings.backup),
                 scrub_bytes_per_s=request.settings.storage.scrub_bytes_per_second,
                 check_ready=partial(check_ready_to_serve, request.settings),
             )

@@ -5,10 +5,10 @@ from __future__ import annotations
 import logging
 import secrets
 import shutil
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, Never
+from typing import Any, Final, Never, Protocol
 
 from msgspec import UNSET, structs
 from twisted.internet.defer import ensureDeferred
@@ -51,7 +51,7 @@ from rewinddb.backup.vault_requests import (
     VerifyVault,
 )
 from rewinddb.backup.vaults.archiving.writers import ServerJob
-from rewinddb.backup.vaults.format.access import VaultMissing, VaultRef
+from rewinddb.backup.vaults.format.access import VaultAccess, VaultMissing, VaultRef
 from rewinddb.backup.vaults.format.manifest import ImageSummary
 from rewinddb.backup.vaults.format.vault_contents import limit_advice, manifest_name
 from rewinddb.backup.vaults.lifecycle.retention import parse_policy
@@ -82,6 +82,16 @@ TaskResult = (
 )
 
 
+class RecoveryFile(Protocol):
+    """The server's `bootstrap` settings, which a drill has to prove."""
+
+    def access_for(self, vault: VaultDocument) -> VaultAccess | None:
+        """Returns how a recovery would open a vault, or None if it would not use that one."""
+
+    async def find_problem(self, drilled: Collection[str]) -> str:
+        """Returns why a recovery would fail, or "" if it would not, or if a drill of these vaults does not cover it."""
+
+
 class VaultTaskRunner:
     """Runs the jobs of `backup_tasks`. `retention_ms` is the clock by which backups age."""
 
@@ -97,6 +107,7 @@ class VaultTaskRunner:
         self._inventory = inventory
         self._statuses = statuses
         self._retention_ms = retention_ms
+        self.recovery_file: RecoveryFile | None = None
 
     async def recover(self, job: Job[TaskJob]) -> TaskJob:
         """Completes an interrupted task that may have changed a vault. A schedule starts its own tasks again."""
@@ -129,6 +140,8 @@ class VaultTaskRunner:
                 failures.append(f"{where}: {count}: {problems[0]}")
             elif problem := self._broken_promise(job.row, vault):
                 failures.append(f"{where}: {problem}")
+        if job.row.task == "drill" and self.recovery_file is not None:
+            failures += filter(None, [await job.wait_for(self.recovery_file.find_problem(job.row.vaults))])
         if failures:
             raise RewindError("; ".join(failures))
         reports = [result for result in results.values() if isinstance(result, DeletionReport | HoldReport)]
@@ -260,7 +273,8 @@ class VaultTaskRunner:
                 part = None if task.part is None else (task.part[0], task.part[1])
                 return VerifyVault(vault=ref, writer=writer, depth=task.depth, part=part, scratch=scratch)
             case "drill":
-                return RunDrill(vault=ref, writer=writer, scratch=scratch)
+                bootstrap = None if self.recovery_file is None else self.recovery_file.access_for(vault)
+                return RunDrill(vault=ref, writer=writer, scratch=scratch, bootstrap=bootstrap)
             case "synthesise":
                 version = self._context.server_version
                 return SynthesiseImage(vault=ref, writer=writer, scratch=scratch, server_version=version)

@@ -47,8 +47,8 @@ def wait_for_one_backup(conn):
     wait_until(lambda: list(SYSTEM.table("backups")["state"].run(conn)) == ["successful"], "the first backup")
 
 
-def paste(command, server):
-    run_cli(*shlex.split(command)[1:], "-c", f"127.0.0.1:{server.port}")
+def paste(command, server, expect=0):
+    return run_cli(*shlex.split(command)[1:], "-c", f"127.0.0.1:{server.port}", expect=expect).output
 
 
 def test_file_creates_rows_and_never_changes_them(serve, main, tmp_path):
@@ -118,7 +118,7 @@ def test_standby_claims_nothing_until_it_could_serve(serve, main, tmp_path):
     paste("rewinddb demote", server)
     file, secret, port = tmp_path / "standby.yaml", tmp_path / "secret", free_port()
     weekly = {"name": "weekly", "cron": "0 5 * * 0"}
-    file.write_text(json.dumps({"bootstrap": {"key_file": str(key)}, "backup": {"schedules": [weekly]}}))
+    file.write_text(json.dumps({"backup": {"vaults": [main | {"key_file": str(key)}], "schedules": [weekly]}}))
     flags = ("--config", str(file), "--secret-file", str(secret), "--cluster-port", str(port))
     with (
         Standby(tmp_path / "standby", main["url"], *flags) as standby,
@@ -136,3 +136,29 @@ def test_standby_claims_nothing_until_it_could_serve(serve, main, tmp_path):
         wait_until(lambda: SYSTEM.table("backup_schedules")["name"].contains("weekly").run(conn))
     without_key = run_cli("backups", "--vault", main["url"], expect=1).stderr
     assert "Give the key file" in without_key and "cluster=" not in without_key
+
+
+def test_key_that_protects_nothing_or_recovers_nothing_is_critical(serve, main, tmp_path):
+    key, other = (str(tmp_path / name) for name in ("key", "other"))
+    for file in (key, other):
+        run_cli("vault", "key", file)
+    server, conn = serve("data", main | {"key_file": None})
+    wait_for_one_backup(conn)
+    assert "`key_file`" in paste("rewinddb status", server, expect=1)
+    assert ", not encrypted" in paste("rewinddb vault list", server)
+    server.stop()
+
+    server, conn = serve("data", main | {"key_file": key}, bootstrap={"vault": main["url"], "key_file": other})
+    [issue] = issues(conn, "backup_settings_differ")
+    assert issue["critical"]
+    paste("rewinddb drill", server)  # a key does not keep a recovery from reading what is unencrypted
+    for command in re.findall("`(rewinddb [^`]*)`", issue["description"]):
+        paste(command, server)
+    assert ", encrypted" in paste("rewinddb vault list", server)
+    assert "not in the keyring" in paste("rewinddb drill", server, expect=1)
+    assert [one["critical"] for one in issues(conn, "bootstrap_vault_unused")] == [True]
+    server.stop()
+
+    server, conn = serve("data", main | {"key_file": key}, bootstrap={"vault": main["url"]})
+    paste("rewinddb drill", server)
+    paste("rewinddb status", server)

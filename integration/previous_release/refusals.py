@@ -6,6 +6,14 @@ commands and terms, such as change streams, cannot break a program and are not l
 """
 
 REFUSALS = {
+    "test_checks_pass_for_an_alias_of_the_vault_and_for_staging_with_its_own": (
+        "`drill` and `status` fail if the `bootstrap` settings would not recover the cluster.",
+        "`status` fails if the settings mention a key for a vault that has none.",
+        "A server that has twice seen the vault's cluster write waits for a demotion or a restart.",
+    ),
+    "test_survivor_with_every_write_is_promoted": (
+        "If a survivor lacks archived writes, `status` and the vault's URL fail until `promote --discard`.",
+    ),
     "test_feeds_of_the_leaders_state_stay_open": (
         "A feed on `vaults`, `sources` or `alert_targets` ends when the leader changes. It used to fall silent.",
     ),

@@ -305,3 +305,46 @@ def test_declared_vault_is_created_and_a_complete_copy_of_it_bootstraps(start, t
     flags = "--config", str(file), "--bootstrap-vault", copy
     rebuilt = start(*flags, data_dir=tmp_path / "rebuilt", command=patched(COMMAND, "fast_standby"))
     assert keys_in(rebuilt.connect()) == set(keys)
+
+
+def test_checks_pass_for_an_alias_of_the_vault_and_for_staging_with_its_own(start, tmp_path):
+    def check(server):
+        with steady_writes(server.connect, EVENTS):
+            done(server.connect())
+            command(server, "drill")
+            command(server, "status")
+
+    main, alias, own = (tmp_path / name for name in ("main", "alias", "own"))
+    main.mkdir(0o700)
+    alias.symlink_to(main)
+    production = start("--bootstrap-vault", str(alias))
+    r.table_create("events").run(conn := production.connect())
+    add_vault(conn, main.as_uri(), "main")
+    check(production)
+    production.stop()
+    (file := tmp_path / "own.yaml").write_text(
+        json.dumps({"backup": {"vaults": [{"name": "own", "url": own.as_uri()}]}})
+    )
+    flags = "--config", str(file), "--bootstrap-vault", str(main)
+    staging = start(*flags, data_dir=tmp_path / "staging")
+    wait_until(lambda: "own:" in command(staging, "vault", "list"), "its own vault")
+    check(staging)
+    command(staging, "vault", "remove", "main")
+    check(staging)
+    staging.stop()
+    check(start(*flags, "--as-new-cluster", data_dir=tmp_path / "staging"))
+
+
+def test_survivor_with_every_write_is_promoted(tmp_path):
+    with closing(Cluster(tmp_path).grow(2)) as cluster:  # each commit needs both
+        lost, survivor = cluster.members
+        r.table_create("events").run(conn := lost.connect())
+        with steady_writes(lost.connect, EVENTS) as keys:
+            add_vault(conn, (tmp_path / "vault").as_uri())
+            done(conn)
+        for member in cluster.members:
+            member.kill()
+        assert keys_in(survivor.start("--as-new-cluster").connect()) == set(keys)
+        with steady_writes(survivor.connect, EVENTS):
+            for word in ("promote", "backup", "drill", "status"):
+                command(survivor.process, word)

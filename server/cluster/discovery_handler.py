@@ -95,8 +95,8 @@ class DiscoveryHandler:
             raise JoinRefused("This member has just started.")
         if cluster.leader_id is None:
             raise JoinRefused(
-                "It currently has no majority. If most of its members are permanently lost, restart all servers "
-                "with --as-new-cluster (docs/disaster-recovery.md)."
+                "It currently has no majority. If most of its members are permanently lost, and no vault has later "
+                "writes, restart all servers with --as-new-cluster (docs/disaster-recovery.md)."
             )
         is_learner = False
         for member in list(cluster.members.values()):

@@ -7,6 +7,7 @@ from typing import Any
 import msgspec
 
 from rewinddb.conf.settings import Settings
+from rewinddb.model.succession import TermEnds
 from rewinddb.server.cluster.discovery_protocol import AcceptorState
 from rewinddb.server.cluster.join import advertised_address
 from rewinddb.server.host.data_directory import DataDirectory
@@ -32,6 +33,7 @@ class DiscoveryState(msgspec.Struct, frozen=True):
         listed: the entries at this and earlier startups, until their members are removed.
         had_flag: whether the last startup had `--as-new-cluster`; None if its version did not record that.
         predecessor: the ID of the lost cluster that this directory was recovered from.
+        survivor_log: where its log ended then.
         residence: where this member was last in contact with a leader; None if its version did not record that.
     """
 
@@ -41,6 +43,7 @@ class DiscoveryState(msgspec.Struct, frozen=True):
     had_flag: bool | None = None
     predecessor: str = ""
     residence: Residence | None = None
+    survivor_log: TermEnds = ()
 
 
 def current_residence(settings: Settings, directory: DataDirectory) -> Residence:

@@ -67,8 +67,8 @@ issues:
   backup_vault_of_other_cluster: "This cluster has no vault, and another cluster's vault was refused within the last hour.
     [Your data may be there](disaster-recovery.md#all-disks-are-lost)"
   backup_not_set_up: A vault or schedule [in the settings file](backup.md#in-the-settings-file) could not be added. The leader keeps trying
-  backup_settings_differ: A vault or schedule differs from a server's settings file. Correct the file, or run the command that the issue names
-  bootstrap_vault_unused: "`bootstrap.vault` is not one of the cluster's vaults. [Your data may be there](disaster-recovery.md#rebuild-from-the-vault)"
+  backup_settings_differ: A vault or schedule differs from a server's settings file. Correct the file, or run the command that the issue names. Critical if that leaves a vault unencrypted
+  bootstrap_vault_unused: "`bootstrap.vault` is not one of the cluster's vaults. [Your data may be there](disaster-recovery.md#rebuild-from-the-vault). Critical if the `bootstrap` settings would not recover the cluster's backups"
   backup_vault_secret: A vault's `options` or `url` contain a secret. Replace the credential and move it to `options_file`
   backup_vault_unavailable: "The log cannot be archived to a vault. See [Troubleshooting](troubleshooting.md#vaults-and-backups)"
   backup_verify_failed: The last [verification](verification.md) failed
@@ -86,7 +86,8 @@ issues:
   certificate_expires: A certificate expires within two weeks. Critical once it has expired
   certificate_unusable: A reloaded certificate is unusable, so the previous one remains in use
   clock_leap: "The system clock jumped away from [log time](clocks.md)"
-  cluster_has_rival: "Another cluster [competes for this one's vault](succession.md#rivals). Critical while both write, or if the vault's URL does not lead to this cluster"
+  cluster_not_promoted: "The cluster comes from a [recovery](disaster-recovery.md). If that was intended, run `rewinddb promote`"
+  cluster_has_rival: "Another cluster [competes for this one's vault](succession.md#rivals). Critical while both write, if a survivor lacks archived writes, or if the vault's URL does not lead to this cluster"
   cluster_role_unknown: "A vault has not answered since the server started, so the cluster [may have been replaced](succession.md#the-replaced-cluster). Repair or remove the vault"
   replication_ended: "This cluster does not [continue its predecessor's live replication](succession.md#live-replication). Run `rewinddb replicate`"
   cluster_not_current: "This cluster is read-only, because it was [demoted or replaced](succession.md#the-replaced-cluster)"

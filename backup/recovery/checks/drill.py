@@ -45,7 +45,9 @@ log = logging.getLogger("rewinddb.backup")
 RIVALS_HINT: Final = "If another cluster competes for the vault, `rewinddb status` says how to settle that."
 
 
-def drill(vault: WritableVault, scratch: Path, progress: Progress, url: str | None = None) -> DrillReport:
+def drill(
+    vault: WritableVault, scratch: Path, progress: Progress, url: str | None = None, source: Vault | None = None
+) -> DrillReport:
     """Runs a drill in the directory `scratch`, and returns its report.
 
     Raises the errors of a recovery. A damaged base backup is marked in the vault.
@@ -53,9 +55,10 @@ def drill(vault: WritableVault, scratch: Path, progress: Progress, url: str | No
     Args:
         vault: the location of the cluster that the recovery must find.
         url: where the recovery begins; None for the cluster's `Lineage.recovery_url`.
+        source: that location with the key and credentials of the recovery, if it has its own.
     """
     began_s = time.monotonic()
-    planned = plan_latest(_find_location(vault, url))
+    planned = plan_latest(_find_location(source or vault, url))
     plan, holder = planned.plan, planned.known.vaults[planned.plan.image.cluster_id]
     check_free_space(scratch, plan.image.row_bytes)
     report = VerifyReport("rows")
@@ -115,7 +118,7 @@ def _find_location(vault: Vault, url: str | None) -> Vault:
 def _for_marking(vault: WritableVault, holder: Vault) -> WritableVault:
     """Opens the location of the restored base backup."""
     predecessors = None if holder.url == vault.url.rstrip("/") else find_predecessors(vault)
-    return vault if predecessors is None else WritableVault(holder, predecessors)
+    return vault if predecessors is None else WritableVault(vault.at(holder.url), predecessors)
 
 
 def _plan_from_previous_image(contents: VaultContents, image: BaseState) -> ReplayPlan | None:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, Generic, NamedTuple, TypeVar
 
+from rewinddb.backup.service.declared.bootstrap_access import bootstrap_url
 from rewinddb.backup.service.documents import (
     SCHEDULES,
     VAULTS,
@@ -20,7 +21,7 @@ from rewinddb.backup.service.documents import (
 from rewinddb.backup.service.tables import SCHEDULE_FIELDS, VAULT_FIELDS, check_key_names
 from rewinddb.backup.vaults.format.access import check_no_secrets
 from rewinddb.backup.vaults.planning.successors import base_url
-from rewinddb.conf.settings import Backup
+from rewinddb.conf.settings import Backup, Bootstrap, Settings
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row
 from rewinddb.model.errors import BadSetting, ReqlError
@@ -28,6 +29,7 @@ from rewinddb.model.suggestions import did_you_mean
 
 DeclaredT = TypeVar("DeclaredT", VaultDocument, ScheduleDocument)
 
+KEY_FIELDS: Final = ("key_file", "passphrase_file")
 SWITCHES: Final = ("pause", "enabled")  # commands turn these, so they are compared only if the file sets them
 
 
@@ -92,6 +94,35 @@ def parse_declarations(settings: Backup) -> Declarations:
     if errors:
         raise BadSetting("\n".join(errors))
     return Declarations(vaults, schedules) if settings.enabled else Declarations([], [])
+
+
+def declaration_warnings(settings: Settings) -> Iterator[str]:
+    """Yields the likely mistakes in valid entries, such as a line that a template has left blank."""
+    for entry in parse_declarations(settings.backup).vaults:
+        if mention := unused_key(entry.document, entry.row, settings.bootstrap):
+            yield f"The {entry.title} is declared without encryption, although {mention}. Give its entry a key."
+        for name, value in {**entry.row, **(entry.row.get("retention") or {})}.items():
+            if value is None and name not in KEY_FIELDS:
+                yield f"`{name}` of the {entry.title} is blank, and has no effect."
+
+
+def unused_key(vault: VaultDocument, declared: Row, bootstrap: Bootstrap) -> str:
+    """Says where the settings mention a key for a vault that has none. Returns "" if there is no such mention."""
+    if vault.key_file or vault.passphrase_file:
+        return ""
+    for name in sorted(KEY_FIELDS, key=lambda name: not declared.get(name)):
+        if name in declared:
+            return f"its `{name}` in the settings is {declared[name] or 'blank'}"
+        if getattr(bootstrap, name) and bootstrap_base_url(bootstrap) == base_url(vault.url):
+            return f"bootstrap.{name} names a key for its URL"
+    return ""
+
+
+def bootstrap_base_url(settings: Bootstrap) -> str:
+    try:
+        return settings.vault and base_url(bootstrap_url(settings))
+    except BadSetting:  # a server with data starts whatever the setting is, and reports it
+        return settings.vault
 
 
 def is_in_vault(stored: VaultDocument, url: str) -> bool:

@@ -7,33 +7,34 @@ from __future__ import annotations
 
 import json
 import logging
-import shlex
 from collections.abc import Iterator
 from typing import Final
 
 from rewinddb.backup.service.archiver import OK
+from rewinddb.backup.service.declared.bootstrap_check import BootstrapCheck
 from rewinddb.backup.service.declared.entries import (
+    KEY_FIELDS,
     DeclaredT,
     Entry,
     insert_command,
     parse_declarations,
     stored_schedule,
     stored_vault,
+    unused_key,
 )
-from rewinddb.backup.service.declared.vault_jobs import FindOtherOwner
+from rewinddb.backup.service.declared.vault_jobs import CHECK_TIMEOUT_S, FindOtherOwner
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, ScheduleDocument, VaultDocument, new_backup
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.succession.first_backup import MAX_DELAY_S, MIN_DELAY_S
 from rewinddb.backup.service.tables import CHECK_PLACE
 from rewinddb.backup.vaults.format.access import VaultRef
 from rewinddb.backup.vaults.format.claims import NewestClaim
-from rewinddb.backup.vaults.format.locations import absolute_url, directory_url
-from rewinddb.backup.vaults.planning.successors import base_url, cluster_location
+from rewinddb.backup.vaults.planning.successors import cluster_location
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect
-from rewinddb.model.errors import BadSetting, ReqlError, RewindError
+from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.model.succession import handover_of
 from rewinddb.server.cluster.member_queries import insert_row
@@ -47,7 +48,6 @@ log = logging.getLogger("rewinddb.backup")
 REQUESTED_BY: Final = "settings"
 FIRST_RETRY_S: Final = 2.0
 MAX_RETRY_S: Final = 30.0
-CHECK_TIMEOUT_S: Final = 60.0
 LEADER_WAIT_S: Final = 60.0  # after which a follower reports a row that the leader has not created
 NOT_CREATED: Final = "backup_not_set_up"
 
@@ -61,7 +61,7 @@ class DeclaredBackups:
         self._documents = server.documents
         self._seconds = server.launcher.seconds
         self._declared = parse_declarations(server.settings.backup)
-        self._bootstrap_url = _as_base_url(server.settings.bootstrap.vault)
+        self._bootstrap = backups.tasks.recovery_file = BootstrapCheck(server)
         self._errors: dict[str, str] = {}  # why a row could not be created, by the entry's title
         self._logged: set[str] = set()
         self._creation = BackgroundTask("adding the declared vaults and schedules", log, seconds=self._seconds)
@@ -82,6 +82,7 @@ class DeclaredBackups:
         if self._may_write and self._backup.is_due and self._without_backup(self._documents.catalog()):
             self._backup.postpone(self._backup_backoff.next_delay_s())
             self._backup.start(self._documents.change, self._first_backup)
+        self._bootstrap.tick()
         self.log_new_issues()
 
     def issues(self) -> Iterator[Issue]:
@@ -91,7 +92,8 @@ class DeclaredBackups:
             yield from self._entry_issues(vault, stored_vault(vault, catalog))
         for schedule in self._declared.schedules:
             yield from self._entry_issues(schedule, stored_schedule(schedule, catalog))
-        yield from self._bootstrap_issues(catalog)
+        yield from self._key_issues(catalog)
+        yield from self._bootstrap.issues()
 
     def log_new_issues(self) -> None:
         current = {issue.description for issue in self.issues()}
@@ -213,7 +215,13 @@ class DeclaredBackups:
                 )
                 if "url" in differences:
                     text += " The new location must be empty or this cluster's own, and then needs `rewinddb backup`."
-                yield Issue("backup_settings_differ", entry.title, False, text, {**info, "fields": [*differences]})
+                keys = [getattr(entry.document, name) for name in KEY_FIELDS if differences.keys() & KEY_FIELDS]
+                lacks_key = any(keys) and not any(getattr(stored, name) for name in KEY_FIELDS)
+                if lacks_key:
+                    text += " Until then, its backups are not encrypted. Afterwards, run `rewinddb backup --full`."
+                elif keys and not any(keys):
+                    text += " That command turns encryption off."
+                yield Issue("backup_settings_differ", entry.title, lacks_key, text, {**info, "fields": [*differences]})
         elif error := self._errors.get(entry.title):
             text = f"The {entry.title} of the settings file could not be added, and is tried again. {error}"
             yield Issue(NOT_CREATED, entry.title, entry.table == VAULTS.name, text, {**info, "error": error})
@@ -224,28 +232,24 @@ class DeclaredBackups:
             )
             yield Issue(NOT_CREATED, entry.title, False, text, {**info, "error": None})
 
-    def _bootstrap_issues(self, catalog: Catalog) -> Iterator[Issue]:
-        """Reports a bootstrap vault that the cluster lacks. One that is about to be added has its own issue."""
-        if not (url := self._bootstrap_url):
-            return
-        vaults = [*VAULTS.all(catalog).values(), *(entry.document for entry in self._missing_vaults())]
-        if all(base_url(vault.url) != url for vault in vaults):
-            settings, words = self._server.settings.bootstrap, ["rewinddb", "vault", "add", "bootstrap", url]
-            for name in ("key_file", "passphrase_file", "options_file"):
-                words += [f"--{name.replace('_', '-')}", file] if (file := getattr(settings, name)) else []
-            text = (
-                f"bootstrap.vault is {url}, which is not a vault of this cluster, so a recovery would not find this "
-                "cluster's data there. To restore what it holds, start all servers with empty data directories. If "
-                f"it is empty, run `{shlex.join(words)}` and `rewinddb backup`."
-            )
-            yield Issue("bootstrap_vault_unused", "", False, text, {"url": url})
-
-
-def _as_base_url(text: str) -> str:
-    try:
-        return text and base_url(absolute_url(text) if "://" in text else directory_url(text))
-    except BadSetting:  # a server with data starts whatever the setting is, and reports it as unused
-        return text
+    def _key_issues(self, catalog: Catalog) -> Iterator[Issue]:
+        """Reports the unencrypted vaults for which the file mentions a key without declaring one."""
+        rows = {vault.id: one.row for one in self._declared.vaults if (vault := stored_vault(one, catalog))}
+        for vault in VAULTS.all(catalog).values():
+            row = rows.get(vault.id, {})
+            if not any(map(row.get, KEY_FIELDS)) and (
+                mention := unused_key(vault, row, self._server.settings.bootstrap)
+            ):
+                text = (
+                    f"The vault {vault.name} is not encrypted, although {mention}. Name its key in backup.vaults, or "
+                    "delete that line if it needs none, and restart."
+                )
+                info = {
+                    "table": VAULTS.name,
+                    "name": vault.name,
+                    "fields": [name for name in KEY_FIELDS if name in mention],
+                }
+                yield Issue("backup_settings_differ", f"key of vault {vault.name}", True, text, info)
 
 
 def _describe_owner(url: str, owner: str) -> str:

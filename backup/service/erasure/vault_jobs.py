@@ -64,7 +64,7 @@ class FindOtherClusters(WriteRequest[list[OtherCluster]], tag="find_other_cluste
 def find_other_clusters(request: FindOtherClusters, pipe: SimplePipe) -> list[OtherCluster]:
     vault = request.writer.attach(request.vault.open())
     lineage = read_lineage(vault.url, vault.at)
-    own, found = own_archive(lineage, vault.url, request.succession), []
+    own, found = own_archive(lineage, vault, request.succession), []
     protections = Predecessors(vault, lineage, own).protections(request.uptime_s)
     for archive in lineage.archives:
         if archive != own and (archive.has_data or vault.at(archive.url).files(IMAGES)):

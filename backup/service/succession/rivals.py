@@ -14,7 +14,8 @@ Invariant: a cluster that may be a copy or a rehearsal is never advised to run a
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Iterator
+import shlex
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from math import inf
 from typing import Final
@@ -26,6 +27,7 @@ from rewinddb.backup.service.succession.fence import Fence
 from rewinddb.backup.service.succession.vault_jobs import FindRelatives, Standing
 from rewinddb.backup.vaults.archiving.archive_job import MARK_INTERVAL_S
 from rewinddb.backup.vaults.planning.lineage import ID_DIGITS, Relative
+from rewinddb.backup.vaults.planning.successors import base_url
 from rewinddb.model.issue import Issue
 from rewinddb.model.succession import handover_of
 from rewinddb.server.host.background_task import BackgroundTask
@@ -42,6 +44,7 @@ COPY_ADVICE: Final = (
     "it with `rewinddb serve --as-new-cluster`. Only if it is a recovery that replaces the other cluster for good, run "
     "`rewinddb promote`, which says what that would discard."
 )
+SURVIVOR_ADVICE: Final = "If that cluster is lost for good, then run `rewinddb promote`, which asks for --discard."
 
 
 def promote_command(discarded: Iterable[str]) -> str:
@@ -64,9 +67,13 @@ class _VaultCheck:
 
 
 class Rivals:
-    """Checks the vaults on the leader, and keeps the last result of each. Call `tick` once per second."""
+    """Checks the vaults on the leader, and keeps the last result of each. Call `tick` once per second.
 
-    def __init__(self, backups: BackupService, fence: Fence) -> None:
+    `driver_address` returns this server's host:port for drivers.
+    """
+
+    def __init__(self, backups: BackupService, fence: Fence, driver_address: Callable[[], str]) -> None:
+        self._driver_address = driver_address
         self._backups = backups
         self._fence = fence
         self._checks: dict[str, _VaultCheck] = {}  # by vault ID
@@ -108,6 +115,23 @@ class Rivals:
         is_discarded = any(state.cluster_id in one.content.discarded for one in self._fence.claims.values() if one)
         return promote_command(() if self._may_be_copy or is_discarded or discarded & earlier else discarded)
 
+    def rescue_advice(self, found: Iterable[tuple[VaultDocument, Relative]]) -> str:
+        """Says how to copy the writes of other clusters into this one, from the vault that has the most of each."""
+        longest = {one.cluster_id: (vault, one) for vault, one in sorted(found, key=lambda pair: pair[1].last_index)}
+        return " ".join(
+            _rescue_advice(vault, one, self._driver_address())
+            for vault, one in longest.values()
+            if one.last_index > (one.shared_index or 0)
+        )
+
+    def describe_unrestored(self, found: Iterable[tuple[VaultDocument, Relative]]) -> str:
+        """Reports entries that a recovery has left behind in a second vault, or beyond a gap. Returns "" for none."""
+        state = self._fence.stored
+        if state.is_survivor or not self._may_be_copy:
+            return ""
+        stopped = (pair for pair in found if pair[1].cluster_id == state.predecessor and not pair[1].is_rival)
+        return self.rescue_advice(stopped)
+
     @property
     def _interval_s(self) -> float:
         has_paused = any(vault.pause for vault in self._backups.documents.all(VAULTS).values())
@@ -144,7 +168,14 @@ class Rivals:
             is_writing = check.is_writing(rival.cluster_id)
             if rival.cluster_id not in reported and (rival.is_rival or is_writing):
                 reported.add(rival.cluster_id)
-                yield _rival_issue(vault, rival, check, COPY_ADVICE if self._may_be_copy else _advice(command))
+                rescue = self.rescue_advice(
+                    pair for pair in self._relatives() if pair[1].cluster_id == rival.cluster_id
+                )
+                is_behind = self._fence.stored.is_survivor and rival.is_independent and not is_writing
+                advice = SURVIVOR_ADVICE if is_behind else COPY_ADVICE if self._may_be_copy else _advice(command)
+                yield _rival_issue(vault, rival, check, f"{rescue} {advice}", is_behind=is_behind)
+        if not reported:
+            yield from self._unpromoted_issues()
         for vault, standing in self.standings():
             if standing.misdirection and not reported and vault.id not in self._fence.problems:
                 text = f"The URL of vault {vault.name} does not lead to this cluster. {standing.misdirection}"
@@ -158,6 +189,30 @@ class Rivals:
                 )
                 info = {"vault": vault.name, "cluster_id": claim.cluster_id, "is_writing": False}
                 yield Issue("cluster_has_rival", f"claim {key}", False, text, info)
+
+    def _unpromoted_issues(self) -> Iterator[Issue]:
+        """Reports a recovery until an operator confirms it, since an empty mount point is enough to cause one."""
+        state = self._fence.stored
+        # A promoted standby knows that its claim number is its own only once it has read a vault.
+        may_have_claim = state.number > 0 and not self._predecessors()
+        may_have_claim |= any(one and one.cluster_id == state.cluster_id for one in self._fence.claims.values())
+        if state.ancestry is None or not self._checks or not self._may_be_copy or may_have_claim:
+            return
+        origin = (
+            "a surviving member" if state.is_survivor else f"the backups, up to log index {state.ancestry.fork_index},"
+        )
+        sentences = (
+            f"This cluster was recovered from {origin} of the cluster {state.predecessor}. If nobody intended that, "
+            "check that the data volumes are mounted.",
+            self.describe_unrestored(self._relatives()),
+            "If that cluster is gone for good, run `rewinddb promote`. If this one is a copy, such as for staging, "
+            "restart it with `rewinddb serve --as-new-cluster` instead.",
+        )
+        info = {"predecessor": state.predecessor, "fork_index": state.ancestry.fork_index}
+        yield Issue("cluster_not_promoted", "", False, " ".join(filter(None, sentences)), info)
+
+    def _relatives(self) -> Iterator[tuple[VaultDocument, Relative]]:
+        return ((vault, one) for vault, _, one in self._found())
 
     def _found(self) -> Iterator[tuple[VaultDocument, _VaultCheck, Relative]]:
         vaults = self._backups.documents.all(VAULTS)
@@ -185,9 +240,24 @@ def _advice(command: str) -> str:
     return f"If this cluster is the current one, run `{command}`, which makes the other one read-only."
 
 
-def _rival_issue(vault: VaultDocument, rival: Relative, check: _VaultCheck, advice: str) -> Issue:
+def _rescue_advice(vault: VaultDocument, other: Relative, address: str) -> str:
+    short_id = other.cluster_id[:ID_DIGITS]
+    words = ["rewinddb", "restore", "--vault", f"{base_url(vault.url)}/cluster={short_id}"]
+    files = {"key": vault.key_file, "passphrase-file": vault.passphrase_file, "options": vault.options_file}
+    words += [word for flag, file in files.items() if file for word in (f"--vault-{flag}", file)]
+    since = "TIME" if other.shared_index is None else f"index:{other.shared_index}"
+    words += ["--to", "latest", "--since", since, "--into", f"rethinkdb://admin@{address}"]
+    return (
+        f"Vault {vault.name} has log entries of {short_id}, up to {other.last_index}, that this cluster lacks. Unless "
+        f"they come from a test, rescue their rows, while this cluster accepts writes, with `{shlex.join(words)}`."
+    )
+
+
+def _rival_issue(vault: VaultDocument, rival: Relative, check: _VaultCheck, advice: str, *, is_behind: bool) -> Issue:
     is_writing, is_misdirected = check.is_writing(rival.cluster_id), bool(check.standing.misdirection)
-    if rival.is_predecessor:
+    if is_behind:
+        text = f"This cluster comes from a member of the cluster {rival.cluster_id} that had missed writes."
+    elif rival.is_predecessor:
         activity = "still runs, and archives" if is_writing else "has continued to archive"
         text = f"The cluster {rival.cluster_id}, from which this one comes, {activity} into {rival.url}."
     elif is_writing:
@@ -197,4 +267,10 @@ def _rival_issue(vault: VaultDocument, rival: Relative, check: _VaultCheck, advi
     if is_misdirected:
         text += f" Restores and standbys that use the URL of vault {vault.name} fail, or take another cluster."
     info = {"vault": vault.name, "cluster_id": rival.cluster_id, "is_writing": is_writing}
-    return Issue("cluster_has_rival", rival.cluster_id, is_writing or is_misdirected, f"{text} {advice}", info)
+    return Issue(
+        "cluster_has_rival",
+        rival.cluster_id,
+        is_writing or is_misdirected or is_behind,
+        f"{text} {advice.lstrip()}",
+        info,
+    )

@@ -29,7 +29,7 @@ from rewinddb.backup.service.succession.vault_jobs import FamilyView, InspectFam
 from rewinddb.backup.service.vault_progress import VaultBehind
 from rewinddb.backup.vaults.archiving.writers import ServerJob
 from rewinddb.backup.vaults.format.claims import Claim, ClaimName
-from rewinddb.backup.vaults.planning.lineage import ID_DIGITS, build_claim
+from rewinddb.backup.vaults.planning.lineage import ID_DIGITS, Relative, build_claim
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
@@ -41,7 +41,7 @@ CATCH_UP_TIMEOUT_S: Final = 10.0  # before a demotion stops writes
 ARCHIVE_TIMEOUT_S: Final = 60.0
 MAX_PROMOTION_WAIT_MS: Final = 120_000  # in the queue, behind a demotion
 COPY_WARNING: Final = (
-    " This cluster was started from its backups. If that one is production and this one a copy, do not: restart this "
+    " This cluster was started from its data. If that one is production and this one a copy, do not: restart this "
     "one with `rewinddb serve --as-new-cluster` instead."
 )
 
@@ -105,7 +105,10 @@ class RoleChanger:
         if job.row.attempt or waited_ms > MAX_PROMOTION_WAIT_MS:
             raise RewindError("The promotion was interrupted.", "Run `rewinddb promote` again.")
         views = await job.wait_for(self._inspect())
-        self._check_discarded(job.row.discard, views.values())
+        inspected = (vault for vault in self._vaults() if vault.id in views)
+        relatives = [(vault, one) for vault in inspected for one in views[vault.id].standing.relatives]
+        self._check_discarded(job.row.discard, views.values(), relatives)
+        unrestored = self._rivals.describe_unrestored(relatives)
         if any(view.lease_error for view in views.values()) and not self._fence.state.is_current:
             with self._backups.archiver.resumed():  # it takes the lease over, as after a move of the data directory
                 await job.wait_for(self._archive(self._backups.state.archivable_index, ARCHIVE_TIMEOUT_S))
@@ -120,13 +123,15 @@ class RoleChanger:
         )
         job.disable_cancel()
         won = await self._backups.tasks.wait_for(self._backups.launcher.start(request))
-        row = replace(job.row, claim=won.number, resumed_source=resumption.url, warnings=list(resumption.warnings))
+        warnings = [*resumption.warnings, *filter(None, [unrestored])]
+        row = replace(job.row, claim=won.number, resumed_source=resumption.url, warnings=warnings)
 
         def effects(catalog: Catalog) -> list[Effect]:
             backup = new_backup(won.emptied, self._documents.now_ms(), row.requested_by)
             queued = [BACKUPS.put(catalog, backup.id, backup)] if won.emptied else []
             return [
                 *self._fence.promotion_effects(won.number, catalog),
+                replace(handover_of(catalog, state.cluster_id), claim=content, number=won.number).put(catalog),
                 *_confirm_places(catalog),
                 *queued,
                 *resumption.effects(catalog),
@@ -137,7 +142,9 @@ class RoleChanger:
         self._rivals.invalidate()
         return row
 
-    def _check_discarded(self, prefixes: Sequence[str], views: Iterable[FamilyView]) -> None:
+    def _check_discarded(
+        self, prefixes: Sequence[str], views: Iterable[FamilyView], relatives: Sequence[tuple[VaultDocument, Relative]]
+    ) -> None:
         """Raises RewindError unless --discard names every cluster whose writes are given up, and no unknown one."""
         state = self._fence.state
         required = {
@@ -154,8 +161,10 @@ class RoleChanger:
         required.discard(state.cluster_id)
         if missing := sorted(one for one in required if not one.startswith(tuple(prefixes))):
             warning = COPY_WARNING if state.predecessor in missing or state.family in missing else ""
+            rescue = self._rivals.rescue_advice(pair for pair in relatives if pair[1].cluster_id in missing)
             raise RewindError(
-                f"This would replace the cluster {' and '.join(missing)}, whose writes are not in this one.",
+                f"This would replace the cluster {' and '.join(missing)}, whose writes are not in this one. "
+                f"{rescue}".rstrip(),
                 f"To make it read-only and discard those writes, run `{promote_command(required)}`.{warning}",
             )
         for prefix in prefixes:

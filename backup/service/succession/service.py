@@ -54,7 +54,7 @@ class SuccessionService:
         self._backups = backups
         self._end_feeds = end_feeds
         self.fence = Fence(server, self._on_change)
-        self._rivals = Rivals(backups, self.fence)
+        self._rivals = Rivals(backups, self.fence, self._driver_address)
         self._delivery = ClaimDelivery(backups, self.fence, self._rivals)
         self._handover = HandoverRecorder(backups, self.fence, self._rivals)
         writers = RunningWriters(server, backups)
@@ -87,6 +87,12 @@ class SuccessionService:
         if may_back_up and any(first_backup_effects(documents.catalog(), documents.now_ms())):
             queued = documents.change(lambda catalog: first_backup_effects(catalog, documents.now_ms()))
             queued.addErrback(ignore_logged_failure)
+
+    def _driver_address(self) -> str:
+        cluster, port = self._server.cluster, self._server.settings.driver.port
+        if (member := cluster.members.get(cluster.member_id)) is None:
+            return f"localhost:{port}"
+        return f"{member.address.rpartition(':')[0] or 'localhost'}:{member.about.get('driver_port', port)}"
 
     def _on_change(self, state: Succession) -> None:
         """Holds backups and vault tasks while the cluster is read-only."""

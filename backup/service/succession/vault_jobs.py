@@ -199,10 +199,10 @@ def _may_be_emptied(ref: VaultRef) -> bool:
 
 
 def _standing(vault: Vault, succession: Succession, known: Sequence[ClusterArchive] = ()) -> Standing:
-    if not nested_locations(vault.url, vault.at):
+    if not succession.is_survivor and not nested_locations(vault.url, vault.at):
         return Standing()
     lineage = read_lineage(vault.url, vault.at, Lineage(base_url(vault.url), known))
-    own = own_archive(lineage, vault.url, succession)
+    own = own_archive(lineage, vault, succession)
     inherited = list(dropwhile(lambda one: not one.archive.has_data, lineage.inherited(own)))
     with_data = [one for one in inherited if one.archive.has_data]
     return Standing(

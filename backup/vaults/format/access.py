@@ -11,7 +11,7 @@ import os
 import re
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import asdict, dataclass, field, fields, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -72,6 +72,10 @@ class VaultAccess:
             if file := getattr(self, name):
                 object.__setattr__(self, name, str(Path(expand_home(file)).absolute()))
 
+    @property
+    def is_encrypted(self) -> bool:
+        return bool(self.key_file or self.passphrase_file)
+
     def as_plain(self) -> dict[str, Any]:
         """Serializes the settings for a worker's request; `parse_access` is the inverse."""
         return asdict(self)
@@ -125,11 +129,10 @@ def open_vault(access: VaultAccess, *, retries: bool = True, is_patient: bool = 
     )
 
 
-def check_files(access: VaultAccess) -> None:
+def check_files(access: VaultAccess, *, with_variables: bool = False) -> None:
     """Raises BadSetting unless a vault's key and option files can be used on this machine."""
     _keyring(access)
-    with _translate_file_errors(access):
-        _read_options_file(access.options_file)
+    _client_options(access if with_variables else replace(access, environment={}))
 
 
 def _keyring(access: VaultAccess) -> Keyring:

@@ -158,6 +158,7 @@ class Relative(Struct, frozen=True, kw_only=True):
     Attributes:
         is_independent: see `Inherited`.
         last_index, end_ms: the end of its archived log.
+        shared_index: the last entry that both clusters have; None if its archived log does not lead back there.
     """
 
     cluster_id: str
@@ -167,6 +168,7 @@ class Relative(Struct, frozen=True, kw_only=True):
     is_discarded: bool
     last_index: int
     end_ms: int
+    shared_index: int | None
 
     @property
     def is_rival(self) -> bool:
@@ -363,6 +365,7 @@ class Lineage:
                 is_discarded=one.cluster_id in self.discarded,
                 last_index=one.last_index,
                 end_ms=max(one.end_ms, one.created_ms),
+                shared_index=self._shared_index(archive, one),
             )
             for one in self.archives
             if one.cluster_id != archive.cluster_id
@@ -482,6 +485,12 @@ class Lineage:
         remaining = (one for one in self.archives if one.cluster_id not in self.discarded)
         return [one for one in remaining if one.predecessor and self.named(one.predecessor) is None]
 
+    def _shared_index(self, archive: ClusterArchive, other: ClusterArchive) -> int | None:
+        own, others = ({one, *self.predecessors(one)} for one in (archive, other))
+        forks = [one.fork_index or one.predecessor_index for one in own - others]
+        forks += [one.fork_index for one in others - own]
+        return None if None in forks else min(filter(None, forks), default=None)
+
     def _holder(self, claim: NewestClaim) -> ClusterArchive | None:
         """Returns the cluster that wrote a claim, or its nearest ancestor if the promotion created no location."""
         ids = (claim.cluster_id, claim.content.predecessor, *claim.content.ancestors)
@@ -553,6 +562,8 @@ class Lineage:
         if len(candidates) > 1:
             raise self._ambiguous(f"Several clusters were recovered from {current.cluster_id}")
         if any(one.is_independent for one in self.inherited(candidates[0]) if one.archive == current):
+            if (ancestry := candidates[0].ancestry) is not None and ancestry.predecessor_ms == 0:
+                raise self._ambiguous(f"{current.cluster_id} has writes that its surviving member lacks")
             raise self._ambiguous(f"{current.cluster_id} kept writing after another cluster was recovered from it")
         return candidates[0]
 

@@ -26,7 +26,9 @@ from rewinddb.backup.vaults.format.vault import LABEL, DamagedLabel, Label, Vaul
 from rewinddb.backup.vaults.format.vault_contents import IMAGES, list_contents, list_marks, list_segments
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.planning.lineage import ID_DIGITS, ClusterArchive, Lineage
+from rewinddb.backup.vaults.planning.survivors import find_missed_writes
 from rewinddb.backup.vaults.planning.vault_time import listing_end_ms
+from rewinddb.model.documents import replace
 from rewinddb.model.succession import Ancestry, Succession
 
 CLUSTERS: Final = "clusters"
@@ -81,7 +83,7 @@ def claim_location(
     A successor's label also records where its predecessor's log ends in this vault. See `claim_if_new` for the rest.
     """
     if ancestry is not None and not is_known and vault.label() is None:
-        ancestry = ancestry_in(read_lineage(vault.url, vault.at), ancestry)
+        ancestry = _ancestry_for_label(read_lineage(vault.url, vault.at), vault, ancestry)
     claim_if_new(vault, cluster_id, is_known, time_ms, ancestry)
 
 
@@ -124,13 +126,25 @@ def ancestry_in(lineage: Lineage, ancestry: Ancestry) -> Ancestry:
     return ancestry if is_far_ahead else ancestry.with_end(older.end)
 
 
-def own_archive(lineage: Lineage, url: str, succession: Succession) -> ClusterArchive:
-    """Returns a running cluster's archive, which is empty if it has not written its label at `url` yet."""
-    ancestry = None if succession.ancestry is None else ancestry_in(lineage, succession.ancestry)
-    empty = ClusterArchive(
-        url, succession.cluster_id, succession.predecessor[:ID_DIGITS], 0, 0, False, ancestry=ancestry
+def _ancestry_for_label(lineage: Lineage, vault: Vault, ancestry: Ancestry) -> Ancestry:
+    """Like `ancestry_in`, but a predecessor that has writes which a survivor lacks stays ahead, and so is its rival."""
+    older, found = lineage.named(ancestry.predecessor), replace(ancestry_in(lineage, ancestry), survivor_log=())
+    if older is None or ancestry.fork_index is not None or not ancestry.survivor_log:
+        return found
+    shared = find_missed_writes(vault.at(older.url), ancestry.survivor_log)
+    return (
+        found if shared is None else replace(found, predecessor_index=min(shared, older.last_index), predecessor_ms=0)
     )
-    return lineage.at(url) or empty
+
+
+def own_archive(lineage: Lineage, vault: Vault, succession: Succession) -> ClusterArchive:
+    """Returns a running cluster's archive, which is empty if it has not written its label at `vault` yet."""
+    if (own := lineage.at(vault.url)) is not None:
+        return own
+    ancestry = None if succession.ancestry is None else _ancestry_for_label(lineage, vault, succession.ancestry)
+    return ClusterArchive(
+        vault.url, succession.cluster_id, succession.predecessor[:ID_DIGITS], 0, 0, False, ancestry=ancestry
+    )
 
 
 def parse_ancestry(label: Label) -> Ancestry | None:

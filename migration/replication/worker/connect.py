@@ -11,7 +11,9 @@ from rewinddb.model.text_files import read_text
 from rewinddb.model.user_paths import expand_home
 
 
-def find_reachable_server(url: str, password_file: str, tls_ca_file: str) -> ConnectionParams:
+def find_reachable_server(
+    url: str, password_file: str, tls_ca_file: str, ca_option: str = "--source-tls-ca or `tls_ca_file`"
+) -> ConnectionParams:
     """Returns the first server that accepts a login. An empty file name means none. Raises ToolFailed."""
     address = parse_address(url)
     password_file, tls_ca_file = expand_home(password_file), expand_home(tls_ca_file)
@@ -41,17 +43,14 @@ def find_reachable_server(url: str, password_file: str, tls_ca_file: str) -> Con
         else:
             return target
     reasons = " ".join(error.message for error in refused)
-    raise ToolFailed(reasons, _hint(reasons, has_tls=target.tls_cert is not None))
+    raise ToolFailed(reasons, _hint(reasons, ca_option, has_tls=target.tls_cert is not None))
 
 
-def _hint(reasons: str, has_tls: bool) -> str:
+def _hint(reasons: str, ca_option: str, has_tls: bool) -> str:
     if has_tls and "WRONG_VERSION_NUMBER" in reasons:
-        return "The source does not use TLS on that port: omit its CA file."
+        return "That server does not use TLS on that port: omit its CA file."
     if "like a driver port" in reasons:
         return f"The driver port is {DEFAULT_PORT}, unless it is configured otherwise."
     if not has_tls and "Connection is closed" in reasons:
-        return (
-            "This may not be the driver port. "
-            "If the source uses TLS, give its CA file with --source-tls-ca or `tls_ca_file`."
-        )
+        return f"This may not be the driver port. If that server uses TLS, give its CA file with {ca_option}."
     return ""

@@ -1,4 +1,5 @@
 """A bootstrap vault is restored, found empty or refused. It is never mistaken for an empty one."""
+# ruff: noqa: F811
 
 import shutil
 from dataclasses import replace
@@ -8,6 +9,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.app.new_cluster.bootstrap_job import restore_newest
+from rewinddb.app.new_cluster.live_cluster import ClusterAlive, Sighting
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.vaults.format.access import access_for_url
 from rewinddb.backup.vaults.format.sealing import UnknownKey
@@ -16,6 +18,8 @@ from rewinddb.backup.vaults.planning.successors import cluster_location
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.effect import decode
 from rewinddb.model.errors import RewindError
+from rewinddb.server.cluster.members import Member
+from tests.backup.family_kit import first  # noqa: F401
 from tests.backup.service.fake_server import SYSTEM
 
 
@@ -26,8 +30,8 @@ def said():
 
 @pytest.fixture
 def bootstrap(tmp_path, said):
-    def run(access, meanwhile=lambda seconds: None, cluster="", declared=()):
-        return restore_newest(access, cluster, tmp_path / "staging", said.append, sleep=meanwhile, declared=declared)
+    def run(access, meanwhile=lambda seconds: None, cluster="", **options):
+        return restore_newest(access, cluster, tmp_path / "staging", said.append, sleep=meanwhile, **options)
 
     return run
 
@@ -154,3 +158,33 @@ def test_copy_is_restored_if_no_declared_vault_is_known_to_be_ahead(world, boots
     declared = [main, access_for_url(world.url("lost")), replace(main, options_file=str(tmp_path / "missing"))]
     assert bootstrap(access_for_url(world.url("copy")), declared=declared).rebuilt.rows == 1
     assert ["cannot be read" in line for line in said if "backup.vaults declares" in line] == [False, False, True]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("earlier", "peers", "expected"),
+    [
+        (Sighting.NONE, (), Sighting.WRITES),
+        (Sighting.WRITES, (), Sighting.ALIVE),
+        (Sighting.WRITES, ("db1:1", "test2:1", "test3:1"), Sighting.ALIVE),
+        (Sighting.WRITES, ("db1:1", "db2:1", "db3:1"), Sighting.WRITES),
+    ],
+)
+def test_second_refusal_is_final_except_at_the_clusters_addresses(first, bootstrap, earlier, peers, expected):
+    for number in (1, 2, 3):
+        first.append(Member(number, first.cluster_id, str(number), f"db{number}", f"db{number}:1").effect())
+    with pytest.raises(ClusterAlive) as refusal:
+        bootstrap(access_for_url(first.vault.url), lambda _: first.work(), sighting=earlier, peers=peers)
+    assert refusal.value.sighting is expected
+
+
+@pytest.mark.slow
+def test_cluster_that_was_seen_alive_is_replaced_only_after_its_demotion(first, bootstrap, tmp_path):
+    access = access_for_url(first.vault.url)
+    (tmp_path / "unmounted").mkdir()
+    for refused in (access, access_for_url((tmp_path / "unmounted").as_uri())):
+        with pytest.raises(RewindError):
+            bootstrap(refused, sighting=Sighting.ALIVE)
+    shutil.rmtree(bootstrap(access, sighting=Sighting.WRITES).data_dir)
+    first.demote()
+    assert bootstrap(access, sighting=Sighting.ALIVE).rebuilt.log_index == first.last_index
