@@ -1,4 +1,4 @@
-# Three RewindDB servers that find each other, with a vault for their backups. docs/deployment.md says how to start them.
+# A trial: three RewindDB servers and their vault on one host, without TLS or encryption. See docs/deployment.md.
 name: rewinddb
 
 x-server: &server

@@ -1,5 +1,5 @@
-# Three RewindDB servers that find each other, with a vault for their backups. docs/deployment.md says how to start them.
-# docs/disaster-recovery.md says how to recover them.
+# Three RewindDB servers without TLS or encryption, for installations that were created from this manifest.
+# New ones use kubernetes-production.yaml: see docs/deployment.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -68,8 +68,8 @@ spec:
     metadata:
       labels: {app: rewinddb}
     spec:
-      # Queries have 10 s to end, writing what is in memory takes 60 s at most.
-      terminationGracePeriodSeconds: 90
+      # After preStop, queries have 10 s to end, and writing what is in memory takes 60 s at most.
+      terminationGracePeriodSeconds: 95
       securityContext: {runAsNonRoot: true, runAsUser: 999, runAsGroup: 999, fsGroup: 999}
       affinity:
         podAntiAffinity:
@@ -99,6 +99,10 @@ spec:
             - {name: driver, containerPort: 28015}
             - {name: cluster, containerPort: 29015}
             - {name: http, containerPort: 8080}
+          lifecycle:
+            # Keeps serving until the service has stopped sending new connections here.
+            preStop:
+              exec: {command: [sleep, "5"]}
           startupProbe:
             httpGet: {path: /health/live, port: http}
             periodSeconds: 5

@@ -14,7 +14,7 @@ from packaging.requirements import Requirement
 from rethinkdb import r
 
 from integration import ROOT
-from integration.kit.manifests import COMPOSE, KUBERNETES, of_compose, of_kubernetes
+from integration.kit.manifests import COMPOSE, KUBERNETES, KUBERNETES_PRODUCTION, of_compose, of_kubernetes
 from integration.kit.vaults import add_vault
 from rewinddb.app.daemon import FLUSH_TIMEOUT_S
 from rewinddb.app.standby.control import StandbyStatus
@@ -59,16 +59,18 @@ def test_the_dashboard_fits_its_grid():
 
 
 @pytest.mark.parametrize("version", ["1.28", "1.37"])
-def test_the_manifest_for_kubernetes_is_valid(version):
-    found = list(yaml.safe_load_all(KUBERNETES.read_text()))
+@pytest.mark.parametrize("file", [KUBERNETES, KUBERNETES_PRODUCTION], ids=lambda file: file.stem)
+def test_the_manifest_for_kubernetes_is_valid(file, version):
+    found = list(yaml.safe_load_all(file.read_text()))
     for document in found:
         kubernetes_validate.validate(document, version, strict=True)
     pods = {one["kind"]: one["spec"]["template"]["spec"] for one in found if "template" in one.get("spec", ())}
+    [server] = pods["StatefulSet"]["containers"]
+    _, wait_s = server["lifecycle"]["preStop"]["exec"]["command"]
     assert (
-        pods["StatefulSet"]["terminationGracePeriodSeconds"]
+        pods["StatefulSet"]["terminationGracePeriodSeconds"] - int(wait_s)
         > Settings().server.shutdown_timeout_ms / 1000 + FLUSH_TIMEOUT_S
     )
-    [server] = pods["StatefulSet"]["containers"]
     asked = {server[f"{kind}Probe"]["httpGet"]["path"] for kind in ("startup", "liveness", "readiness")}
     assert asked == {"/health/live", "/health/ready"}
 
@@ -89,6 +91,20 @@ def test_the_manifest_applies_over_earlier_ones():
             }
         ],
     }
+
+
+def test_production_manifest_changes_nothing_of_an_installation_without_tls():
+    plain, production = (yaml.safe_load_all(file.read_text()) for file in (KUBERNETES, KUBERNETES_PRODUCTION))
+    pairs = zip(plain, production, strict=True)
+    [(old, new)] = [(old, new) for old, new in pairs if old != new and old["metadata"] == new["metadata"]]
+    assert old["kind"] == "StatefulSet" and old["spec"]["selector"] != new["spec"]["selector"], "which is immutable"
+
+
+def test_production_manifest_has_the_production_settings():
+    production = yaml.safe_load((ROOT / "conf/production.yaml").read_text())
+    del production["cluster"]["peers"], production["bootstrap"]["standby"]
+    config = next(yaml.safe_load_all(KUBERNETES_PRODUCTION.read_text()))
+    assert yaml.safe_load(config["data"]["rewinddb.yaml"]) == production
 
 
 def test_manifests_declare_the_backups_of_the_production_settings():
@@ -112,6 +128,7 @@ def test_service_allows_enough_time_for_shutdown():
     unit = dict(re.findall(r"^(\w+)=(.*)$", (DEPLOY / "rewinddb.service").read_text(), re.MULTILINE))
     assert int(unit["TimeoutStopSec"]) > Settings().server.shutdown_timeout_ms / 1000 + FLUSH_TIMEOUT_S
     assert unit["ExecStart"].startswith("/opt/rewinddb/bin/rewinddb serve --config")
+    assert unit["ExecStart"].endswith(f"--data-dir {unit['RequiresMountsFor']}")
     assert (unit["KillMode"], unit["OOMPolicy"]) == ("mixed", "continue")
     assert f"/var/log/{unit['LogsDirectory']}/audit.log" in (ROOT / "docs/audit-log.md").read_text()
 

@@ -11,6 +11,7 @@ from integration import ROOT
 
 COMPOSE = ROOT / "deploy/compose.yaml"
 KUBERNETES = ROOT / "deploy/kubernetes.yaml"
+KUBERNETES_PRODUCTION = ROOT / "deploy/kubernetes-production.yaml"
 SETTINGS_FILE = "/settings/rewinddb.yaml"
 
 
@@ -21,6 +22,8 @@ class Manifest(NamedTuple):
     environment: dict[str, str]
     settings: str
     secrets: str
+    secret_name: str = ""
+    container: dict | None = None  # as Kubernetes has it
 
     @property
     def names(self) -> list[str]:
@@ -35,7 +38,8 @@ class Manifest(NamedTuple):
         return text.replace(SETTINGS_FILE, str(secrets / "rewinddb.yaml"))
 
     def write_settings(self, secrets: Path, vault: Path) -> None:
-        (secrets / "rewinddb.yaml").write_text(self.settings.replace("file:///vault", f"file://{vault}"))
+        settings = self.settings.replace(self.secrets, str(secrets)).replace("0.0.0.0", "127.0.0.1")
+        (secrets / "rewinddb.yaml").write_text(settings.replace("file:///vault", f"file://{vault}"))
 
 
 def of_compose() -> Manifest:
@@ -61,6 +65,8 @@ def of_kubernetes(file: Path = KUBERNETES) -> Manifest:
     assert {"name": volume, "configMap": found["ConfigMap"]["metadata"]} in pod["volumes"]
     settings = settings.replace(yaml.safe_load(settings)["bootstrap"]["vault"], "file:///vault")
     spec, environment = found["StatefulSet"]["spec"], {one["name"]: one["value"] for one in server["env"]}
-    manifest = Manifest(_words(server["args"]), environment, settings, "/secrets")
+    [secret] = [one for one in pod["volumes"] if "secret" in one]
+    [secrets] = [one["mountPath"] for one in server["volumeMounts"] if one["name"] == secret["name"]]
+    manifest = Manifest(_words(server["args"]), environment, settings, secrets, secret["secret"]["secretName"], server)
     assert manifest.names == [f"rewinddb-{at}.{spec['serviceName']}" for at in range(spec["replicas"])]
     return manifest

@@ -1,4 +1,4 @@
-"""Runs deploy/kubernetes.yaml as processes of this machine, and interprets the `kubectl` commands of the runbooks.
+"""Runs deploy/kubernetes-production.yaml as local processes, and interprets the `kubectl` commands of the manual.
 
 A pod's name becomes a port of 127.0.0.1, and its volume a directory. A rolling update stops at a pod that does not
 become ready, as it does in Kubernetes.
@@ -7,6 +7,7 @@ become ready, as it does in Kubernetes.
 import os
 import shlex
 import shutil
+import ssl
 import subprocess
 import sys
 import urllib.request
@@ -16,13 +17,15 @@ from rethinkdb import r
 
 from integration import DEADLINE_S
 from integration.kit.clusters import free_port
-from integration.kit.manifests import KUBERNETES, of_kubernetes
+from integration.kit.manifests import KUBERNETES_PRODUCTION, of_kubernetes
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
-PASSWORD = "correct horse battery staple"
 MAX_PODS = 5
-DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+KUBELET_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # a probe verifies no certificate
+KUBELET_TLS.check_hostname, KUBELET_TLS.verify_mode = False, ssl.CERT_NONE
+KUBELET_TLS.set_alpn_protocols(["h2", "http/1.1"])
+DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=KUBELET_TLS))
 
 
 class Pod:
@@ -33,6 +36,7 @@ class Pod:
         self.driver_port, self.cluster_port, self.http_port = free_port(), cluster_port, free_port()
         self.process = None
         self.template = None
+        self.secrets = folder / "mounted"
         self.is_volume_deleted = False
 
     @property
@@ -40,14 +44,17 @@ class Pod:
         return self.log.read_text() if self.log.exists() else ""
 
     def probe(self, kind):
+        probe = self.template[f"{kind}Probe"]["httpGet"]
+        url = f"{probe.get('scheme', 'HTTP').lower()}://127.0.0.1:{self.http_port}{probe['path']}"
         try:
-            with DIRECT.open(f"http://127.0.0.1:{self.http_port}/health/{kind}", timeout=DEADLINE_S):
+            with DIRECT.open(url, timeout=DEADLINE_S):
                 return True
         except OSError:
             return False
 
     def connect(self):
-        return r.connect("127.0.0.1", self.driver_port, password=PASSWORD)
+        password, ca_file = (self.secrets / "password").read_text().strip(), str(self.secrets / "ca.pem")
+        return r.connect("localhost", self.driver_port, password=password, ssl={"ca_certs": ca_file})
 
     def delete(self, is_signalled=False):
         """A deleted volume stays mounted until its pod has stopped."""
@@ -63,16 +70,14 @@ class Pod:
 class StatefulSet:
     def __init__(self, folder):
         self.folder = folder
-        self.file = Path(shutil.copy(KUBERNETES, folder))
+        self.file = folder / "kubernetes.yaml"
         self.vault = folder / "vault"
-        self.secrets = folder / "secrets"
+        self.secrets = folder / "mounted"
         for directory in (self.vault, self.secrets):
             directory.mkdir(mode=0o700)
-        (self.secrets / "cluster").write_text("a secret that all servers know\n")
-        (self.secrets / "password").write_text(f"{PASSWORD}\n")
         ports = sorted(free_port() for _ in range(MAX_PODS))  # so that the addresses sort as the names do
         self.all_pods = {f"rewinddb-{at}": Pod(folder, f"rewinddb-{at}", port) for at, port in enumerate(ports)}
-        self.manifest = of_kubernetes(self.file)
+        self.manifest = of_kubernetes(KUBERNETES_PRODUCTION)
         self.manifest.write_settings(self.secrets, self.vault)
 
     @property
@@ -82,9 +87,14 @@ class StatefulSet:
     def run(self, *lines):
         """Executes lines of a runbook."""
         for line in lines:
-            match shlex.split(line):
-                case ["sed", *_]:
+            match shlex.split(line, comments=True):
+                case ["sed" | "mkdir" | "openssl" | "echo", *_]:
                     subprocess.run(["sh", "-ec", line], cwd=self.folder, check=True)
+                case ["show", KUBERNETES_PRODUCTION.name, ">", self.file.name]:
+                    shutil.copy(KUBERNETES_PRODUCTION, self.file)
+                case ["kubectl", "create", "secret", "generic", self.manifest.secret_name, source]:
+                    for file in (self.folder / source.removeprefix("--from-file=")).iterdir():
+                        Path(shutil.copy(file, self.secrets)).chmod(0o440)
                 case ["kubectl", "apply", "-f", self.file.name]:
                     self.manifest = of_kubernetes(self.file)
                     self._reconcile()
@@ -131,19 +141,19 @@ class StatefulSet:
                 self._start(pod)
 
     def _start(self, pod):
-        words = ["127.0.0.1" if word == "all" else self._here(word, pod) for word in self.manifest.server]
+        words = [self._here(word, pod) for word in self.manifest.server]
         ports = f"--driver-port={pod.driver_port} --cluster-port={pod.cluster_port} --http-port={pod.http_port}".split()
         command = [*COMMAND, *words, *ports, f"--name={pod.name}", "--readers=0"]
         with pod.log.open("ab") as log:
             pod.process = subprocess.Popen(command, stdout=log, stderr=log, env=self._environment(pod))
-        pod.template = self.manifest.server
+        pod.template = self.manifest.container
 
     def _environment(self, pod):
         return os.environ | {name: self._here(value, pod) for name, value in self.manifest.environment.items()}
 
     def _roll_out(self):
         for pod in reversed(self.pods):
-            if pod.template != self.manifest.server:
+            if pod.template != self.manifest.container:
                 self._wait_until_ready()
                 pod.delete()
                 self._start(pod)
@@ -152,13 +162,13 @@ class StatefulSet:
     def _wait_until_ready(self):
         def is_ready():
             assert [pod.name for pod in self.pods if pod.process.poll() is not None] == [], "a server exited"
-            return all(pod.probe("ready") for pod in self.pods)
+            return all(pod.probe("startup") and pod.probe("readiness") for pod in self.pods)
 
         wait_until(is_ready, "the readiness of all pods")
 
     def _exec(self, pod, words):
         """`status` is repeated until it succeeds, as the runbooks say."""
-        command = [*COMMAND, *(self._here(word, pod) for word in words), "-c", f"127.0.0.1:{pod.driver_port}"]
+        command = [*COMMAND, *(self._here(word, pod) for word in words), f"--driver-port={pod.driver_port}"]
         environment = self._environment(pod)
         if words[0] == "status":
             wait_until(

@@ -1,29 +1,37 @@
-"""The manual's runbooks for recovery and scaling, executed with the commands of deploy/kubernetes.yaml."""
+"""The manual's runbooks for recovery and scaling, executed with the commands of the Kubernetes manifest."""
 
 import http.client
+import re
+import shlex
 
 import pytest
 from rethinkdb import r
 
+from integration.kit.cli import run_cli
 from integration.kit.waiting import wait_until
-from integration.manual.stateful_set import StatefulSet
+from integration.manual.stateful_set import KUBELET_TLS, StatefulSet
 from tests.manual.code_blocks import read_blocks
 
+pytestmark = pytest.mark.needs("openssl")
+
 SYSTEM = r.db("rethinkdb")
-APPLY, ROLL_OUT = "kubectl apply -f kubernetes.yaml", "kubectl rollout status statefulset rewinddb"
+ROLL_OUT = "kubectl rollout status statefulset rewinddb"
 
 
 def runbook(heading):
     """The blocks of commands below a heading, each a list of lines."""
     blocks = [*read_blocks("docs/disaster-recovery.md"), *read_blocks("docs/deployment.md")]
-    return [block.code.splitlines() for block in blocks if block.heading == heading]
+    return [block.code.replace("\\\n", "").splitlines() for block in blocks if block.heading == heading]
+
+
+*INSTALL, STATUS = runbook("Three servers on Kubernetes")[0]
 
 
 @pytest.fixture
 def servers(tmp_path):
     servers = StatefulSet(tmp_path)
     try:
-        servers.run(APPLY, ROLL_OUT)
+        servers.run(*INSTALL, ROLL_OUT, STATUS)
         query(servers, r.table_create("t"))
         yield servers
     finally:
@@ -62,7 +70,7 @@ def wait_until_live_and_unready(servers):
     """Each pod opens its ports, and notices that it has no leader, in its own time."""
 
     def probes():
-        return {(pod.probe("live"), pod.probe("ready")) for pod in servers.pods}
+        return {(pod.probe("liveness"), pod.probe("readiness")) for pod in servers.pods}
 
     wait_until(lambda: probes() == {(True, False)}, "all pods live and none ready")
 
@@ -98,7 +106,40 @@ def test_the_loss_of_the_majority_and_then_of_all_disks(servers):
     assert one_cluster(servers, "first", "second", "last") not in (first, second)
     wait_for_backup(servers)
     enabled = SYSTEM.table("backup_schedules").filter({"enabled": True}).order_by("action")
-    assert query(servers, enabled["action"]) == ["backup", "verify"]
+    assert query(servers, enabled["action"]) == ["backup", "drill", "verify"]
+    assert "Give the key file" in run_cli("verify", "--vault", servers.vault.as_uri(), expect=1).output
+
+
+@pytest.mark.extended
+def test_printed_commands_rescue_what_a_survivor_has_missed(servers):
+    wait_for_backup(servers)
+    write(servers, "old")
+    servers.pods[2].delete()
+    assert query(servers, r.table("t").insert({"id": "missed"}))["inserted"] == 1
+    assert not query(servers, SYSTEM.table("backups").insert({"wait": True}))["errors"]
+    servers.run("kubectl delete pvc data-rewinddb-0 data-rewinddb-1")
+    *recover, _ = runbook("The majority is lost")[0]
+    for pod in servers.pods:
+        pod.delete()
+    servers.run(*recover)
+    one_cluster(servers, "old")
+    pod = servers.pods[0]
+    login = (
+        "--driver-port",
+        pod.driver_port,
+        "--password-file",
+        pod.secrets / "password",
+        "--tls-cert",
+        pod.secrets / "ca.pem",
+    )
+    rescue = wait_until(
+        lambda: re.search("Critical: .*?`rewinddb (restore .*?)`", run_cli("status", *login, expect=(0, 1)).output),
+        pause_s=1,
+    )
+    run_cli(*shlex.split(rescue[1]))
+    promote = re.search("`(rewinddb promote .*?)`", run_cli("promote", *login, expect=1).output)
+    servers.run(f"kubectl exec rewinddb-0 -- {promote[1]}", STATUS)
+    one_cluster(servers, "old", "missed")
 
 
 @pytest.mark.extended
@@ -148,7 +189,7 @@ def test_servers_stay_unready_without_their_vault_and_drop_the_connections_of_th
     servers = StatefulSet(tmp_path)
     servers.vault.rmdir()
     first = servers.pods[0]
-    kept = http.client.HTTPConnection("127.0.0.1", first.http_port)
+    kept = http.client.HTTPSConnection("127.0.0.1", first.http_port, context=KUBELET_TLS)
 
     def status():
         try:
@@ -159,7 +200,7 @@ def test_servers_stay_unready_without_their_vault_and_drop_the_connections_of_th
             return kept.close()
 
     try:
-        servers.run(APPLY)
+        servers.run(*INSTALL)
         wait_until(lambda: str(servers.vault) in first.output and "Not ready" in first.output, "the reason")
         assert wait_until(status, "an answer of the waiting server") == 503
         wait_until_live_and_unready(servers)
