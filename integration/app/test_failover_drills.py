@@ -5,6 +5,7 @@ import os
 import pytest
 
 from integration.app.failover.drill import Drill
+from integration.app.failover.file_drill import FILE_EVENTS, FileDrill
 from rewinddb.backup.vaults.planning.lineage import Lineage
 
 SEEDS = range(*map(int, os.environ.get("FAILOVER_SEEDS", "1:2").split(":")))
@@ -16,6 +17,16 @@ def test_one_cluster_stays_writable_and_restorable(tmp_path, seed, pytestconfig)
     with Drill(tmp_path, seed + (pytestconfig.getoption("--seed") or 1) - 1) as drill:
         drill.set_up(is_aged=seed % 25 == 1)
         drill.run(handovers=2 if seed % 5 == 1 else 1)
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seed", SEEDS)
+def test_recovery_from_the_file_loses_nothing_silently(tmp_path, seed, pytestconfig, record_property):
+    seed += (pytestconfig.getoption("--seed") or 1) - 1
+    with FileDrill(tmp_path, seed) as drill:
+        drill.set_up(is_aged=False)
+        drill.run_with_file(FILE_EVENTS[seed % len(FILE_EVENTS)])
+    record_property("events", ", ".join(drill.events))
 
 
 @pytest.mark.extended

@@ -13,5 +13,9 @@ Promotions and demotions are killed at each of their steps. After every event it
    unless a copy competes for that URL.
 7. Nothing that a copy or a rehearsal does changes production's backups, or the rows that they restore.
 
+`file_drill` adds a second machine with the same settings file, an edited file, empty mount points that return, and a
+lagging survivor. A recovery from the file then has every archived write, or `status` and `drill` have failed, or an
+issue names the command that rescues the rest.
+
 `integration/app/test_failover_drills.py` runs it.
 """

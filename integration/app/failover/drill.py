@@ -30,6 +30,8 @@ CLOCKS_AHEAD_S = (0, 0, 600, -600, 30 * 86_400)
 class Drill:
     """`current` is the cluster that the applications use. `flaw` is passed to the patch `promotion_steps`."""
 
+    SECOND_VAULT_CHANCE = 0.5
+
     def __init__(self, folder, seed, flaw=""):
         self.rng = random.Random(seed)
         self.events = []
@@ -61,7 +63,7 @@ class Drill:
         site.aging.set_up()
         if is_aged:
             site.aging.age()
-        if self.rng.random() < 0.5:
+        if self.rng.random() < self.SECOND_VAULT_CHANCE:
             self.events.append("a second vault")
             self._add_vault("second")
             assert not site.job("backups", vault="second")
@@ -232,8 +234,8 @@ class Drill:
 
     # -- steps
 
-    def _new_site(self):
-        name, ahead_s = f"site{len(self._sites)}", self.rng.choice(CLOCKS_AHEAD_S)
+    def _new_site(self, ahead_s=None):
+        name, ahead_s = f"site{len(self._sites)}", self.rng.choice(CLOCKS_AHEAD_S) if ahead_s is None else ahead_s
         self.events.append(f"{name} is {ahead_s} s ahead")
         site = self._stack.enter_context(closing(Site(self._folder / name, self._flaw, ahead_s)))
         self._sites.append(site)
@@ -276,12 +278,12 @@ class Drill:
         wait_until(is_written, "a write")
 
     @contextmanager
-    def _writing(self, site):
+    def _writing(self, site, pause_s=0.02):
         """Writes through all members during the block. A crash of the leader may lose a soft write, so all are hard."""
         has_ended = threading.Event()
 
         def write():
-            while not has_ended.wait(0.02):
+            while not has_ended.wait(pause_s):
                 site.insert(number := next(self._numbers), site.members[number % len(site.members)])
 
         (thread := threading.Thread(target=write)).start()

@@ -5,7 +5,8 @@ from pathlib import Path
 from unittest import mock
 
 from rewinddb.app.new_cluster import bootstrap_job
-from rewinddb.backup.vaults.format.access import access_for_url
+from rewinddb.backup.service.declared.bootstrap_access import bootstrap_access, declared_vaults
+from rewinddb.conf.settings import load
 from rewinddb.model.errors import RewindError
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -13,12 +14,22 @@ from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 def bootstrapped_rows(url, scratch, cluster=""):
     """Returns the keys that `--bootstrap-vault` would restore if the cluster were lost now, or its error."""
+    return recovered_rows({"bootstrap": {"vault": url, "cluster": cluster}}, scratch)
+
+
+def recovered_rows(file, scratch):
+    """Like `bootstrapped_rows`, for the sections of a settings file."""
+    settings = load(None, file)
+    declared, cluster = declared_vaults(settings.backup), settings.bootstrap.cluster
     try:
+        access = bootstrap_access(settings.bootstrap, declared, print)
         with mock.patch.object(bootstrap_job, "_check_no_writer"):
-            bootstrap_job.restore_newest(access_for_url(url), cluster, scratch, print, sleep=lambda seconds: None)
+            made = bootstrap_job.restore_newest(
+                access, cluster, scratch, print, sleep=lambda _: None, declared=declared
+            )
     except RewindError as error:
         return error
-    return take_rows(scratch)
+    return set() if made is None else take_rows(scratch)
 
 
 def take_rows(data_dir):

@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+from contextlib import contextmanager
 
 from rethinkdb import errors, r
 
@@ -10,7 +11,7 @@ from integration.kit.aging import SYSTEM, AgingCluster
 from integration.kit.cli import run_cli
 from integration.kit.clusters import Member
 from integration.kit.waiting import wait_until
-from rewinddb.app.server_process import COMMAND
+from rewinddb.app.server_process import COMMAND, FREE_PORTS
 from rewinddb.app.standby.control import read_status
 from rewinddb.app.standby.files import StandbyFiles
 
@@ -27,7 +28,18 @@ class Site(AgingCluster):
         [patched] = {tuple(next(self.commands))}
         self.commands = iter(lambda: [*command, *patched], None)
         self.written, self.doubtful = set(), set()
+        self.ahead_s = ahead_s
+        self.file = {}  # sections of the settings, for the next start
         self._standby_flags = ()
+
+    def default_settings(self, member):
+        return super().default_settings(member) | self.file
+
+    def issues(self):
+        return {one["type"]: one for one in self.run(SYSTEM.table("current_issues").coerce_to("array"))}
+
+    def wait_for_issue(self, kind):
+        return wait_until(lambda: self.issues().get(kind), f"the issue {kind}")
 
     def run(self, query):
         with self.any().connect() as conn:
@@ -79,6 +91,23 @@ class Site(AgingCluster):
         wait_until(lambda: self.run(jobs.filter(lambda job: ~job.has_fields("finished")).is_empty()), "the jobs")
         behind = SYSTEM.table("vaults").filter(lambda one: ~one["pause"] & ((one["state"] != "ok") | (one["gap"] != 0)))
         wait_until(lambda: not self.run(behind.coerce_to("array")), "archiving")
+
+    @contextmanager
+    def waiting(self):
+        """Runs a server that may never become ready, and yields a function that returns its output."""
+        file, log = self.folder / "waiting.yaml", self.folder / "waiting.log"
+        file.write_text(json.dumps(self.file))
+        env, *command = next(self.commands)
+        flags = ("--config", str(file), "--data-dir", str(self.folder / "data"), *FREE_PORTS)
+        with log.open("w") as output:
+            server = subprocess.Popen(
+                [env, "BOOTSTRAP_QUIET_S=6", *command, "serve", *flags], stdout=output, stderr=output
+            )
+        try:
+            yield log.read_text
+        finally:
+            server.kill()
+            server.wait()
 
     def kill_all(self):
         for member in self.members:

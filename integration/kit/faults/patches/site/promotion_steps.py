@@ -1,7 +1,7 @@
 """A promotion stalls at a chosen step, for as long as the file that PROMOTION_STALL names holds that step's name.
 
 It then creates the same path with the suffix `.reached`. FAILOVER_FLAW removes the fence, the bid or the checks of
-the vault's URL, to show that a test notices. CLOCK_AHEAD_S shifts the system clock.
+the vault's URL, to show that a test notices. CLOCK_AHEAD_S shifts the system clock. A bootstrap waits less.
 """
 
 import os
@@ -10,7 +10,7 @@ import uuid
 from contextlib import suppress
 from pathlib import Path
 
-CONSTANTS = {}
+CONSTANTS = {"rewinddb.app.new_cluster.bootstrap": {"WORKER_MODULE": "patched_bootstrap", "INITIAL_BACKOFF_S": 0.5}}
 
 
 def shifted(clock, per_second):
