@@ -88,8 +88,11 @@ REAL_STARTS = (
     "test_temporary_server.py*",
     "test_time_travel.py::test_killed_restore_leaves_nothing_and_can_be_repeated",
     "test_user_limits.py*",
-    # One test of faults, since forks hide a missing import
+    # Some tests of faults, since forks hide a missing import, and cannot be killed during the imports
+    "test_changes.py::*random_kills",
     "test_chaos.py*",
+    "test_random_damage.py::*small_volume*",
+    "test_rolling_upgrade.py*",
 )
 """The tests whose servers and commands start as new interpreters. The others fork them: see `kit/forking/`."""
 
@@ -100,10 +103,8 @@ SLOW_RESTARTS = (
     "test_failover_drills.py*",
     "test_load_failover.py*",
     "test_lost_disk.py*",
-    "test_random_damage.py*",
     "test_replaced_members.py*",
     "test_replication_stress.py*",
-    "test_rolling_upgrade.py*",
     "test_runbooks.py*",
 )
 """Tests of faults and failovers, in which a restart must take as long as it does in production."""

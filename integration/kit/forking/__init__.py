@@ -4,7 +4,7 @@ Most of a short test's CPU time would otherwise go to imports. `subprocess.Popen
 forked server like any other. It is a real child of the test, with the same exit codes, signals, standard streams,
 environment, working directory and resource limits, and its workers are its children.
 
-    pytest ─┬─ template              two without patches, and one for each set of patches
+    pytest ─┬─ template              one for each set of patches, in two copies
             └─ server ─┬─ template   forked before the server starts
                        ├─ workers, and the fork servers of jobs and branches
                        └─ readers    always new interpreters
@@ -13,8 +13,8 @@ A fork differs from a new interpreter in these ways:
 
 - It has imported more modules. Tests of startup, memory and file descriptors therefore need real starts, and
   `integration/suites.py` lists them. `pytest --real-starts` turns all forking off.
-- It has the hash seed of its template. Consecutive servers without patches come from different templates, so the
-  members of a cluster differ in their seeds, as does a server from its next start.
+- It has the hash seed of its template. Consecutive servers come from different copies, so the members of a cluster
+  differ in their seeds, as does a server from its next start.
 - It starts sooner. Tests of faults would then see fewer elections, so their restarts get a seeded delay.
 - A server has one idle child more, and a socket to it.
 

@@ -27,12 +27,9 @@ FORKABLE_PATCHES = {
     "constant_checks",
     "fast_aging",
     "fast_compaction",
-    "fast_rivals",
     "fast_standby",
-    "hasty_findings",
     "patient_supervisor",
     "promotion_steps",
-    "short_fence",
     "small_caches",
 }
 """The patches that are worth a template. On import, they read no arguments and set no signal handlers."""
@@ -112,8 +109,7 @@ class ForkedServers:
             return None  # a template costs as much as several commands
         with self._lock:
             self._starts[variables] += "serve" in request.command
-            copies = HASH_SEEDS if variables == _startup_variables(os.environ) else 1
-            key = variables, self._starts[variables] % copies
+            key = variables, self._starts[variables] % HASH_SEEDS
             template = self._templates[key] = self._templates.pop(key, None) or Template(request.environment)
             if len(self._templates) > MAX_TEMPLATES:
                 self._templates.pop(next(iter(self._templates))).close()
