@@ -28,7 +28,7 @@ from rewinddb.backup.service.documents import (
     find_vault,
     new_task,
 )
-from rewinddb.backup.service.promised_images import change_holds, forget_images
+from rewinddb.backup.service.promised_images import change_holds, forget_images, promised_images
 from rewinddb.backup.service.vault_inventory import VaultInventory
 from rewinddb.backup.service.vault_probe import kill_if_vault_hangs
 from rewinddb.backup.vault_requests import (
@@ -340,6 +340,11 @@ class VaultTaskRunner:
 
     async def _record_listing(self, vault: VaultDocument, listing: VaultListing, began_ms: int) -> None:
         """Records a listing, after the deliberate deletions in it, so that those never appear as losses."""
+        held = {one.outline.image for one in promised_images(vault, self._documents.catalog()) if one.outline.held}
+        if any(one.image in held and not one.held for one in listing.images):
+            # A listing is not atomic. Only a second one tells a released hold from a loss of both hold and backup.
+            began_ms = self._documents.now_ms()
+            listing = await self.run(ListVault(vault=self._owned_ref(vault)))
         recorded = self._inventory.unlisted(vault, listing) if self._context.succession.is_current else ()
         unlisted = [one.outline for one in recorded if not one.is_lost]
         absent = {one.image for one in unlisted}

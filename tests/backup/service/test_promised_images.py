@@ -8,6 +8,7 @@ from rethinkdb import r
 
 from rewinddb.backup.images.named_deletion import delete_images
 from rewinddb.backup.service.promised_images import PROMISED_IMAGES
+from rewinddb.backup.vaults.format import vault_contents
 from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
 from tests.backup.service.fake_server import SYSTEM
 from tests.backup.vault_kit import OfflineVault
@@ -101,3 +102,20 @@ def test_loss_ends_when_the_backup_returns_or_is_released_and_given_up(world, fi
     assert task(world, "delete", image=first, dry_run=True)["images"] == lost(world) == [first]
     task(world, "delete", image=first)
     assert lost(world) == []
+
+
+def test_held_backup_that_vanishes_during_a_listing_is_reported(world, first, monkeypatch):
+    """That listing has the backup, but not its hold."""
+    task(world, "hold", image=first)
+    for _ in range(3):
+        back_up(world)
+    list_marks = vault_contents.list_marks
+
+    def delete_and_list_marks(*arguments):
+        for name in (f"images/{first}", "holds"):
+            shutil.rmtree(world.path / "main" / name, ignore_errors=True)
+        return list_marks(*arguments)
+
+    monkeypatch.setattr(vault_contents, "list_marks", delete_and_list_marks)
+    task(world, "look")
+    assert lost(world) == [first]
