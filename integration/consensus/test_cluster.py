@@ -57,8 +57,9 @@ def test_histories_are_linearizable_under_faults(cluster_of, rng, run_seed, roun
         prepare(conn)
     history, end = run_clients(6, cluster.members, rng.random())
     faults = Faults(cluster, rng)
+    wait_until(lambda: history.done > 20 or history.problems, "the first operations")
     while len(faults.done) < rounds + 3 and not history.problems:
-        faults.one()
+        faults.one(None if faults.done else faults.depose)
         wait_until(
             lambda before=history.done: history.done > before + 20 or history.problems,
             f"work going on after {faults.done[-1]}",

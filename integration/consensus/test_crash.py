@@ -146,7 +146,7 @@ def test_acknowledged_writes_survive_power_loss(start, rng, rounds, tmp_path):
     prepare(server.connect())
     server.stop()
     delay = threading.Event()
-    for run_number in range(max(1, rounds // 2)):
+    for run_number in range(rounds):
         server = start(*flags, command=command)
         writers = [Writer(number, run_number) for number in range(WRITERS)]
         start_writers(writers, server)

@@ -435,10 +435,10 @@ class Faults:
         counts = ", ".join(f"{self.done.count(name)} {name}" for name in sorted(set(self.done)))
         return f"{len(self.done)} faults: {counts}; {self.ended_by_full_disks} servers ended by full disks"
 
-    def one(self):
-        """Injects one random fault and recovers from it."""
+    def one(self, kind=None):
+        """Injects one fault, by default a random one, and recovers from it."""
         kinds = (self.kill, self.kill_reader, self.pause, self.isolate, self.cut_one_way, self.transfer, self.stop)
-        kind = self.rng.choice((*kinds, self.fill_disk, self.freeze))
+        kind = kind or self.rng.choice((*kinds, self.fill_disk, self.freeze))
         self.done.append(kind.__name__)
         kind()
 
@@ -481,6 +481,13 @@ class Faults:
     def isolate(self):
         self.cluster.isolate(self._victim())
         self._sleep(0.5, 3.0)
+        self.cluster.heal()
+
+    def depose(self):
+        """Partitions the leader until it has a successor, so that its last entries are lost."""
+        leader = self.cluster.leader()
+        self.cluster.isolate(leader)
+        self.cluster.successor_of(leader)
         self.cluster.heal()
 
     def freeze(self):

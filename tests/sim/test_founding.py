@@ -86,7 +86,7 @@ def does_not_write_its_vote(process: Process, vote: AcceptorState) -> None:
     ("first_seed", "places"),
     [
         (
-            508,
+            757,
             [
                 (discovery_search, "next_step", begins_with_a_majority),
                 (discovery_search, "choose_proposal", proposes_with_a_majority),

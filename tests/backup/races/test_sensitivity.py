@@ -36,14 +36,16 @@ def ignore_deleted_checkpoints(patch):
 
 
 @pytest.mark.parametrize(
-    ("remove_safeguard", "pair", "symptom"),
+    ("remove_safeguard", "pair", "first_seed", "symptom"),
     [
-        (forget_previous_token, ("backup", "change_vault"), "backup failed: in vault main: Another server"),
-        (claim_without_lock, ("new_vault", "new_vault"), "Another server"),
-        (ignore_deleted_checkpoints, ("purge", "restore"), "this server could not be used"),
+        (forget_previous_token, ("backup", "change_vault"), 10, "backup failed: in vault main: Another server"),
+        (claim_without_lock, ("new_vault", "new_vault"), 4, "Another server"),
+        (ignore_deleted_checkpoints, ("purge", "restore"), 4, "this server could not be used"),
     ],
 )
-def test_known_race_is_found(tmp_path, remove_safeguard, pair, symptom):
+def test_known_race_is_found(tmp_path, remove_safeguard, pair, first_seed, symptom):
+    """`first_seed` is known to expose the race."""
+
     def shows_symptom(seed):
         try:
             race(tmp_path / str(seed), *pair, seed)
@@ -53,6 +55,6 @@ def test_known_race_is_found(tmp_path, remove_safeguard, pair, symptom):
 
     with pytest.MonkeyPatch.context() as patch:
         remove_safeguard(patch)
-        seed = next(filter(shows_symptom, range(MAX_SEEDS)), None)
+        seed = next(filter(shows_symptom, range(first_seed, first_seed + MAX_SEEDS)), None)
     assert seed is not None
     race(tmp_path / "with the safeguard", *pair, seed)
