@@ -253,8 +253,11 @@ class SessionRunner(QueryEntryPoint):
         self._perform(session.kill(query, message))
 
     def _disconnect_if_finished(self) -> None:
-        if self.session is None or not self.session.has_work:
-            self._disconnect()
+        if self.session is not None:
+            if self.session.has_work:
+                return
+            self.session.stop_accepting()  # a query that a hold releases later could not be answered
+        self._disconnect()
 
     # -- actions --------------------------------------------------------------------------------------------------
 
