@@ -71,6 +71,7 @@ PARTS: Final = {
     "change_stream": Part(QUERIES, "change_stream --sizes 50,500", "--sizes 5 --rounds 1"),
     "followers": Part(QUERIES, "scale cluster --seconds 1 --clients 64", f"--rows 1000 {BRIEFLY}"),
     "soft_writes": Part(QUERIES, "soft_writes --rows 1000 --rows 4000", "--rounds 1"),
+    "rolling_restart": Part(QUERIES, "rolling_restart", "--rate 20"),
     "readers": Part(QUERIES, "readers --seconds 1 --rounds 3", "--rows 2000 --seconds 0.5 --rounds 1"),
     "mixed_load": Part(QUERIES, "mixed_load --rows 50000 --seconds 3", "--rows 2000 --seconds 0.5"),
     "memory": Part(QUERIES, "start_and_memory --rows 300000 --cache-mb 256", "--rows 10000"),
