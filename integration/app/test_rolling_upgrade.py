@@ -3,9 +3,11 @@
 `make test-all IN=upgrades` runs this for each release.
 """
 
+import random
 import secrets
+import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 from rethinkdb import r
@@ -13,6 +15,7 @@ from rethinkdb import r
 from integration.kit.cluster_clients import prepare, run_clients
 from integration.kit.clusters import Cluster, Member
 from integration.kit.deployed.deployment import SecureCluster
+from integration.kit.ordered_writes import OrderedWrites
 from integration.kit.releases import OTHER_BUILD, RELEASES, Release
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
@@ -49,6 +52,25 @@ def has_alerts(conn):
     return True
 
 
+@contextmanager
+def ordered_writes(member, rng):
+    """Sends `noreply` writes through a member during the block. All of them have to run, in order."""
+    with member.connect() as conn, ThreadPoolExecutor() as pool:
+        writes, is_over = OrderedWrites(conn, rng), threading.Event()
+
+        def send():
+            while not is_over.wait(0.07):
+                writes.send(noreply=rng.random() < 0.95)
+
+        sending = pool.submit(send)
+        try:
+            yield
+        finally:
+            is_over.set()
+        sending.result()
+        assert writes.finish() == ([], 0)
+
+
 def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous, request):
     is_early = request.node.callspec.params["previous"] in RELEASES[: RELEASES.index("96a89f8f")]
     kind = Cluster if is_early else SecureCluster
@@ -56,6 +78,7 @@ def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous, requ
         cluster.grow(3)
         with cluster.leader().connect() as conn:
             prepare(conn)
+            r.table_create("sequences").run(conn)
             target = None
             if has_alerts(conn):
                 TARGETS.insert({"name": "t", "url": "https://alerts.invalid", "enabled": False}).run(conn)
@@ -68,7 +91,9 @@ def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous, requ
             goal = history.done + OPERATIONS_PER_STEP
             wait_until(lambda: history.done >= goal or history.problems, "more completed operations")
 
-        try:
+        with ExitStack() as load:
+            load.callback(lambda: print(history, cluster.output()))  # noqa: T201
+            load.callback(stop_clients)
             last = cluster.leader()
             for member in (*cluster.followers(), last):
                 wait_for_load()
@@ -76,6 +101,8 @@ def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous, requ
                 wait_for_load()
                 member.start(command=COMMAND)
                 cluster.wait_for_voters(3)
+                if not is_early:
+                    load.enter_context(ordered_writes(member, random.Random(rng.random())))
                 for leader in (member, last):  # in a mixed cluster, each version leads the other
                     cluster.make_leader(leader)
                     wait_for_load()
@@ -84,9 +111,6 @@ def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous, requ
                     elif member is not last:
                         with member.connect() as conn, pytest.raises(r.ReqlOpFailedError, match=last.name):
                             r.table("rows").count().run(conn, atomic=True)
-        finally:
-            stop_clients()
-            print(history, cluster.output())  # noqa: T201
 
         assert history.added
         with cluster.leader().connect() as conn:

@@ -4,7 +4,8 @@
     logins          clients that change users, and then try the old and the new credentials
     administrator   replaces tables and indexes, and starts and cancels backups, restores and undos
     past            clients that resume changefeeds, undo the work of a user, and erase rows
-    faults          resets, partitions, pauses, kills, restarts, snapshots, new members, vault outages and a trimmed log
+    faults          resets, partitions, pauses, CPU quotas, kills, restarts, snapshots, new members, vault outages and
+                    a trimmed log
     clean_stop      stops all servers under load at the end, and compares a restore with the acknowledged writes
     runner          starts all of these, and checks the cluster once it is at rest
     history         what has run, what is still waiting, and the violations

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from integration.consensus.chaos.faults import KINDS
 from integration.consensus.chaos.runner import PATIENCE_S, report, run_seed
+from integration.kit.forking.servers import ForkedServers
 from rewinddb.app.server_process import COMMAND
 
 
@@ -26,6 +27,12 @@ def parse_arguments():
     parser.add_argument("--jobs", type=int, default=1, help="how many to run at once; each uses half a core")
     parser.add_argument("--rounds", type=int, default=1, help="how often a seed injects each kind of fault")
     parser.add_argument("--faults", nargs="+", choices=KINDS, default=KINDS, help="the kinds of fault; default: all")
+    parser.add_argument(
+        "--only",
+        choices=("client", "logins", "feeds", "cursors", "noreply"),
+        default="",
+        help="run only this kind of client",
+    )
     parser.add_argument("--program", help="the `rewinddb` executable to test; default: this build")
     parser.add_argument("--patience", type=int, default=PATIENCE_S, help="seconds after which a request counts as hung")
     parser.add_argument("--keep-going", action="store_true", help="continue a seed after a wrong answer")
@@ -38,6 +45,7 @@ def prepare_worker(numbers, count):
     os.environ.update(PYTEST_XDIST_WORKER=f"gw{numbers.get()}", PYTEST_XDIST_WORKER_COUNT=str(count))
     logging.getLogger("rethinkdb.logger").disabled = True  # the driver logs every reset
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the servers are stopped
+    ForkedServers().is_enabled = True  # its templates end with this process
 
 
 def run(arguments, seed):
@@ -45,7 +53,14 @@ def run(arguments, seed):
     folder, start_s = Path(tempfile.mkdtemp(prefix=f"rewinddb-chaos-{seed}-")), time.monotonic()
     command = [arguments.program] if arguments.program else COMMAND
     history = run_seed(
-        seed, folder, command, arguments.rounds, arguments.faults, arguments.patience, arguments.keep_going
+        seed,
+        folder,
+        command,
+        arguments.rounds,
+        arguments.faults,
+        arguments.patience,
+        arguments.keep_going,
+        arguments.only,
     )
     lines = [f"{report(history)}\nThe servers' data and logs are in {folder}"] if history.violations else []
     if not history.violations:

@@ -2,6 +2,8 @@
 
 import itertools
 import json
+import re
+from collections import Counter
 from dataclasses import dataclass, field
 
 from rethinkdb import errors, r
@@ -23,7 +25,10 @@ from integration.consensus.chaos.schema import (
     drop_table,
     succeed_if,
 )
+from integration.kit.ordered_writes import SEQUENCES, OrderedWrites
+from integration.kit.programs import http_get
 
+ORDERED = "a write runs once, after the earlier noreply writes of its connection"
 COMPLETE = "an answer is complete or an error"
 STORED = "a write that was counted is stored"
 FEED_LIMIT = 4
@@ -49,6 +54,7 @@ class Records:
     transfers: Outcomes = field(default_factory=Outcomes)
     sign_ups: Outcomes = field(default_factory=Outcomes)
     hands: itertools.count = field(default_factory=itertools.count)  # numbers the ranges of `cards`
+    lost_writes: Counter = field(default_factory=Counter)  # noreply writes, by the process that received them
     copy_targets: set = field(default_factory=set)
     cancelled_restores: set = field(default_factory=set)
 
@@ -204,9 +210,35 @@ def sign_up(actor):
         outcomes.refused.add(key)
 
 
+def noreply_writes_across_a_fault(actor):
+    server, process = actor.home, actor.home.process
+    with dropping(server.connect()) as connection:
+        writes = OrderedWrites(connection, actor.rng)
+        for _ in actor.history.until_next_fault(pause_s=0.27):
+            writes.send()
+            writes.send(noreply=actor.rng.random() < 0.93)  # an awaited one bounds the backlog on a slow machine
+        overtaken, missing = writes.finish()
+        require(not overtaken, ORDERED, overtaken)
+        if missing:
+            lost = actor.cluster.records.lost_writes
+            lost[process] += missing
+
+            def is_counted():
+                return not process.is_running or _noreply_failures(server) >= lost[process]
+
+            actor.history.until(is_counted, f"{server.name} counts {missing} lost noreply writes", pause_s=1)
+
+
+def _noreply_failures(server):
+    metrics = http_get(f"http://127.0.0.1:{server.http_port}/metrics")
+    return sum(map(float, re.findall(rb"\nrewinddb_noreply_failures_total\S* (\S+)", metrics)))
+
+
 def check_stored(records, read):
     """Checks the tables at rest. `read` returns the rows of a table."""
     ledger, people = read(LEDGER), read(SIGN_UPS)
+    overtaken = [row for row in read(SEQUENCES) if row["overtaken"]]
+    require(not overtaken, ORDERED, overtaken)
     records.transfers.check(ledger, "ledger")
     records.sign_ups.check(people, "sign_ups")
     balances = dict.fromkeys(range(ACCOUNT_COUNT), OPENING_BALANCE)

@@ -11,6 +11,7 @@ from integration.consensus.chaos.history import Actor, disconnect, require
 from integration.consensus.chaos.schema import BOARD, NOTES, succeed_if
 from integration.kit.aging import PADDING, SNAPSHOT_INSTALLED
 from integration.kit.clusters import reset_on_close
+from integration.kit.faults.cpu_quota import cpu_quota
 from integration.kit.raw_driver import LOG_IN, RawDriver, encode
 
 BEYOND_PING_INTERVAL_S = 1.1
@@ -21,6 +22,7 @@ KINDS = (
     "one_way_link",
     "silent_links",
     "pause",
+    "starve",
     "kill",
     "planned_restart",
     "snapshot",
@@ -44,7 +46,8 @@ class Faults(Actor):
                 self.history.note(f"{kind.__name__}; {self._leader.name} leads")
                 kind()
                 self.history.count(kind.__name__)
-                self.cluster.wait_until_healthy()
+                with self.history.resting():
+                    self.cluster.wait_until_healthy()
                 self.history.fault_healed()
 
     def _victim(self, leader_share=0.6):
@@ -126,6 +129,11 @@ class Faults(Actor):
     def pause(self):
         with self._paused(self._victim()):
             self.history.sleep(self._duration_s())
+
+    def starve(self):
+        """A server gets a tenth of a core."""
+        with cpu_quota(self._victim(leader_share=0.3).process.pid, 0.1):
+            self.history.sleep(BEYOND_PING_TIMEOUT_S)
 
     def kill(self):
         victim = self._victim()

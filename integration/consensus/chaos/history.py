@@ -56,6 +56,7 @@ class History:
         self._start_s = self._last_event_s = time.monotonic()
         self._faults_healed = 0
         self._has_faults_left = True
+        self._rest = threading.Lock()
         self._changed = threading.Condition()
 
     def rng(self, name):
@@ -123,10 +124,17 @@ class History:
 
         def run():
             while not self.is_ending.wait(step()):
-                pass
+                with self._rest:
+                    pass
 
         self._threads.append(threading.Thread(target=run, name=name, daemon=True))
         self._threads[-1].start()
+
+    @contextmanager
+    def resting(self):
+        """No thread begins an action during the block, which saves CPU time. Only for the time between faults."""
+        with self._rest:
+            yield
 
     def join(self):
         """Ends the threads. One that does not end is waiting for a response that will never come."""
@@ -166,6 +174,14 @@ class History:
         with self._changed:
             before = self._faults_healed
             self._changed.wait_for(lambda: self._faults_healed > before or not self._has_faults_left)
+
+    def until_next_fault(self, pause_s):
+        """Yields at once, and then at an interval until another fault has been healed or none is left."""
+        before = self._faults_healed
+        yield
+        while self._faults_healed == before and self._has_faults_left:
+            self.sleep(pause_s)
+            yield
 
     def fault_healed(self):
         with self._changed:
@@ -253,7 +269,7 @@ class Actor:
             history.count(*self._labels(action, modes))
         else:
             pause_s += 0.2
-        return pause_s if not history.are_faults_over else 0.1 if urgent else 0.6
+        return pause_s if not history.are_faults_over else 0.1 if urgent else 2.0
 
     def _modes(self):
         return ("TLS" if self.home is not None and self.home.is_tls else "plain",)

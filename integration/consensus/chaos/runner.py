@@ -18,13 +18,16 @@ from rewinddb.app.server_process import COMMAND
 PATIENCE_S = 180
 
 
-def run_seed(seed, folder, command=COMMAND, rounds=1, kinds=KINDS, patience_s=PATIENCE_S, keeps_going=False):
-    """Returns the run's `History`. The servers' output is written to `folder`."""
+def run_seed(seed, folder, command=COMMAND, rounds=1, kinds=KINDS, patience_s=PATIENCE_S, keeps_going=False, only=""):
+    """Returns the run's `History`. The servers' output is written to `folder`.
+
+    `only` selects the clients whose names begin with it.
+    """
     history = History(seed, patience_s, keeps_going)
     cluster = Servers(folder, command, history)
     threading.Thread(target=_watch_servers, args=(history, cluster), daemon=True).start()
     # A thread, because a request that hangs cannot be interrupted.
-    steps = threading.Thread(target=_run, args=(history, cluster, rounds, kinds), name="faults", daemon=True)
+    steps = threading.Thread(target=_run, args=(history, cluster, rounds, kinds, only), name="faults", daemon=True)
     steps.start()
     try:
         while steps.is_alive() and not history.has_failed.is_set():
@@ -64,13 +67,13 @@ def _check_servers(history, cluster):
             history.stop()
 
 
-def _run(history, cluster, rounds, kinds):
+def _run(history, cluster, rounds, kinds, only):
     try:
         founder = Actor(history, cluster, "founder")
         cluster.found(lambda: create_tables(founder))
         history.note("the clients start")
         faults = Faults(history, cluster, "faults")
-        actors = [founder, faults, *_start_actors(history, cluster)]
+        actors = [founder, faults, *_start_actors(history, cluster, only)]
         faults.run_rounds(rounds, kinds)
         history.note(f"the faults are over; yet to succeed: {history.missing()}")
         history.end_faults()
@@ -93,15 +96,17 @@ def _run(history, cluster, rounds, kinds):
         history.fail(traceback.format_exc())
 
 
-def _start_actors(history, cluster):
+def _start_actors(history, cluster, only):
     def start(name, actions, pause_s, home=None):
-        return Actor(history, cluster, name, home).start(actions, pause_s)
+        actor = Actor(history, cluster, name, home)
+        return actor.start(actions, pause_s) if name.startswith(only) else actor
 
     for server in cluster.members:
         yield start(f"client_{server.name}", clients.SHORT_ACTIONS, 0.12, server)
         yield start(f"logins_{server.name}", logins.ACTIONS, 1.0, server)
         yield start(f"feeds_{server.name}", [clients.feed_across_a_fault], 0.1, server)
         yield start(f"cursors_{server.name}", [clients.cursor_across_a_fault], 0.1, server)
+        yield start(f"noreply_{server.name}", [clients.noreply_writes_across_a_fault], 0.1, server)
     yield start("schema", administrator.SCHEMA_ACTIONS, 0.8)
     yield start("jobs", [*administrator.JOB_ACTIONS, past.erase], 1.0)
     yield start("validation", [clients.change_gauge_schema], 1.0)

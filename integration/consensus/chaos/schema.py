@@ -50,6 +50,7 @@ def create_tables(actor):
         "notes",
         "secrets",
         "cards",
+        "sequences",
     ):
         ensure(r.branch(r.table_list().contains(name), {}, r.table_create(name)))
     for table in (ITEMS, TEMPLATE):
