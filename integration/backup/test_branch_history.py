@@ -92,6 +92,7 @@ def test_history_of_masked_branch_reaches_its_creation_and_no_further(serve):
     assert showing.returncode == 0 and BRANCHES.is_empty().run(inside)
 
 
+@pytest.mark.not_deployed("it uses its server's data directory")
 def test_branch_of_earlier_release_has_history_from_its_next_start(serve, tmp_path):
     server, conn = serve()
     row = make(conn, "old")
@@ -215,7 +216,8 @@ def test_run_shows_the_diff_and_keeps_the_branch_of_a_failure(serve, code):
     server, conn = serve()
     script = (
         "import os; from rethinkdb import r; "
-        f"r.table('users').get(1).delete().run(r.connect(port=os.environ['RETHINKDB_DRIVER_PORT'])); exit({code})"
+        "conn = r.connect(port=os.environ['RETHINKDB_DRIVER_PORT'], password=os.environ.get('RETHINKDB_PASSWORD')); "
+        f"r.table('users').get(1).delete().run(conn); exit({code})"
     )
     flags = ("--keep", "--diff", "-c", f"127.0.0.1:{server.port}")
     result = run_cli("branch", "run", *flags, "--", sys.executable, "-c", script, expect=code)

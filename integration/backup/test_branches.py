@@ -48,6 +48,12 @@ def small_disk(tmp_path):
     disk.close()
 
 
+def connect_with_password(server, password):
+    with server.connect() as conn:
+        assert SYSTEM.table("users").get("admin").update({"password": password}).run(conn)["errors"] == 0
+    return server.connect(password=password)
+
+
 def names(conn):
     return list(BRANCHES["name"].run(conn))
 
@@ -167,7 +173,7 @@ def test_branch_expires(serve):
 
 
 def test_users_get_new_password_and_keep_permissions(serve):
-    conn = serve(admin={"initial_password": "theirs"}).connect(password="theirs")
+    conn = connect_with_password(serve(), "theirs")
     r.table_create("t").run(conn)
     SYSTEM.table("users").insert({"id": "ann", "password": "anns"}).run(conn)
     r.table("t").grant("ann", {"read": True}).run(conn)
@@ -257,8 +263,8 @@ sys.exit(7)
 
 @pytest.mark.parametrize("password", ["", "theirs"])
 def test_run_uses_temporary_branch(serve, tmp_path, password):
-    server = serve(admin={"initial_password": password})
-    conn = server.connect(password=password)
+    server = serve()
+    conn = connect_with_password(server, password) if password else server.connect()
     r.table_create("t").run(conn)
     r.table("t").insert({"id": 1}).run(conn)
     secret = tmp_path / "password"
@@ -317,8 +323,8 @@ def test_command_output_and_errors(serve):
     server = serve()
     code, output, _ = said(server, "create", "staging", "--expires", "90m")
     port = int(re.search(r"staging is ready on port (\d+), with the data of ", output)[1])
-    assert f"    r.connect(port={port})\nIt will be dropped in 90 minutes.\n" in output
-    assert code == 0 and r.table_list().run(enter({"port": port})) == []
+    [hint] = re.findall(rf"    (r.connect\(port={port}.*)\nIt will be dropped in 90 minutes.\n", output)
+    assert code == 0 and r.table_list().run(eval(hint)) == []
     assert re.search(rf"\nstaging +{port} +awake .* (89|90) minutes\n", said(server, "list")[1])
     assert said(server, "create", "staging")[::2] == (
         1,

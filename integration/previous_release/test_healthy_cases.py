@@ -307,6 +307,7 @@ def test_declared_vault_is_created_and_a_complete_copy_of_it_bootstraps(start, t
     assert keys_in(rebuilt.connect()) == set(keys)
 
 
+@pytest.mark.not_deployed("it bootstraps a single server")
 def test_checks_pass_for_an_alias_of_the_vault_and_for_staging_with_its_own(start, tmp_path):
     def check(server):
         with steady_writes(server.connect, EVENTS):
