@@ -36,7 +36,7 @@ SKIP_REASONS: Final = {
     "inserted": "that the queries inserted. `--field` keeps the values with which a row was inserted",
     "deleted": "that the queries deleted. `--field` does not restore rows",
     "other_value": "in which the queries wrote another value to the field",
-    "moved_item": "whose array gained, lost or replaced items. Name the whole array to revert it",
+    "moved_item": "whose array gained, lost or replaced items. Name the whole array, without a position",
 }
 
 _count = partial(plural, grouped=True)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from decimal import Decimal
 from enum import IntEnum
 from itertools import pairwise
@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from rewinddb.model import datum as d
 
+Item = dict[str, Any]
 Path = tuple[str, ...]
 """The names that lead to a field, with positions for array items; () is the whole row"""
 
@@ -74,7 +75,8 @@ def changes_between(old: Any, new: Any, path: Path) -> Iterator[tuple[Path, Fiel
         begin, old_end, new_end = _changed_part(old, new)
         items = frozenset(map(d.dumps, (*old[begin:old_end], *new[begin:new_end])))
         edited = range(begin, old_end) if have_same_positions(old, new) else ()
-        replaced = frozenset(at for at in edited if is_replacement(old[at], new[at], len(old) == 1))
+        doubtful = unidentified_items(old, new) if edited else ()
+        replaced = frozenset(at for at in doubtful if is_replacement(old[at], new[at]))
         yield path, FieldChange(FieldChangeKind.EDITED if edited else FieldChangeKind.RESHAPED, items, replaced)
         for at in edited:
             yield from changes_between(old[at], new[at], (*path, str(at)))
@@ -186,29 +188,46 @@ def _changed_part(one: list[Any], other: list[Any]) -> tuple[int, int, int]:
     return front, len(one) - behind, len(other) - behind
 
 
-def have_same_positions(*arrays: Any) -> bool:
+def have_same_positions(*arrays: Any, is_edit: Callable[[int, str], bool] = lambda at, name: False) -> bool:
     """Whether these are arrays of objects in the same order: some field distinguishes them, and no identifier differs.
 
-    That field can be equal by chance, so see `is_replacement` before writing into an item.
+    That field can be equal by chance; see `unidentified_items`. `is_edit` exempts the identifier of a position.
     """
-    first = arrays[0]
-    if not all(array.__class__ is list and len(array) == len(first) for array in arrays) or not first:
+    if not all(one.__class__ is list and 0 < len(one) == len(arrays[0]) for one in arrays):
         return False
-    if not all(is_plain_object(item) for array in arrays for item in array):
+    if not all(is_plain_object(item) for one in arrays for item in one) or not any(_distinct_fields(*arrays).values()):
         return False
-    for name in first[0]:
-        values, *others = ([item.get(name) for item in array] for array in arrays)
-        is_key = all(value.__class__ in (str, int, float) for value in values) and len(set(values)) == len(values)
-        if is_key and all(is_same(values, other) for other in others):
-            pairs = (pair for old, new in pairwise(arrays) for pair in zip(old, new, strict=True))
-            return all(is_same(old[key], new[key]) for old, new in pairs if (key := _identifier(old, new)))
-    return False
+    pairs = ((at, old[at], new[at]) for old, new in pairwise(arrays) for at in range(len(old)))
+    others = ((at, key) for at, old, new in pairs if (key := _identifier(old, new)) and not is_same(old[key], new[key]))
+    return all(is_edit(at, key) for at, key in others)
 
 
-def is_replacement(old: dict[str, Any], new: dict[str, Any], is_single: bool) -> bool:
-    """Whether another item has evidently taken this one's position."""
-    if (identifier := _identifier(old, new)) is not None:
-        return not is_same(old[identifier], new[identifier])
+def _distinct_fields(*arrays: list[Item]) -> dict[str, bool]:
+    """Maps the fields that have a distinct value in each item, in every version, to whether they are unchanged."""
+    found = {}
+    for name in arrays[0][0]:
+        columns = [[item.get(name) for item in array] for array in arrays]
+        if all(len({one for one in column if one.__class__ in (str, int, float)}) == len(column) for column in columns):
+            found[name] = all(column == columns[0] for column in columns)
+    return found
+
+
+def unidentified_items(old: list[Item], new: list[Item]) -> Iterator[int]:
+    """Yields the changed positions of arrays that `have_same_positions`, unless the data shows that the item stayed.
+
+    It does by an identifier, or among several items by a distinct, unchanged field that no distinct name contradicts.
+    """
+    distinct = _distinct_fields(old, new) if len(old) > 1 else {}
+    keys = [name for name, is_unchanged in distinct.items() if is_unchanged and not _ATTRIBUTE.fullmatch(name)]
+    for at, (one, other) in enumerate(zip(old, new, strict=True)):
+        if not is_same(one, other) and _identifier(one, other) is None:
+            rivals = _changed_names(one, other) & distinct.keys()
+            if not keys or any(map(_is_naming, rivals)):
+                yield at
+
+
+def is_replacement(old: Item, new: Item) -> bool:
+    """Whether another item has evidently taken the position of an unidentified one."""
     if _keeps_identity(old, new):
         return False
     changed = _changed_names(old, new)
@@ -217,16 +236,11 @@ def is_replacement(old: dict[str, Any], new: dict[str, Any], is_single: bool) ->
     equal = (old.keys() & new.keys()) - changed
     is_named = any(_can_name(name, old[name]) for name in equal)
     has_other_label = any(_can_name(name, old[name]) and _can_name(name, new[name]) for name in changed)
-    return len(changed) > 1 and (has_other_label or (is_single and not is_named))
+    return len(changed) > 1 and (has_other_label or not is_named)
 
 
-def is_still_the_item(before: dict[str, Any], after: dict[str, Any], now: dict[str, Any], is_single: bool) -> bool:
-    """Whether an item that a write changed is known to be the one that later writes left at its position.
-
-    The arrays must `have_same_positions`. That is not enough, since a field such as `qty` can be equal by chance.
-    """
-    if _identifier(after, now) is not None:
-        return True
+def is_still_the_item(before: Item, after: Item, now: Item) -> bool:
+    """Whether an unidentified item that a write changed is the one that later writes left at its position."""
     reverted = _changed_names(before, after) | (before.keys() ^ after.keys())
     if _keeps_identity(after, now, ignored=reverted):
         return True
@@ -238,20 +252,10 @@ def is_still_the_item(before: dict[str, Any], after: dict[str, Any], now: dict[s
         return True
     is_named = any(_can_name(name, now[name]) for name in equal)
     has_other_label = any(_can_name(name, after[name]) for name in after.keys() - equal - reverted)
-    return is_named and not has_other_label and len(changed) <= 1 and (len(equal) > 1 or not is_single)
+    return is_named and not has_other_label and len(changed) <= 1 and len(equal) > 1
 
 
-def mixes_items(base: dict[str, Any], source: dict[str, Any], merged: dict[str, Any], is_single: bool) -> bool:
-    """Whether `merged`, the item `base` with some fields of `source`, may hold the values of two items."""
-    return is_replacement(base, source, is_single) and not (is_same(source, merged) or _keeps_identity(source, merged))
-
-
-def has_other_name(one: dict[str, Any], other: dict[str, Any]) -> bool:
-    """Whether two items differ in a field such as `name` or `product_id`."""
-    return any(map(_NAME.fullmatch, _changed_names(one, other)))
-
-
-def _keeps_identity(old: dict[str, Any], new: dict[str, Any], ignored: Collection[str] = ()) -> bool:
+def _keeps_identity(old: Item, new: Item, ignored: Collection[str] = ()) -> bool:
     """Whether an item without an identifier has changed only in attributes, or has kept its names and references."""
     telling = {
         name
@@ -259,18 +263,18 @@ def _keeps_identity(old: dict[str, Any], new: dict[str, Any], ignored: Collectio
         if name not in ignored and value is not None and value.__class__ is not bool and not _ATTRIBUTE.fullmatch(name)
     }
     changed = {name for name in telling if not is_same(old[name], new.get(name))}
-    if not changed:
-        return bool(telling)
-    return any(map(_NAME.fullmatch, telling)) and not any(
-        _NAME.fullmatch(name) or _REFERENCE.fullmatch(name) or name in IDENTIFIERS for name in changed
-    )
+    return any(map(_NAME.fullmatch, telling)) and not any(map(_is_naming, changed)) if changed else bool(telling)
 
 
-def _identifier(one: dict[str, Any], other: dict[str, Any]) -> str | None:
+def _is_naming(field: str) -> bool:
+    return bool(_NAME.fullmatch(field) or _REFERENCE.fullmatch(field)) or field in IDENTIFIERS
+
+
+def _identifier(one: Item, other: Item) -> str | None:
     return next((name for name in IDENTIFIERS if one.get(name) is not None and other.get(name) is not None), None)
 
 
-def _changed_names(one: dict[str, Any], other: dict[str, Any]) -> set[str]:
+def _changed_names(one: Item, other: Item) -> set[str]:
     """The fields that both have, with different values."""
     return {name for name in one.keys() & other.keys() if not is_same(one[name], other[name])}
 

@@ -10,17 +10,7 @@ from collections.abc import Collection, Iterator
 from typing import Any, Final
 
 from rewinddb.model import datum as d
-from rewinddb.model.field_changes import (
-    MISSING,
-    Path,
-    has_other_name,
-    have_same_positions,
-    is_plain_object,
-    is_replacement,
-    is_same,
-    mixes_items,
-    value_at,
-)
+from rewinddb.model.field_changes import MISSING, Path, have_same_positions, is_plain_object, is_same, value_at
 
 MISSING_TEXT: Final = "missing"  # in place of the JSON of a field that a write removed
 
@@ -32,8 +22,9 @@ class FieldSelection:
         self.only = frozenset(only)
         self.ignore = frozenset(ignore)
         self.is_everything = not only and not ignore
-        self._parents = {name[:at] for name in (*only, *ignore) for at, letter in enumerate(name) if letter == "."}
-        self._positions = [name for name in only if any(part.isdecimal() for part in name.split(".")[1:])]
+        self._names = names = self.only | self.ignore
+        self._parents = {name[:at] for name in names for at, letter in enumerate(name) if letter == "."}
+        self.positions = {name for name in names if any(part.isdecimal() for part in name.split(".")[1:])}
 
     def includes(self, path: Path) -> bool:
         """Whether the field at `path` is selected. The empty path stands for the insertion or deletion of a row."""
@@ -48,13 +39,12 @@ class FieldSelection:
         """Returns `base` with the selected fields of `source`. Both are values at `path`, or MISSING.
 
         An object is created if selected fields need it. If an object loses all its fields, and `source` has no object
-        in its place, the result is the value of `source`.
+        in its place, the result is the value of `source`. An array whose items cannot be paired is one value.
         """
         is_row_missing = not path and (base is MISSING or source is MISSING)
         if self.divides(path) and not is_row_missing:
-            if have_same_positions(base, source):
-                items = _children(base, source)
-                return [self._merge_item(one, other, (*path, name), len(base) == 1) for name, (one, other) in items]
+            if have_same_positions(base, source, is_edit=lambda at, key: f"{'.'.join(path)}.{at}.{key}" in self._names):
+                return [self.merge(one, other, (*path, name)) for name, (one, other) in _children(base, source)]
             fields = {
                 name: self.merge(one, other, (*path, name)) for name, (one, other) in _children(*_objects(base, source))
             }
@@ -64,29 +54,19 @@ class FieldSelection:
                 return base if not is_plain_object(base) else {} if is_plain_object(source) else source
         return source if self.includes(path) else base
 
-    def _merge_item(self, base: Any, source: Any, path: Path, is_single: bool) -> Any:
-        """Like `merge`, but does not combine the fields of an array item with those of one that replaced it.
-
-        In doubt, the field is left as it is: an ignored one is kept, and a selected one is not taken.
-        """
-        merged = self.merge(base, source, path)
-        if self.includes(path):
-            return source if has_other_name(base, merged) and is_replacement(base, source, is_single) else merged
-        return base if mixes_items(base, source, merged, is_single) else merged
-
     def differs(self, one: Any, other: Any, path: Path = ()) -> bool:
         """Whether two values differ in a selected field."""
         return not is_same(self.merge(one, other, path), one)
 
-    @property
-    def has_positions(self) -> bool:
-        """Whether a selected name has a number in it that may be a position in an array."""
-        return bool(self._positions)
-
     def misses_item(self, before: Any, after: Any) -> bool:
         """Whether a selected position has changed, but cannot be reverted because it may now hold another item."""
         merged = self.merge(after, before)
-        return any(not is_same(named_value(before, name), named_value(merged, name)) for name in self._positions)
+        kept = [name for name in self.positions & self.only if not _differ_in([name], after, merged)]
+        return _differ_in(kept, before, merged)
+
+    def changes_ignored(self, row: Any, result: Any) -> bool:
+        """Whether two versions of a row differ at an ignored position."""
+        return _differ_in(self.positions & self.ignore, row, result)
 
 
 ALL_FIELDS: Final = FieldSelection()
@@ -99,6 +79,11 @@ def named_value(value: Any, name: str) -> Any:
         if (parent := value_at(value, (name[:at],))) is not MISSING:
             found = named_value(parent, name[at + 1 :])
     return found
+
+
+def _differ_in(names: Collection[str], one: Any, other: Any) -> bool:
+    pairs = ((named_value(one, name), named_value(other, name)) for name in names)
+    return MISSING not in (one, other) and not all(is_same(*pair) for pair in pairs)
 
 
 def value_text(value: Any) -> bytes:

@@ -36,6 +36,7 @@ from rewinddb.model.field_changes import (
     is_still_the_item,
     merge_array,
     subtract_delta,
+    unidentified_items,
     value_at,
     with_value,
 )
@@ -104,13 +105,14 @@ class RowHistory(msgspec.Struct, array_like=True):
     """The writes to a row, oldest first, and the row after the last of them.
 
     passed_over: (reason, unit) of the writes that are not targeted only because they did not set the selected value.
-    has_kept_unit: see `keep`.
+    has_kept_unit: see `keep`. has_moved_item: `undo_row` left a change, because it could not pair array items.
     """
 
     runs: list[WriteRun]
     row: RowText
     passed_over: tuple[tuple[str, str], ...] = ()
     has_kept_unit: bool = False
+    has_moved_item: bool = False
 
     @property
     def is_affected(self) -> bool:
@@ -119,12 +121,12 @@ class RowHistory(msgspec.Struct, array_like=True):
 
     def skip_reason(self, fields: FieldSelection) -> str | None:
         """Says why an undo of only some `fields` leaves a write to this row in effect, if it does."""
+        if self.has_moved_item or not fields.only:
+            return MOVED_ITEM if self.has_moved_item else None
         reasons = [reason for reason, _ in self.passed_over]
         for run in self.runs:
             if (run.before is None) != (run.after is None):
                 reasons.append(INSERTED if run.before is None else DELETED)
-            elif run.before and fields.has_positions and fields.misses_item(_loaded(run.before), _loaded(run.after)):
-                return MOVED_ITEM
         if (whole_row := DELETED if self.row is None else INSERTED) in reasons:
             return whole_row
         return OTHER_VALUE if OTHER_VALUE in reasons else None
@@ -177,20 +179,18 @@ class RowHistory(msgspec.Struct, array_like=True):
         """
         pairs = [(_loaded(run.before), _loaded(run.after)) for run in self.runs if run.is_target]
         versions = [_loaded(self.row), *(row for pair in pairs for row in pair)]
+        is_skipped = any(reason == OTHER_VALUE for reason, _ in self.passed_over)
 
-        is_skipped = self.skip_reason(fields) == MOVED_ITEM or any(one[0] == OTHER_VALUE for one in self.passed_over)
+        def is_changed(name: str) -> bool:
+            field = FieldSelection([name])
+            return any(field.differs(after, before) or field.misses_item(before, after) for before, after in pairs)
 
-        def is_changed(field: FieldSelection) -> bool:
-            return any(field.differs(after, before) for before, after in pairs)
+        def occurs(name: str) -> bool:
+            is_changed_later = any(FieldSelection([name]).includes(path) for run in self.runs for path in run.changed)
+            return is_changed_later or any(named_value(row, name) is not MISSING for row in versions)
 
-        def occurs(field: FieldSelection) -> bool:
-            is_changed_later = any(field.includes(path) for run in self.runs for path in run.changed)
-            return is_changed_later or is_changed(field) or any(field.differs({}, row) for row in versions)
-
-        return FieldSelection(
-            [name for name in fields.only if not is_skipped and not is_changed(FieldSelection([name]))],
-            [name for name in fields.ignore if not occurs(FieldSelection([name]))],
-        )
+        only = [name for name in fields.only if not is_skipped and not is_changed(name)]
+        return FieldSelection(only, [name for name in fields.ignore if not occurs(name)])
 
     def keep(self, units: Collection[str]) -> None:
         """Turns the writes of these atomic queries into writes that are not targeted."""
@@ -376,6 +376,7 @@ class _RowUndo:
         self._before: Any = MISSING  # the row before that run
         self._selected: Any = MISSING  # the row after that run, with the selected fields of `_before`
         self._selected_paths: list[Path] = []  # what `fields` selects of that run's changes
+        self._changes_ignored = history.has_moved_item = False
         self._later = _LaterWrites()  # other than undos
         self._later_undos = _LaterWrites()  # those that count as later writes for this run
         self._conflicts: dict[Path, FieldConflict] = {}
@@ -391,7 +392,7 @@ class _RowUndo:
         self._oldest_reverted: dict[tuple[int, Path], int] = {}  # by the position of an undo, and path
 
     def run(self) -> UndoResult:
-        row = _loaded(self._history.row)
+        row = now = _loaded(self._history.row)
         for run in reversed(self._history.runs):
             if run.is_target:
                 row = self._revert_run(run, row)
@@ -400,7 +401,10 @@ class _RowUndo:
                     if not self._reverted_at(run, path):
                         self._later.add(path, change, run.last)
         if self._fields.ignore and any(run.is_target and None in (run.before, run.after) for run in self._history.runs):
-            row = self._fields.merge(_loaded(self._history.row), row)  # a row that exists again keeps ignored fields
+            row = self._fields.merge(now, row)  # a row that exists again keeps ignored fields
+        if self._changes_ignored or self._fields.changes_ignored(now, row):
+            self._history.has_moved_item = True
+            return UndoResult(self._history.row, [], [], dict.fromkeys(self._units, UnitState.CONFLICT))
         text = None if row is MISSING else d.dumps(row)
         counters = [".".join(path) for path in self._held if path in self._counted and path not in self._conflicts]
         return UndoResult(text, list(self._conflicts.values()), self._reverted, self._units, counters)
@@ -416,7 +420,13 @@ class _RowUndo:
         if not self._fields.is_everything:
             self._selected = self._fields.merge(after, before)
             self._selected_paths = list(reverted_paths(before, after, self._selected))
-        return self._value(self._still_to_revert(self._selected, after, ()), after, row, ())
+        result = self._value(self._still_to_revert(self._selected, after, ()), after, row, ())
+        if self._fields.positions:  # later writes may have moved an ignored item, so each run is checked too
+            self._changes_ignored |= self._fields.changes_ignored(after, self._selected) and not is_same(result, row)
+            if self._fields.misses_item(before, after):
+                self._history.has_moved_item = True
+                self._note(UnitState.CONFLICT)
+        return result
 
     def _note(self, state: UnitState) -> None:
         if unit := self._run.unit:
@@ -595,22 +605,16 @@ class _RowUndo:
         """Whether these are arrays in which each item to revert is still at its position."""
         if (later is not None and later.kind != FieldChangeKind.EDITED) or not have_same_positions(before, after, now):
             return False
-        is_single = len(now) == 1
-
-        def is_in_place(at: int, old: Any, written: Any, present: Any) -> bool:
-            if later is not None and at in later.replaced:
+        replaced = set(later.replaced if later else ())
+        for at in unidentified_items(before, after):
+            is_selected = self._fields.divides((*path, str(at)))
+            if not is_selected and not is_same(after[at], now[at]) and is_replacement(before[at], after[at]):
                 return False
-            if is_same(written, present):
-                return True
-            if is_replacement(old, written, is_single) or is_replacement(written, present, is_single):
-                return False
-            whole = value_at(self._before, (*path, str(at)))
-            return is_still_the_item(whole if is_plain_object(whole) else old, written, present, is_single)
-
-        items = enumerate(zip(before, after, now, strict=True))
-        return all(
-            is_same(old, written) or is_in_place(at, old, written, present) for at, (old, written, present) in items
-        )
+        for at in unidentified_items(after, now):
+            old = whole if is_plain_object(whole := value_at(self._before, (*path, str(at)))) else before[at]
+            if is_replacement(after[at], now[at]) or not is_still_the_item(old, after[at], now[at]):
+                replaced.add(at)
+        return all(is_same(before[at], after[at]) for at in replaced if at < len(now))
 
     def _overwrite_field(self, after: Any, now: Any, path: Path) -> Any:
         """Replaces a whole value, so the fields within it that earlier undos reverted need their old values too."""

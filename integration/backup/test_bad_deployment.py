@@ -55,7 +55,8 @@ def test_preview_names_the_databases_of_a_shape(server, conn):
 
     [shape] = re.findall(r"^(\S+:all) .* 8 changed", command("writes", "--since", start), re.MULTILINE)
     assert "several databases: staging.orders, test.orders." in command("undo", shape, "--dry-run")
-    assert "its array gained, lost or moved items" in command("undo", shape, "--ignore", "items.0.n", "--dry-run")
+    assert "`items.0.n`" in command("undo", shape, "--field", "items.n", "--dry-run")
+    assert "8 rows whose array gained, lost" in command("undo", shape, "--ignore", "items.0.n", "--dry-run")
     assert "several databases" not in command("undo", shape, "--table", "test")
     assert [ORDERS.concat_map(r.row["items"]).count().run(conn, db=name) for name in ("test", "staging")] == [4, 8]
 

@@ -1,12 +1,14 @@
 """Selections in rows that the targets inserted, and the identity of array items."""
 
+import json
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.field_selection import FieldSelection
-from rewinddb.model.undo_rules import HistoryBuilder, WriteSelection
+from rewinddb.model.undo_rules import MOVED_ITEM, HistoryBuilder, WriteSelection, undo_row
 from rewinddb.model.undo_units import undo_units
 from tests.model.test_undo_rules import FLAT_ROWS, RowLog, log_of, text
 
@@ -95,12 +97,81 @@ def test_item_that_was_replaced_and_added_again_is_a_conflict():
     [
         ({"owner_id": 2, "price": 0}, ["items.0.owner_id"], [], ["price"]),
         ({"owner_id": 2, "price": 0}, [], ["items.0.owner_id"], ["owner_id"]),
-        ({"name": "pen", "price": 2}, ["items.0.price"], [], ["name", "price"]),
-        ({"name": "pen", "price": 2}, [], ["items.0.price"], []),
+        ({"name": "pen", "price": 2}, ["items.0.price"], [], ["name"]),
+        ({"name": "pen", "price": 2}, [], ["items.0.price"], ["price"]),
     ],
 )
-def test_selection_divides_an_item_unless_that_would_mix_two(written, only, ignore, kept):
+def test_selection_divides_an_item(written, only, ignore, kept):
     item = {"name": "desk", "owner_id": 1, "price": 90, "qty": 1}
     log = log_of("items", [item], [item | written])
     assert log.undo(1, fields=FieldSelection(only, ignore)) == []
     assert log.row["items"] == [item | {name: written[name] for name in kept}]
+
+
+UNKNOWN_NAMES = st.text("bfgjz", min_size=1, max_size=5)
+NAMES = UNKNOWN_NAMES | st.sampled_from(["id", "sku", "name", "email", "user_id", "qty", "price"])
+VALUES = st.sampled_from([None, 0, 1, 2, "a", "b", "c"])
+
+
+def history_of(first, *versions, unit=""):
+    """The first write to the array is targeted."""
+    builder = HistoryBuilder(text({"items": first}))
+    for position, items in enumerate(versions, 1):
+        builder.add(text({"items": items}), position, is_target=position == 1, unit=unit if position == 1 else "")
+    return builder.history
+
+
+@given(st.lists(NAMES, min_size=2, max_size=4, unique=True), st.sampled_from(["", "*"]), st.data())
+def test_flags_are_obeyed_whatever_the_fields_are_called(names, overwrite, draws):
+    item = st.fixed_dictionaries(dict.fromkeys(names, VALUES))
+    edits = st.dictionaries(st.sampled_from(names), VALUES, max_size=2)
+    versions = [draws.draw(st.lists(item, min_size=1, max_size=3))]
+    for _ in range(draws.draw(st.integers(1, 3))):
+        edited = [one | draws.draw(edits) for one in versions[-1]]
+        versions.append(draws.draw(st.sampled_from([edited, edited[::-1], edited[1:], [draws.draw(item), *edited]])))
+    at, name = draws.draw(st.integers(0, 1)), draws.draw(st.sampled_from(names))
+
+    def value(items):
+        return [one[name] for one in items[at : at + 1]]
+
+    def undo(fields, versions):
+        history = history_of(*versions)
+        result = undo_row(history, overwrite, fields=fields)
+        return json.loads(result.row)["items"], history.skip_reason(fields) == MOVED_ITEM
+
+    ignored, selected = FieldSelection(ignore=[f"items.{at}.{name}"]), FieldSelection([f"items.{at}.{name}"])
+    assert value(undo(ignored, versions)[0]) == value(versions[-1])
+    before, after = versions[:2]
+    for fields, base, source in (ignored, before, after), (selected, after, before):
+        items, is_skipped = undo(fields, [before, after])
+        if is_skipped:
+            assert items == after and value(before) != value(after)
+        else:
+            assert value(items) == value(source)
+            assert items == [one | {name: source[at][name]} if n == at else one for n, one in enumerate(base)]
+
+
+@given(st.lists(UNKNOWN_NAMES | st.just("user_id"), min_size=3, max_size=3, unique=True), st.sampled_from([int, str]))
+def test_distinct_unchanged_field_identifies_several_items(names, key_type):
+    def team(roles, visits):
+        return [dict(zip(names, (key_type(n), roles[n], visits[n]), strict=True)) for n in range(3)]
+
+    log = log_of("team", team("abb", "xxx"), team("ggg", "xxx"), team("ggg", "xyx"))
+    assert log.undo(1) == [] and log.row["team"] == team("abb", "xyx")
+
+
+LAMP, SPOILED = {"sku": "LAMP", "qty": 1, "price": 10}, {"sku": "lamp", "qty": 1, "price": 12}
+
+
+def test_identifier_that_a_flag_names_is_an_ordinary_field():
+    log = log_of("items", [LAMP], [SPOILED])
+    for _ in range(2):
+        log.undo(1, fields=FieldSelection(["items.0.sku"]))
+        assert log.row["items"] == [LAMP | {"price": 12}]
+
+
+@pytest.mark.parametrize("fields", [FieldSelection(["items.0.price"]), FieldSelection(ignore=["items.0.price"])])
+def test_skipped_row_keeps_its_atomic_query(fields):
+    histories = [history_of([LAMP], [item], unit="7") for item in (SPOILED, LAMP | {"qty": 2, "price": 12})]
+    results, kept = undo_units(histories, (), (), (), lambda: None, fields=fields)
+    assert kept == {"7"} and [one.row for one in results] == [one.row for one in histories]

@@ -55,7 +55,7 @@ class UndoTotals:
 
     def count_row(self, kind: str, history: RowHistory, is_blocked: bool) -> None:
         """Counts a row by its `change_kind`, and by what the undo left in it. See `UndoJob.blocked`."""
-        reason = history.skip_reason(self._selection) if self._selection.only else None
+        reason = history.skip_reason(self._selection)
         if kind != "unchanged":
             if reason is not None:
                 self._partly_skipped[reason] += 1

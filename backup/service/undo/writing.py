@@ -356,13 +356,18 @@ def unmatched_warnings(fields: set[str], selection: FieldSelection) -> list[str]
 
 
 def _unmatched_warning(field: str) -> str:
-    return f"The queries changed no field `{field}` in an existing row, so naming it has no effect. Check the name."
+    return f"The queries changed no field `{field}` in an existing row, so naming it has no effect. {_name_hint(field)}"
 
 
 def _unmatched_ignore_warning(field: str) -> str:
-    has_position = any(name.isdigit() for name in field.split(".")[1:])
-    unless = ", or its array gained, lost or moved items" if has_position else ""
-    return f"The rows have no field `{field}`{unless}, so ignoring it has no effect. Check the name."
+    return f"The rows have no field `{field}`, so ignoring it has no effect. {_name_hint(field)}"
+
+
+def _name_hint(field: str) -> str:
+    parent, _, name = field.rpartition(".")
+    if not parent or any(part.isdecimal() for part in field.split(".")):
+        return "Check the name."
+    return f"Check the name. Within an array, it needs the item's position, as in `{parent}.0.{name}`."
 
 
 def change_kind(now: bytes | None, new_row: bytes | None) -> str:
