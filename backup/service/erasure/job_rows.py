@@ -18,20 +18,23 @@ from rewinddb.model.keys import key_from_bytes, primary_key_bytes
 from rewinddb.model.provenance import TableRecord
 from rewinddb.server.jobs.queue import ACTIVE
 
-ERASED: Final = "(erased)"  # in place of a key
+ERASED: Final = "(erased)"  # in place of a key or value
 
 
 def scrub_jobs(catalog: Catalog, erasures: Iterable[tuple[Sequence[TableRecord], KeyDigests]]) -> Iterator[Effect]:
-    """Yields the effects that rewrite the jobs. One that has yet to run keeps the keys that select its rows."""
+    """Yields the effects that rewrite the jobs. One that has yet to run keeps what selects its rows."""
     named = [(_names(tables), keys) for tables, keys in erasures]
 
+    def erased_in(tables: Sequence[str]) -> list[KeyDigests]:
+        """`tables` has the names of tables or databases; none stands for all."""
+        return [keys for names, keys in named if not tables or names is None or names & {*tables}]
+
     def is_erased(key: Any, tables: Sequence[str]) -> bool:
-        """`tables` has the names of the tables or databases that the key may belong to; none stands for all."""
         try:
             encoded = primary_key_bytes(key)
         except ReqlError:  # a restore fails on an invalid key, but keeps it
             return False
-        return any(encoded in keys for names, keys in named if not tables or names is None or names & {*tables})
+        return any(encoded in keys for keys in erased_in(tables))
 
     def scrub_keys(listed: Sequence[Any], tables: Sequence[str]) -> list[Any]:
         return [ERASED if is_erased(key, tables) else key for key in listed]
@@ -45,13 +48,15 @@ def scrub_jobs(catalog: Catalog, erasures: Iterable[tuple[Sequence[TableRecord],
 
     for undo in UNDOS.all(catalog).values():
         new = replace(undo, returned=scrub_samples(undo.returned), conflicts=scrub_samples(undo.conflicts))
-        new = replace(new, written_values=[one for one in undo.written_values if not is_erased(one.key, [one.table])])
+        new = replace(new, written_values=[one for one in undo.written_values if not erased_in([one.table])])
         if undo.state not in ACTIVE:
             done = (
                 None if undo.done is None or is_erased(key_from_bytes(bytes.fromhex(undo.done[1])), ()) else undo.done
             )
             tables = [*undo.tables, undo.into] if undo.tables and undo.into else undo.tables
             new = replace(new, keys=scrub_keys(undo.keys, tables), done=done)
+            if undo.value_json and erased_in(tables):  # it may be an erased row's value, and every sample shows it
+                new = replace(new, value_json=f'"{ERASED}"', returned=[], conflicts=[], written_values=[])
         if new != undo:
             yield UNDOS.put(catalog, undo.id, new)
     for restore in RESTORES.all(catalog).values():
