@@ -10,7 +10,7 @@ import click
 from rewinddb.cli.click_classes import PathArgument, SectionedCommand
 from rewinddb.cli.options import connection_options, file_option, pop_connection_params, quiet_option
 from rewinddb.cli.output import EXIT_CODES
-from rewinddb.dump.change_files import open_writer
+from rewinddb.dump.change_files import is_piped, open_writer
 from rewinddb.dump.change_stream import copy_changes
 from rewinddb.model.escaping import escape_indented
 
@@ -29,7 +29,7 @@ def changes(
     """Write the changes of all tables of a database as JSON Lines, in order.
 
     Without --follow, it stops once it is current. With --output and --position-file, the file gets each change exactly
-    once, even if the command or the server is killed. Standard output gets each change at least once.
+    once, even if the command or the server is killed. Rotate it by renaming it, or give a new name to the next run.
     """
     server = pop_connection_params(flags)
 
@@ -38,6 +38,12 @@ def changes(
             click.echo(escape_indented(message), err=True)
 
     file = None if output is None or output == "-" else Path(output)
+    if file is None and position_file is not None and is_piped():
+        click.echo(
+            "Warning: the position advances even if the program that reads the pipe fails, which loses changes. "
+            "Write a file with --output, load it, and then delete it.",
+            err=True,
+        )
     try:
         with open_writer(file, None if position_file is None else Path(position_file), initial=initial) as writer:
             copy_changes(server, database, writer, initial=initial, follow=follow, notify=notify)

@@ -2,6 +2,7 @@
 
 Invariant: the position file names a commit, and the length that the output had at that commit. That much of the output
 is on disk. Whatever follows is cut off before the stream resumes, so an output file has each change exactly once.
+Another file may follow only one that is known to end at that commit.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import errno
 import hashlib
 import os
 import shutil
+import stat
 import sys
 import time
 from collections.abc import Iterator
@@ -26,12 +28,16 @@ from rewinddb.os_calls import sync_file
 from rewinddb.publishing import check_file, has_name, locked_file, publish_file, reporting_os_errors
 
 SAVE_INTERVAL_S: Final = 1.0
+ROTATION_WAIT_S: Final = 0.2  # logrotate fails if the file exists that it is about to create
 SAMPLE_BYTES: Final = 4096  # at each end of the output, by which it is recognized
 MAX_POSITION_BYTES: Final = 64 << 10
 MAX_HELD_BYTES: Final = 8 << 20  # of events that wait in memory for their commit
 _COMMIT: Final = b'{"type":"commit"'
 _RESET: Final = b'{"type":"reset"'
-_OTHER_OUTPUT: Final = "Give the unchanged output of the last run, or start again with --initial and new files."
+_OTHER_OUTPUT: Final = (
+    "Run the command once with the unchanged output of the last run, under its present name; a new file may then "
+    "follow. Or start again with --initial and new files."
+)
 
 
 class SavedOutput(msgspec.Struct, frozen=True):
@@ -43,20 +49,25 @@ class SavedOutput(msgspec.Struct, frozen=True):
 
 
 class SavedPosition(msgspec.Struct, frozen=True):
-    """The position file. `position` is None during the first snapshot, and `output` for standard output."""
+    """The position file. `position` is None during the first snapshot, and `output` for standard output.
+
+    `is_finished` says that nothing was written after the position.
+    """
 
     position: str | None
     output: SavedOutput | None
+    is_finished: bool = False
 
 
 class _OutputFile:
-    """A locked file that is open for appending."""
+    """A locked file that is open for appending, until `stack` is closed."""
 
-    def __init__(self, path: Path, handle: int, position: SavedPosition | None) -> None:
+    def __init__(self, path: Path, stack: ExitStack, position: SavedPosition | None) -> None:
         self._path = path
-        self._handle = handle
+        self._stack = stack
+        self._handle = handle = stack.enter_context(locked_file(path, path))
         self.length = size = os.fstat(handle).st_size
-        if position is None or (saved := position.output) is None:
+        if position is None or (saved := position.output) is None or (position.is_finished and not size):
             if size and os.pread(handle, 1, size - 1) != b"\n":
                 raise ToolFailed(f"{path} ends with an incomplete line.", "Remove that line, or give another --output.")
             return
@@ -69,6 +80,21 @@ class _OutputFile:
         if position.position is not None and os.pread(handle, len(_RESET), saved.length) == _RESET:
             raise ToolFailed(f"A run with another position file has appended a snapshot to {path}.", _OTHER_OUTPUT)
         self.truncate(saved.length)
+
+    @property
+    def is_renamed(self) -> bool:
+        with reporting_os_errors(self._path):
+            return not has_name(self._handle, self._path)
+
+    def reopen(self) -> _OutputFile:
+        """Closes a renamed file, and returns the empty one that takes its name."""
+        self._stack.close()
+        if not self._path.exists():
+            time.sleep(ROTATION_WAIT_S)
+        following = _OutputFile(self._path, self._stack, None)
+        if following.length:
+            raise ToolFailed(f"Another program has replaced {self._path}.", "Give an empty or new file as --output.")
+        return following
 
     def has_recent_commit(self) -> bool:
         return _COMMIT in os.pread(self._handle, SAMPLE_BYTES, max(0, self.length - SAMPLE_BYTES))
@@ -95,9 +121,10 @@ class _OutputFile:
         return SavedOutput(length, hashlib.sha256(sample).hexdigest(), os.fstat(handle).st_ino)
 
     def _check_unchanged(self, min_length: int, max_length: int = sys.maxsize) -> None:
-        size = os.fstat(self._handle).st_size
-        if not min_length <= size <= max_length or not has_name(self._handle, self._path):
-            raise ToolFailed(f"Another program has changed, moved or deleted {self._path}.")
+        status = os.fstat(self._handle)
+        if not min_length <= status.st_size <= max_length or not status.st_nlink:
+            hint = "While the command runs, rotate the file only by renaming it, and compress it later."
+            raise ToolFailed(f"Another program has changed or deleted {self._path}.", hint)
 
 
 class _StandardOutput:
@@ -144,9 +171,9 @@ class ChangeWriter:
         self._file = file
         # The position and the length change in one step, because a signal may interrupt anywhere.
         self._committed = None if saved is None else saved.position, output.length
-        self._saved: tuple[str | None, int] | None = None
+        self._saved: tuple[str | None, int, bool] | None = None  # position, length, is_finished
         self._next_save_s = 0.0
-        self._has_uncommitted = self._has_failed = False
+        self._has_uncommitted = self._has_failed = self._is_reopening = False
 
     @property
     def position(self) -> str | None:
@@ -154,6 +181,7 @@ class ChangeWriter:
 
     def write(self, events: list[bytes]) -> None:
         start = 0
+        self._follow_rotation()
         for at, event in enumerate(events):
             if event.startswith(_COMMIT):
                 if at > start or self._has_uncommitted:
@@ -163,6 +191,7 @@ class ChangeWriter:
                 self.log_index, self._has_uncommitted, self.has_begun = commit["log_index"], False, True
                 if is_first:
                     self._save()
+                self._follow_rotation()
         if start < len(events):
             self._append(events[start:], may_hold=self.position is not None)  # a `reset` retracts a snapshot
         if time.monotonic() >= self._next_save_s:
@@ -170,19 +199,29 @@ class ChangeWriter:
 
     def roll_back(self) -> None:
         """Removes the events after the last commit, and saves its position."""
+        if self._is_reopening:
+            return
         self._output.truncate(self._committed[1])
         self._has_uncommitted = False
-        self._save()
+        self._save(is_finished=True)
+
+    def _follow_rotation(self) -> None:
+        """Continues in a new file if the output was renamed and ends with a commit."""
+        if not self._has_uncommitted and isinstance(self._output, _OutputFile) and self._output.is_renamed:
+            self.roll_back()
+            self._is_reopening = True
+            self._output, self._committed, self._saved = self._output.reopen(), (self.position, 0), None
+            self._is_reopening = False
 
     def _append(self, events: list[bytes], may_hold: bool) -> None:
         self.has_begun = self._has_uncommitted = True
-        if self._saved is None:  # the next run must know where this one's output begins
+        if self._saved is None or self._saved[2]:  # the next run must know where unfinished output begins
             self._save()
         self._output.append(b"\n".join([*events, b""]), may_hold)
 
-    def _save(self) -> None:
-        position, length = committed = self._committed
-        if committed == self._saved or not self.has_begun or self._has_failed:
+    def _save(self, *, is_finished: bool = False) -> None:
+        position, length, _ = state = *self._committed, is_finished
+        if state == self._saved or not self.has_begun or self._has_failed:
             return
         try:
             output = self._output.sync(length)
@@ -191,8 +230,8 @@ class ChangeWriter:
             raise
         if self._file is not None:
             with publish_file(self._file, overwrite=True) as file:
-                file.write(msgspec.json.encode(SavedPosition(position, output)) + b"\n")
-        self._saved, self._next_save_s = committed, time.monotonic() + SAVE_INTERVAL_S
+                file.write(msgspec.json.encode(SavedPosition(position, output, is_finished)) + b"\n")
+        self._saved, self._next_save_s = state, time.monotonic() + SAVE_INTERVAL_S
 
 
 @contextmanager
@@ -207,13 +246,14 @@ def open_writer(path: Path | None, position_file: Path | None, *, initial: bool 
             stack.enter_context(locked_file(Path(f"{position_file}.lock"), position_file))
             saved = _read_position(position_file)
         before = None if saved is None else saved.output
-        if before is not None and (path is None or (before.length and not path.exists())):
+        is_finished = saved is not None and saved.is_finished
+        if before is not None and (path is None or (before.length and not is_finished and not path.exists())):
             raise ToolFailed(f"The position in {position_file} was saved for a different output file.", _OTHER_OUTPUT)
         output: _OutputFile | _StandardOutput
         if path is None:
             output = _StandardOutput(stack.enter_context(SpooledTemporaryFile(MAX_HELD_BYTES)))
         else:
-            output = _OutputFile(path, stack.enter_context(locked_file(path, path)), saved)
+            output = _OutputFile(path, stack.enter_context(ExitStack()), saved)
             if position_file is not None and saved is None and not initial and output.has_recent_commit():
                 raise ToolFailed(
                     f"{path} has earlier changes, but {position_file} does not exist, so the file would get a gap.",
@@ -222,6 +262,15 @@ def open_writer(path: Path | None, position_file: Path | None, *, initial: bool 
         writer = ChangeWriter(output, position_file, saved)
         stack.callback(writer.roll_back)
         yield writer
+
+
+def is_piped() -> bool:
+    """Whether standard output goes to another program, which cannot acknowledge what it has stored."""
+    try:
+        mode = os.fstat(sys.stdout.fileno()).st_mode
+    except OSError:  # it has no descriptor
+        return False
+    return stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode)
 
 
 def _read_position(path: Path) -> SavedPosition | None:

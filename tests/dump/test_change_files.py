@@ -96,3 +96,37 @@ def test_standard_output_repeats_nothing_after_a_reconnect(capsysbinary):
         writer.write([commit(1), PUT])
         writer.write([commit(2)])
     assert capsysbinary.readouterr().out.splitlines() == [PUT, commit(2)]
+
+
+def test_new_file_may_follow_only_a_finished_one(files, tmp_path):
+    next_day = tmp_path / "next", files[1]
+    run(files, PUT, commit(1))
+    run(files, PUT, commit(2), is_killed=True)
+    with pytest.raises(ToolFailed, match="different"):
+        run(next_day)
+    assert run(files, PUT, commit(2), PUT) == "p1"
+    assert run(next_day, PUT, commit(3), is_killed=True) == run(next_day, PUT, commit(3)) == "p2"
+    assert files[0].read_bytes().splitlines() == [PUT, commit(1), PUT, commit(2)]
+    assert next_day[0].read_bytes().splitlines() == [PUT, commit(3)]
+
+
+@pytest.mark.parametrize("renamed_at", range(2, 7))
+def test_renamed_file_ends_at_the_next_commit(files, tmp_path, renamed_at):
+    events = [PUT, commit(1), PUT, commit(2), PUT, commit(3)]
+    with open_writer(*files) as writer:
+        writer.write(events[:renamed_at])
+        old = files[0].rename(tmp_path / "old")
+        files[0].touch()
+        writer.write(events[renamed_at:])
+    end = renamed_at + renamed_at % 2
+    assert run(files) == "p3"
+    assert [file.read_bytes().splitlines() for file in (old, files[0])] == [events[:end], events[end:]]
+
+
+def test_file_that_takes_the_name_of_the_output_is_left_alone(files, tmp_path):
+    with pytest.raises(ToolFailed, match="replaced"), open_writer(*files) as writer:
+        writer.write([PUT, commit(1)])
+        files[0].rename(tmp_path / "old")
+        files[0].write_bytes(b"other\n")
+        writer.write([PUT, commit(2)])
+    assert files[0].read_bytes() == b"other\n" and run((tmp_path / "new", files[1])) == "p1"
