@@ -106,7 +106,7 @@ def restore_newest(
             f"current one, start again with empty data directories and --bootstrap-cluster {other.cluster_id}"
         )
 
-    def first_effects(catalog: Catalog, cluster_id: str, log_index: int) -> list[Effect]:
+    def first_effects(erased_index: int, catalog: Catalog, cluster_id: str, log_index: int) -> list[Effect]:
         _check_no_writer(vault, archive, sighting, peers)  # an outage may have ended during the restore
         adopt_vault(catalog, access, vault.label(), say)
         predecessor = Succession(cluster_id=archive.cluster_id, ancestry=archive.ancestry)
@@ -114,11 +114,12 @@ def restore_newest(
         numbers = [inherited.number] if inherited and inherited.family == predecessor.family else []
         number = max([0, *numbers, *([claim.number] if (claim := lineage.claims.get(archive.family)) else ())])
         successor = predecessor.successor(cluster_id, log_index, number, archive.end)
-        return successor_effects(catalog, successor, log_index, now_ms())
+        return successor_effects(catalog, successor, log_index, now_ms(), erased_index=erased_index)
 
     def restore(planned: RestorePlan) -> NewCluster:
         say(f"Restoring the cluster {archive.cluster_id} from {archive.url}: {format_size(planned.stored_bytes)}")
-        return restore_to_directory(planned, staging, _progress(say), now_ms, first_effects)
+        effects = partial(first_effects, planned.known.erased.last_index)
+        return restore_to_directory(planned, staging, _progress(say), now_ms, effects)
 
     _, made = retry_with_older_image(partial(plan_latest, vault), restore, say)
     for warning in made.indexes.warnings:

@@ -244,10 +244,14 @@ def successor_effects(
     is_lossless: bool = False,
     keeps_source: bool = False,
     claimed_url: str = "",
+    *,
+    erased_index: int,
 ) -> list[Effect]:
     """Returns the first effects of a cluster that replaces another. Vaults, schedules and alerts stay active.
 
     Row expiry is paused as after any restore, unless the cluster has every write of its predecessor.
+    `erased_index` is the last erasure that the rows reflect. One after `log_index` has removed rows without an entry
+    that a feed could replay, so the predecessor's positions are refused.
     """
     assert successor.ancestry is not None
     dropped = [effect for database in scratch_databases(catalog) for effect in drop_effects(database)]
@@ -256,7 +260,7 @@ def successor_effects(
         catalog, successor.cluster_id, log_index, now_ms, successor.predecessor, keeps_source, claimed_url
     )
     stretches = inheriting_effects(catalog, successor.predecessor, successor.cluster_id, log_index)
-    return [*paused, *dropped, *separated, *stretches, successor.put(catalog)]
+    return [*paused, *dropped, *separated, *(stretches if erased_index <= log_index else ()), successor.put(catalog)]
 
 
 def recovery_effects(catalog: Catalog, cluster_id: str, state: DiscoveryState) -> list[Effect]:

@@ -283,7 +283,14 @@ class Promoter:
             warnings += _replication_warnings(catalog, keeps_source)
             claimed_url = "" if promotion.obstacle else claim.write_label(self._now_ms(), self.say)
             effects = successor_effects(
-                catalog, successor, position.log_index, self._now_ms(), promotion.is_lossless, keeps_source, claimed_url
+                catalog,
+                successor,
+                position.log_index,
+                self._now_ms(),
+                promotion.is_lossless,
+                keeps_source,
+                claimed_url,
+                erased_index=position.erased_index,
             )
             create_log(directory.log, position.log_index, position.raft_term, effects, self._now_ms())
             sync_path(staging)

@@ -38,6 +38,7 @@ REFUSALS = {
     ),
     "test_undo_reverts_an_array_item_that_was_edited_since": (
         "An undo reports a conflict where an array item may have been replaced. It used to write into the new item.",
+        "An undo skips a row whose ignored array position would change, and keeps the atomic query of a moved item.",
     ),
     "test_login_files_come_from_variables_unless_flags_name_them": (
         "A command fails if REWINDDB_CLIENT_PASSWORD_FILE or REWINDDB_CLIENT_TLS_CERT names no readable file.",
@@ -54,6 +55,7 @@ REFUSALS = {
     "test_ready_standby_takes_over_both_vaults": (
         "A standby whose server could not start is failing, and refuses its promotion.",
         "`--check-config` fails for a standby's settings on an ordinary data directory, and for the reverse.",
+        "A recovery to a target before an erasure refuses the predecessor's positions.",
         "A promotion waits while a read error of the standby's disk is unconfirmed.",
         "Checks and drills fail for a successor's vault that lacks its predecessor's files.",
     ),

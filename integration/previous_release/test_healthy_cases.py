@@ -151,7 +151,8 @@ class TestDeployment:
         CARTS.get("cart").update({"items": [item | {"discount": 0}]}).run(conn)
         until = moment_between_writes(conn)
         CARTS.get("cart").update({"items": [item | {"discount": 0} | later]}).run(conn)
-        cli("undo", "--by", "admin", "--table", "test.carts", "--since", since, "--until", until)
+        period = "--since", since, "--until", until
+        cli("undo", "--by", "admin", "--table", "test.carts", *period, "--ignore", "items.0.qty")
         assert CARTS.get("cart")["items"].run(conn) == [item | later]
 
     @under_writes
@@ -257,9 +258,12 @@ def test_ready_standby_takes_over_both_vaults(start, tmp_path):
             standby.wait_for(SYSTEM.table("recovery_targets").get("latest")["log_index"].run(conn))
             run_cli("standby", "status", "--data-dir", standby.directory)
             run_cli(*check, *flags)
+            command(server, "erase", "test.events", EVENTS.insert({}).run(conn)["generated_keys"][0])
+            [heartbeat] = EVENTS.get("none").changes(heartbeat=60).limit(1).run(conn)
         command(server, "demote")
         run_cli("standby", "promote", "--data-dir", standby.directory)
         conn = standby.connect()
+        assert next(EVENTS.changes(resume_after=heartbeat["position"], heartbeat=60).limit(1).run(conn))
         assert keys_in(conn) == set(keys)
         with steady_writes(standby.connect, EVENTS):
             for words in (["backup"], ["vault", "check"], ["verify"], ["drill", "--vault", "nas"]):

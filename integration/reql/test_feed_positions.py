@@ -95,6 +95,19 @@ def test_position_of_writes_that_a_failover_lost_is_refused(primary, follow):
     assert missed(conn, kept) == [(0, None, "archived"), *((key, None, "later") for key in range(1, 20))]
 
 
+def test_position_is_refused_if_the_promotion_erased_rows(primary, follow):
+    conn, standby = primary.connect(), follow("standby", "--delay", "1h")
+    put(conn, "secret", 1)
+    before, [commit] = position(conn), r.db("test").changes().limit(1).run(conn)
+    on(primary, "erase", "test.t", "1")
+    shipped(conn)
+    primary.kill()
+
+    _, conn = promote(standby, "--to", f"index:{commit['log_index']}")
+    assert TABLE.is_empty().run(conn)
+    assert_refused(conn, before)
+
+
 @pytest.mark.not_deployed("it upgrades its server")
 def test_positions_of_version_0_5_0_survive_the_upgrade(start):
     release = Release("2b62f65e").install()
