@@ -36,6 +36,7 @@ from rewinddb.backup.service.erasure.service import ErasureService
 from rewinddb.backup.service.startup import create_backup_service
 from rewinddb.backup.service.succession.service import SuccessionService
 from rewinddb.backup.service.time_travel.cache import create_time_travel
+from rewinddb.backup.service.time_travel.history_log import HistoryLog
 from rewinddb.backup.service.time_travel.inherited_log import InheritedEntries
 from rewinddb.backup.service.vault_progress import ArchiveAtStop
 from rewinddb.branches.diff.service import branch_diffs_table
@@ -368,9 +369,8 @@ class Assembly:
         """Returns this server's first entry as the leader."""
         self.log_time.leadership_changed()  # the entry must not be older than the previous leader's
         stretch = Stretch(cluster_id=self.directory.identity.cluster_id, first_index=log_index)
-        effects = beginning_effects(
-            self.machine.catalog, secrets.token_hex(ID_BYTES), stretch, self.store.first_index()
-        )
+        first_index = min(self.store.first_index(), self.checkpoints.first_index())
+        effects = beginning_effects(self.machine.catalog, secrets.token_hex(ID_BYTES), stretch, first_index)
         return encode(effects, self.log_time.now_ms())
 
     def _create_query_engine(self) -> None:
@@ -547,7 +547,15 @@ class Assembly:
 
         history = self.backups.history
         self.time_travel = create_time_travel(context, history=history)
-        self._inherited_log = InheritedEntries(self.replica, history, self.fibers, self.settings.log.retain_bytes)
+        recent_bytes = self.settings.log.segment_bytes * 9 // 8  # so that a live stream stays in it at a new segment
+        self._history_log = local_log = HistoryLog(
+            self.replica,
+            self.fibers,
+            describe=history.current_log,
+            first_index=self.checkpoints.first_index,
+            recent_index=lambda: self.log_retention.newest(recent_bytes),
+        )
+        self._inherited_log = InheritedEntries(local_log, history, self.fibers, self.settings.log.retain_bytes)
         self.replica.retained = self._inherited_log
         self.branches = create_branch_service(
             context,
@@ -621,6 +629,7 @@ class Assembly:
         self.views.close_all()
         self.time_travel.evict_all()
         self._inherited_log.discard()
+        self._history_log.close_scans()
         self.backups.undos.conflicts.forget_all()
 
     def _unlink_copies(self) -> None:
@@ -686,6 +695,7 @@ class Assembly:
             self.cutover.tick,
             self.time_travel.tick,
             self._inherited_log.tick,
+            self._history_log.close_scans,
             self._follower_feeds.tick,
             self.branches.tick,
             self.erasures.tick,

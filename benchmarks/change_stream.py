@@ -68,12 +68,12 @@ def _inserts(tables: Iterable[Any], rows: int) -> Iterator[bytes]:
     return (bodies[id(table)] for table in tables)
 
 
-def _create_tables(server: Endpoint) -> None:
+def create_tables(server: Endpoint) -> None:
     with app_user.connect(server.port) as conn:
         r.range(len(TABLES)).for_each(lambda n: DB.table_create(r.add("t", n.coerce_to("string")))).run(conn)
 
 
-def _load(server: Endpoint, tables: Sequence[Any]) -> None:
+def load(server: Endpoint, tables: Sequence[Any]) -> None:
     closed_loop.run(server.port, server.pid, _inserts(tables, BATCH_ROWS), 2, 0, len(tables))
 
 
@@ -109,15 +109,15 @@ def _measure(servers: dict[str, Endpoint], megabytes: int, rounds: int) -> None:
     own, batches = servers[STREAM], TABLES * max(1, megabytes * 1000 // BATCH_ROWS // len(TABLES))
     rows = len(batches) * BATCH_ROWS
     for server in set(servers.values()):
-        _create_tables(server)
+        create_tables(server)
     with app_user.connect(own.port) as conn:
         # A table's feed reads the log of all tables. For its best case, one table is loaded last, and replayed alone.
         resumed = DB.changes(resume_after=next(DB.changes().limit(1).run(conn))["position"])
-        _load(own, [table for table in batches if table is not TABLES[0]])
+        load(own, [table for table in batches if table is not TABLES[0]])
         last = TABLES[0].changes(resume_after=next(TABLES[0].changes(heartbeat=1).limit(1).run(conn))["position"])
-        _load(own, batches[:: len(TABLES)])
+        load(own, batches[:: len(TABLES)])
     if UPSTREAM in servers:
-        _load(servers[UPSTREAM], batches)
+        load(servers[UPSTREAM], batches)
 
     def feeds(name: str, **options: bool) -> list[Any]:
         return [source.changes(**options) for source in ([DB] if name == STREAM else TABLES)]

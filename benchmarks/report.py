@@ -68,6 +68,7 @@ PARTS: Final = {
     "stalled": Part(QUERIES, "scale stalled", "--items 1"),
     "chat": Part(QUERIES, "scale chat", "--users 100 --seconds 3"),
     "live_queries": Part(QUERIES, "live_queries", "--rows 2000 --queries 200 --rounds 1 --seconds 1"),
+    "stream_resume": Part(QUERIES, "stream_resume --sizes 300,1000", "--sizes 5 --rounds 1"),
     "change_stream": Part(QUERIES, "change_stream --sizes 50,500", "--sizes 5 --rounds 1"),
     "followers": Part(QUERIES, "scale cluster --seconds 1 --clients 64", f"--rows 1000 {BRIEFLY}"),
     "soft_writes": Part(QUERIES, "soft_writes --rows 1000 --rows 4000", "--rounds 1"),

@@ -102,7 +102,18 @@ declare module 'rethinkdb-ts/lib/types' {
     grant(userName: string, options: Grants): RDatum<GrantResult>;
   }
 
+  /** An event of a database's change stream. */
+  type StreamEvent<T = any> =
+    | { type: 'reset' }
+    | { type: 'put'; table: string; key: any; new_val: T }
+    | { type: 'delete'; table: string; key: any }
+    | { type: 'create_table'; table: string; primary_key: string }
+    | { type: 'rename_table'; table: string; to: string }
+    | { type: 'drop_table' | 'alter_table'; table: string }
+    | { type: 'commit'; position: string; log_index: number; time: Date };
+
   interface RDatabase {
+    changes<T = any>(options?: Pick<ChangesOptions, 'includeInitial' | 'resumeAfter'>): RFeed<StreamEvent<T>>;
     grant(userName: string, options: Grants): RDatum<GrantResult>;
   }
 

@@ -17,6 +17,7 @@ DB, TABLE = r.db("test"), r.table("t")
 SHORT_LOG = """
 log: {segment_bytes: 1048576, retain_bytes: 0, catch_up_bytes: 8388608}
 storage: {flush_interval_ms: 200}
+checkpoints: {disk_percent: 0}
 """
 
 
@@ -67,6 +68,40 @@ def test_stalled_stream_retains_the_log_up_to_the_limit(start, short_log, tmp_pa
     wait_until(lambda: is_refused(conn, unread), "a trimmed log")
     with pytest.raises(errors.ReqlOpFailedError, match=r"^Cannot resume"):
         read_puts(stream, 160)
+
+
+@pytest.mark.not_deployed("it restarts its server and damages its files")
+def test_position_lasts_as_long_as_the_local_history(start, tmp_path):
+    (file := tmp_path / "history.yaml").write_text(SHORT_LOG.replace("checkpoints: {disk_percent: 0}", ""))
+    flags, shop, history = ("--config", str(file), "--readers", "0"), r.db("shop"), tmp_path / "data/checkpoints"
+    conn = (server := start(*flags)).connect()
+    r.expr([r.table_create("t"), r.db_create("shop")]).run(conn)
+    position = next(shop.changes().limit(1).run(conn))["position"]
+    fill(conn, 2)
+    shop.table_create("new").run(conn)
+    for key in range(3):
+        fill(conn, 2)
+        shop.table("new").insert({"id": key}).run(conn)
+    run_cli("erase", "shop.new", 1, "-c", f"127.0.0.1:{server.port}")
+    for _ in range(2):  # each start prunes the list of leaderships
+        assert server.stop() == 0
+        conn = (server := start(*flags)).connect()
+        fill(conn, 3)
+        wait_until(lambda: len(list(tmp_path.glob("data/log/0*.wal"))) == 1, "a trimmed log")
+    shop.table("new").insert({"id": 3}).run(conn)
+
+    def replay():
+        stream = shop.changes(resume_after=position).has_fields("key").limit(4).run(conn)
+        return [(event["type"], event["key"]) for event in (stream.next(wait=DEADLINE_S) for _ in range(4))]
+
+    wait_until(lambda: len(list(history.glob("filters/*.summary"))) > 4, "the key filters")
+    assert replay() == [("put", 0), ("put", 2), ("delete", 1), ("put", 3)]
+    (history / "filters").rename(tmp_path / "filters")
+    assert replay() == [("put", 0), ("put", 2), ("delete", 1), ("put", 3)]
+    for segment in sorted(history.glob("log/*.wal"))[1:]:
+        segment.write_bytes(bytes(segment.stat().st_size))
+    with pytest.raises(errors.ReqlOpFailedError, match=r"^Cannot resume"):
+        replay()
 
 
 def test_purge_ends_a_stalled_snapshot_but_not_a_current_stream(start):

@@ -5,7 +5,7 @@ import os
 from contextlib import closing
 
 import pytest
-from rethinkdb import errors, r
+from rethinkdb import r
 
 from integration.kit.clusters import Cluster
 from integration.kit.waiting import wait_until
@@ -26,29 +26,23 @@ def test_rows_older_than_the_log_leave_a_filter_after_a_crash(start, tmp_path):
     feed = OPEN_CARDS.changes(heartbeat=0.1).run(conn)
     first = feed.next()["position"]
 
-    def is_refused(position):
-        try:
-            OPEN_CARDS.changes(resume_after=position).run(conn).close()
-        except errors.ReqlOpFailedError as error:
-            return error.message.startswith("Cannot resume the changefeed")
-        return False
-
     def trim():
         r.table("filler").insert({"text": os.urandom(150_000).hex()}).run(conn)
-        return is_refused(first)
+        return any(tmp_path.glob("data/checkpoints/log/*.wal"))
 
     wait_until(trim, "a trimmed log", pause_s=0.05)
     [now] = OPEN_CARDS.changes(heartbeat=1).limit(1).run(conn)
-    assert any(not is_refused(item["position"]) for item in itertools.islice(feed, 5))
+    assert any(item["position"] != first for item in itertools.islice(feed, 5))
     CARDS.get(0).delete().run(conn)
     CARDS.update({"open": False, "done": True}).run(conn)
     server.stop()
     next(tmp_path.rglob("replaced.msgpack")).unlink()  # as after a crash that follows a flush
 
     with start("--config", str(config)).connect() as conn:
-        feed = OPEN_CARDS.changes(resume_after=now["position"], heartbeat=1).run(conn)
-        missed = itertools.takewhile(lambda item: "old_val" in item, feed)
-        assert [(item["old_val"], item["new_val"]) for item in missed] == [(rows[0], None), (rows[1], None)]
+        for position in first, now["position"]:
+            feed = OPEN_CARDS.changes(resume_after=position, heartbeat=1).run(conn)
+            missed = itertools.takewhile(lambda item: "old_val" in item, feed)
+            assert [(item["old_val"], item["new_val"]) for item in missed] == [(rows[0], None), (rows[1], None)]
 
 
 def check_reconnect_loop(directory, subscribe):

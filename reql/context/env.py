@@ -5,7 +5,7 @@ Terms use nothing else. `app/assembly` provides the implementations; tests use f
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Collection, Hashable, Sequence
 from contextlib import AbstractContextManager, ExitStack
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 
@@ -99,10 +99,22 @@ class RetainedLog(Protocol):
         """
 
     def log_first_index(self) -> int:
-        """Returns the index of the oldest retained log entry."""
+        """Returns the index of the oldest entry in the WAL, which `read_log` reads without blocking."""
 
     def read_log(self, low: int, high: int, max_bytes: int) -> list[tuple[int, bytes]]:
         """Returns (log index, payload) for entries low to high: at least one, and about `max_bytes` at most."""
+
+    def replay_first_index(self) -> int:
+        """Returns the index of the oldest entry for `replay_log`."""
+
+    def replay_log(
+        self, low: int, high: int, max_entries: int, max_bytes: int, table_ids: Collection[int] | None
+    ) -> list[tuple[int, bytes]]:
+        """Like `read_log`, but reaches back further, where it blocks the fiber and has its own bounds for a batch.
+
+        It may omit the rows of tables other than `table_ids`, and entries with nothing else, but never `high`. An entry
+        that creates a table is complete. Raises ReqlOpFailedError.
+        """
 
     def replaced(self, table_id: int, log_index: int) -> tuple[int, dict[tuple[int, bytes], list[bytes]]]:
         """Returns the old rows that entries from `log_index` on overwrote.

@@ -12,8 +12,9 @@ from typing import Final, NamedTuple
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Table
 from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, ErasureList, keyed_digest
-from rewinddb.model.errors import ReqlError, ReqlQueryLogicError
+from rewinddb.model.errors import ReqlError, ReqlPermissionError, ReqlQueryLogicError
 from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.users import HISTORY
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.hub import hub_of
 from rewinddb.reql.feeds.old_rows import UNKNOWN, OldRows
@@ -59,6 +60,15 @@ def check_position(env: Env, table: Table, position: Position, part: Part | None
     return progress
 
 
+def require_history(env: Env, database: str, table: str | None) -> None:
+    """Refuses the position of a user who may read only the present rows of a database or table, given by UUID."""
+    try:
+        if env.permissions is not None:
+            env.permissions.require(HISTORY, database, table)
+    except ReqlPermissionError as error:
+        raise refusal(error.message.rstrip("."), ReqlPermissionError) from None
+
+
 def _is_listed(env: Env, position: Position) -> bool:
     return bool(position.stretch_id) and hub_of(env).stretches.contains(position.stretch_id, position.log_index)
 
@@ -85,7 +95,7 @@ def check_replayable(env: Env, position: Position, progress: Progress, until: in
         )
     is_listed = _is_listed(env, position)
     is_inherited = is_listed and hub_of(env).stretches.is_inherited(progress.log_index)
-    if needs_old_rows or progress.next_entry < env.data.retained.log_first_index():
+    if needs_old_rows or progress.next_entry < env.data.retained.replay_first_index():
         env.data.retained.prepare_replay(progress.next_entry, is_inherited)
     check_retained(env, progress.next_entry)
     if position.stretch_id and not is_listed:

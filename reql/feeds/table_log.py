@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
 from rewinddb.model.effect import Effect, decode_for_tables, row_changes
@@ -12,7 +12,7 @@ from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.positions import refusal
 
 CHUNK_ENTRIES: Final = 64
-CHUNK_BYTES: Final = 64 << 10  # read and decoded between two yields
+CHUNK_BYTES: Final = 64 << 10
 
 
 class RowWrite(NamedTuple):
@@ -25,8 +25,8 @@ class RowWrite(NamedTuple):
 
 def check_retained(env: Env, log_index: int) -> None:
     """Raises ReqlOpFailedError if the log begins after an entry."""
-    first = env.data.retained.log_first_index()
-    if log_index < first:
+    log = env.data.retained
+    if log_index < log.log_first_index() and log_index < (first := log.replay_first_index()):
         raise refusal(f"it needs log entry {log_index}, but this server keeps the log only from entry {first} on")
 
 
@@ -53,13 +53,13 @@ def got_its_name(env: Env, table_id: int, low: int, high: int) -> bool:
     )
 
 
-def entry_effects(env: Env, table_ids: Container[int], low: int, high: int) -> Iterator[tuple[int, list[Effect]]]:
+def entry_effects(env: Env, table_ids: Collection[int], low: int, high: int) -> Iterator[tuple[int, list[Effect]]]:
     """Yields (log index, effects) for the entries from `low` to `high`, without the packed rows of other tables."""
     while low <= high:
         check_retained(env, low)  # the log may be trimmed while a slow client reads
-        entries = env.data.retained.read_log(low, min(high, low + CHUNK_ENTRIES - 1), CHUNK_BYTES)
+        entries = env.data.retained.replay_log(low, high, CHUNK_ENTRIES, CHUNK_BYTES, table_ids)
         for log_index, payload in entries:
             if payload:
                 yield log_index, decode_for_tables(payload, table_ids).effects
+            env.maybe_yield()
         low = entries[-1][0] + 1
-        env.maybe_yield()

@@ -16,7 +16,6 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.pacing import paced
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.succession import succession_of
-from rewinddb.model.users import HISTORY
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.compilation.index_functions import shared_index_function
 from rewinddb.reql.context.env import Env
@@ -31,6 +30,7 @@ from rewinddb.reql.feeds.limit import MAX_STEPS, LimitFeed
 from rewinddb.reql.feeds.positions import Position, parse_position, refusal
 from rewinddb.reql.feeds.ranking import SliceOrder
 from rewinddb.reql.feeds.resumable import ResumablePointFeed, ResumableRangeFeed
+from rewinddb.reql.feeds.resume import require_history
 from rewinddb.reql.feeds.row_feeds import PointFeed, RangeFeed
 from rewinddb.reql.feeds.sharing import SharedPart
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, PolledFeed, apply_to_row
@@ -381,8 +381,8 @@ def _ignore_outdated_mode(env: Env) -> None:
 def _subscribe(env: Env, source: StoredTable, options: FeedOptions, selector: Selector) -> Subscription:
     """Subscribes to rows of a stored table. The feed fails if its user loses read permission."""
     table, permissions = source.table, env.permissions
-    if permissions is not None and options.resume_after is not None:
-        permissions.require(HISTORY, table.database, table.uuid)
+    if options.resume_after is not None:
+        require_history(env, table.database, table.uuid)
     _require_current_cluster(env)
     env.data.count(table.table_id)  # raises if the table was dropped, which the feed would never learn
     hub = hub_of(env)

@@ -47,6 +47,8 @@ class _FollowerLog:
     def __init__(self, local: RetainedLog) -> None:
         self.log_first_index = local.log_first_index
         self.read_log = local.read_log
+        self.replay_first_index = local.replay_first_index
+        self.replay_log = local.replay_log
         self.replaced = local.replaced
 
     def prepare_replay(self, log_index: int, is_inherited: bool) -> None:

@@ -213,6 +213,14 @@ class Replica:
         found = self.past.entries(low, high + 1, max_bytes)
         return [(entry.index, entry.data if entry.kind == NORMAL_ENTRY else b"") for entry in found]
 
+    def replay_first_index(self) -> int:
+        return self.log_first_index()
+
+    def replay_log(
+        self, low: int, high: int, max_entries: int, max_bytes: int, table_ids: Collection[int] | None
+    ) -> list[tuple[int, bytes]]:
+        return self.read_log(low, min(high, low + max_entries - 1), max_bytes)
+
     def unapplied_entries(self) -> list[tuple[int, bytes]]:
         """(log index, payload) of all writes that `get_pending` shows and that are not applied yet."""
         self._close_batch()

@@ -57,11 +57,13 @@ class ViewData(ReadOnlyData):
     def retained(self) -> ViewData:
         return self
 
-    prepare_replay = read_log = replaced = ReadOnlyData.reject
+    prepare_replay = read_log = replay_log = replaced = ReadOnlyData.reject
 
     def log_first_index(self) -> int:
         """The entry after the snapshot, since a view has no log."""
         return self._rows.applied_index + 1
+
+    replay_first_index = log_first_index
 
     def get_pending(self, table_id: int, key: bytes) -> bytes | None:
         return self._rows.get(table_id, key)

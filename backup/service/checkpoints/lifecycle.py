@@ -198,8 +198,12 @@ class CheckpointManager:
     def retained(self) -> RetainedHistory:
         self._record_terms()
         checkpoints = tuple(checkpoint for checkpoint in self._usable() if checkpoint != EMPTY_STATE)
-        first = checkpoints[0].log_index + 1 if self.is_branch and checkpoints else self._first_index()
-        return RetainedHistory(first, tuple(self._directory.terms), self._directory.path, checkpoints)
+        return RetainedHistory(self.first_index(), tuple(self._directory.terms), self._directory.path, checkpoints)
+
+    def first_index(self) -> int:
+        """Returns the first log entry of the local history."""
+        own = [one for one in self._usable() if one != EMPTY_STATE] if self.is_branch else []
+        return own[0].log_index + 1 if own else self._first_index()
 
     def replaced(self) -> None:
         """Called after a snapshot has replaced the applied state."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import itertools
 from bisect import bisect_right
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from operator import attrgetter
 from pathlib import Path
@@ -48,6 +49,7 @@ class InheritedEntries:
 
     def __init__(self, local: RetainedLog, history: HistoryReader, fibers: FiberPool, max_bytes: int) -> None:
         self.replaced = local.replaced
+        self.log_first_index, self.read_log = local.log_first_index, local.read_log
         self._local = local
         self._history = history
         self._fibers = fibers
@@ -58,10 +60,10 @@ class InheritedEntries:
 
     def prepare_replay(self, log_index: int, is_inherited: bool) -> None:
         """Blocks the calling fiber until the entries from `log_index` on are copied, or no more are available."""
-        while is_inherited and log_index < self.log_first_index():
+        while is_inherited and log_index < self.replay_first_index():
             if self._copy is None:
                 file = self._history.scratch_dir / f"inherited-log-{next(self._numbers)}"
-                self._copy = _Copy(file, self._local.log_first_index())
+                self._copy = _Copy(file, self._local.replay_first_index())
             copy, self._idle_ticks = self._copy, 0
             if copy.is_exhausted:
                 return
@@ -74,16 +76,18 @@ class InheritedEntries:
                 raise refusal(reason) from error
             self._fibers.yield_now()  # thousands of subscribers may have waited
 
-    def log_first_index(self) -> int:
-        first = self._local.log_first_index()
+    def replay_first_index(self) -> int:
+        first = self._local.replay_first_index()
         if self._copy is not None and self._copy.end_index != first:  # the local log has been trimmed
             self.discard()
         return first if self._copy is None else self._copy.first_index
 
-    def read_log(self, low: int, high: int, max_bytes: int) -> list[tuple[int, bytes]]:
+    def replay_log(
+        self, low: int, high: int, max_entries: int, max_bytes: int, table_ids: Collection[int] | None
+    ) -> list[tuple[int, bytes]]:
         copy = self._copy
         if copy is None or low >= copy.end_index:
-            return self._local.read_log(low, high, max_bytes)
+            return self._local.replay_log(low, high, max_entries, max_bytes, table_ids)
         self._idle_ticks = 0
         block = copy.blocks[bisect_right(copy.blocks, low, key=attrgetter("first_index")) - 1]
         with copy.file.open("rb") as file:

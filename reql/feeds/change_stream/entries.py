@@ -5,7 +5,7 @@ Invariant: a stream that is not being read holds about READ_BYTES of the log at 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 from weakref import WeakValueDictionary
@@ -28,18 +28,22 @@ class DecodedEntry:
 
 
 class EntryReader:
-    """One stream's access to the log. `shared` has the large entries that any stream is reading, by log index."""
+    """One stream's access to the log. `shared` has the large entries that any stream is reading, by log index.
 
-    def __init__(self, env: Env, shared: WeakValueDictionary[int, DecodedEntry]) -> None:
+    `check` is called after each read, which may have blocked.
+    """
+
+    def __init__(self, env: Env, shared: WeakValueDictionary[int, DecodedEntry], check: Callable[[], None]) -> None:
+        self._check = check
         self._env = env
         self._shared = shared
         self._held: DecodedEntry | None = None
 
-    def read(self, low: int, high: int) -> list[Entry]:
-        """Returns the first entries from `low` to `high`. Raises ReqlOpFailedError if the log has been trimmed."""
+    def read(self, low: int, high: int, table_ids: Collection[int]) -> list[Entry]:
+        """Returns the first entries from `low` to `high`, with at least these tables. Raises ReqlOpFailedError."""
         self.release()
         entries: list[Entry] = []
-        for log_index, payload in self._payloads(low, min(high, low + READ_ENTRIES - 1)):
+        for log_index, payload in self._payloads(low, high, table_ids):
             if len(payload) > READ_BYTES:
                 return entries or [(log_index, time_of(payload), self._large_effects(log_index))]
             entries.append((log_index, *decode_stored(payload)) if payload else (log_index, 0, ()))
@@ -50,7 +54,7 @@ class EntryReader:
 
     def time_ms_at(self, log_index: int, applied_index: int) -> int:
         """Returns the time of an entry, or else of the nearest retained one that has a time, or else the present."""
-        first = self._env.data.retained.log_first_index()
+        first = self._env.data.retained.replay_first_index()
         for indexes in range(log_index, first - 1, -1), range(log_index + 1, applied_index + 1):
             for index in indexes:
                 if payload := self._payloads(index, index)[0][1]:
@@ -61,9 +65,11 @@ class EntryReader:
         """Frees the large entry that is being read. It is read again if its stream continues."""
         self._held = None
 
-    def _payloads(self, low: int, high: int) -> list[tuple[int, bytes]]:
+    def _payloads(self, low: int, high: int, table_ids: Collection[int] | None = None) -> list[tuple[int, bytes]]:
         check_retained(self._env, low)
-        return self._env.data.retained.read_log(low, high, READ_BYTES)
+        entries = self._env.data.retained.replay_log(low, high, READ_ENTRIES, READ_BYTES, table_ids)
+        self._check()
+        return entries
 
     def _large_effects(self, log_index: int) -> Iterator[RawEffect]:
         for at in range(len(self._hold(log_index).effects)):

@@ -64,18 +64,24 @@ class EventSource:
     """
 
     def __init__(
-        self, env: Env, tables: TableSet, log_index: int, require_table: Callable[[StreamTable], None]
+        self,
+        env: Env,
+        tables: TableSet,
+        log_index: int,
+        require_table: Callable[[StreamTable], None],
+        check: Callable[[], None],
     ) -> None:
         self._env = env
         self._hub = hub_of(env)
         self._tables = tables
         self._require_table = require_table
-        self.entries = EntryReader(env, self._hub.streams.large_entries)
+        self.entries = EntryReader(env, self._hub.streams.large_entries, check)
         self.log_index = log_index
         self.committed_index = 0
         self.uncopied: set[int] = set()
         self.view: Any = None
-        self._time_ms = self.entries.time_ms_at(log_index, self._hub.applied_index)
+        self._time_ms = 0  # of `log_index`, once it is known
+        self._has_new_table = False  # whose rows the entries that were read before may lack
         self._has_uncommitted = True
         self._withheld_until = 0  # the first log index that may have a commit
         self._current_erasures = erasure_list(env)
@@ -109,6 +115,7 @@ class EventSource:
         log_index = self.log_index
         is_due = self._has_uncommitted or (may_be_empty and log_index > self.committed_index)
         if is_due and not self.uncopied and log_index >= self._withheld_until:
+            self._time_ms = self._time_ms or self.entries.time_ms_at(log_index, self._hub.applied_index)
             position = self._tables.position(
                 self._env.world.cluster_id, log_index, self._hub.stretches.name_for(log_index)
             )
@@ -120,7 +127,8 @@ class EventSource:
         """Yields the events of the entries up to `until`."""
         tables, uncopied, row_kinds = self._tables.by_id, self.uncopied, RowEffect.kinds
         while self.log_index < until:
-            for log_index, time_ms, effects in self.entries.read(self.log_index + 1, until):
+            self._has_new_table = False
+            for log_index, time_ms, effects in self.entries.read(self.log_index + 1, until, tables):
                 for effect in effects:
                     if effect[0] not in row_kinds:
                         yield from self._catalog_events(log_index, named(effect))
@@ -130,7 +138,12 @@ class EventSource:
                         else:
                             yield self._row_event(log_index, effect)
                 self.log_index, self._time_ms = log_index, time_ms or self._time_ms
+                if self._has_new_table:
+                    break
             self.entries.release()
+            if self._has_new_table and self.log_index < until:
+                self._env.maybe_yield()
+                continue
             yield from self.commit()
             if self.log_index < until:
                 yield BREAK
@@ -212,6 +225,7 @@ class EventSource:
     def _create(self, table: StreamTable, has_rows: bool) -> bytes:
         self._tables.put(table)
         self._admit(table.table_id)
+        self._has_new_table = not has_rows or self._has_new_table
         if has_rows:
             self.uncopied.add(table.table_id)
         return self._event("create_table", table=table.name, primary_key=table.primary_key)

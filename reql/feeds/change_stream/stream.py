@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
 from rewinddb.model.users import HISTORY, current_grants
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.historical_permissions import HistoricalTable, has_historical_permission
@@ -17,8 +17,8 @@ from rewinddb.reql.feeds.change_stream.events import BREAK, EventSource
 from rewinddb.reql.feeds.change_stream.registry import WrittenTables
 from rewinddb.reql.feeds.change_stream.tables import StreamPosition, StreamTable, TableSet, require_database, tables_at
 from rewinddb.reql.feeds.hub import APPLY_POLL_S, NO_TABLE, UNAVAILABLE, hub_of
-from rewinddb.reql.feeds.positions import Progress
-from rewinddb.reql.feeds.resume import check_cluster, check_erased_keys, check_replayable
+from rewinddb.reql.feeds.positions import Progress, refusal
+from rewinddb.reql.feeds.resume import check_cluster, check_erased_keys, check_replayable, require_history
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream
 from rewinddb.reql.feeds.table_log import check_retained
 from rewinddb.reql.runtime.stored_values import Db
@@ -50,7 +50,7 @@ class ChangeStream(FeedStream):
         tables = TableSet(database, env.data.catalog)
         if position is not None:
             log_index, tables = position.in_log.log_index, self._check_position(position, tables, opened_at)
-        self._source = source = EventSource(env, tables, log_index, self._require_table)
+        self._source = source = EventSource(env, tables, log_index, self._require_table, self._check)
         source.view = env.data.view() if options.include_initial else None
         self._pass = self._first_pass(source, opened_at)
         hub.streams.add(self, log)
@@ -92,11 +92,11 @@ class ChangeStream(FeedStream):
             return
         scopes = current_grants(catalog, permissions.user).tables
         denied = [catalog.tables_by_uuid.get(table) for table, scope in scopes.items() if not all(scope.values())]
-        for permission in self._needed:
-            permissions.require(permission, uuid)
-            for table in denied:
-                if table is not None and table.database == uuid:
-                    permissions.require(permission, uuid, table.uuid)
+        scopes_to_check = [None, *(table.uuid for table in denied if table is not None and table.database == uuid)]
+        for table_uuid in scopes_to_check:
+            permissions.require("read", uuid, table_uuid)
+        for table_uuid in scopes_to_check if HISTORY in self._needed else ():
+            require_history(self._env, uuid, table_uuid)
 
     def _require_table(self, table: StreamTable) -> None:
         """Checks the table of an event, which may have been dropped or moved since."""
@@ -104,7 +104,8 @@ class ChangeStream(FeedStream):
             past = HistoricalTable(self._database.uuid, self._database.name, table.uuid, table.name)
             for permission in self._needed:
                 if not has_historical_permission(self._env.data.catalog, permissions.user, permission, past):
-                    raise permissions.refusal(permission)
+                    denial = permissions.refusal(permission).message.rstrip(".")
+                    raise refusal(f"it needs the changes of table `{table.name}`. {denial}", ReqlPermissionError)
 
     # -- events
 
@@ -145,11 +146,7 @@ class ChangeStream(FeedStream):
             self._raise_failure()
             return []
         self._fail_after_gap()
-        self._raise_failure()
-        if self._revision != env.data.catalog.revision:
-            self._revision = env.data.catalog.revision
-            self._require_access()
-            self._source.catalog_changed()
+        self._check()
         self._was_read = True
         texts: list[bytes] = []
         max_rows, room = self._room
@@ -162,6 +159,14 @@ class ChangeStream(FeedStream):
                 return texts
         self._pass = None
         return texts
+
+    def _check(self) -> None:
+        """Applies the failures, permissions and erasures that arose while other queries ran."""
+        self._raise_failure()
+        if self._source is not None and self._revision != self._env.data.catalog.revision:
+            self._revision = self._env.data.catalog.revision
+            self._require_access()
+            self._source.catalog_changed()
 
     def _raise_failure(self) -> None:
         if self.feed.failure is not None:
@@ -202,5 +207,5 @@ class ChangeStream(FeedStream):
     def end_before(self, log_index: int) -> None:
         view = None if self._source is None else self._source.view
         if self.log_index + 1 < log_index or (view is not None and view.applied_index < log_index):
-            self.feed.fail(ReqlOpFailedError("Changefeed aborted (a purge has removed the data that it was reading)."))
+            self.feed.fail(refusal("a purge has removed the data that it was reading"))
             self._release()

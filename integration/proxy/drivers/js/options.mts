@@ -34,3 +34,10 @@ table.changes({ resumeAfter: 1 });
 table.count().changes();
 // @ts-expect-error
 table.indexCreate('email', { uniqe: true });
+
+const event = await (await r.db('shop').changes({ includeInitial: true }).run(conn)).next();
+if (event.type === 'commit') r.db('shop').changes({ resumeAfter: event.position });
+// @ts-expect-error: only a commit has a position
+event.position;
+// @ts-expect-error
+r.db('shop').changes({ squash: true });

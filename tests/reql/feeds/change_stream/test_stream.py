@@ -39,7 +39,7 @@ class StreamWorld(FeedWorld):
 
     def drain(self, cursor):
         events = self.batch(cursor)
-        while batch := self.batch(cursor):
+        while batch := self.batch(cursor) or self.batch(cursor):  # a pass may end just after a full batch
             events += batch
         return events
 
