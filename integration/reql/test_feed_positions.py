@@ -95,6 +95,7 @@ def test_position_of_writes_that_a_failover_lost_is_refused(primary, follow):
     assert missed(conn, kept) == [(0, None, "archived"), *((key, None, "later") for key in range(1, 20))]
 
 
+@pytest.mark.not_deployed("it stops its server")
 def test_position_is_refused_if_the_promotion_erased_rows(primary, follow):
     conn, standby = primary.connect(), follow("standby", "--delay", "1h")
     put(conn, "secret", 1)

@@ -5,6 +5,7 @@
     cache                   the open points in time
     rows                    the rows at one of them, in one engine, with each table rebuilt on first read
     rebuild_jobs, indexes   the worker jobs that read the catalog, and rebuild tables and their indexes
+    history_log             the log before the WAL, for resumed feeds; `inherited_log` adds that of predecessors
 
 An open point in time costs only its catalog until a query reads one of its tables. It is closed when idle.
 """
