@@ -11,8 +11,9 @@ from typing import Final
 import click
 from click.core import ParameterSource
 
+from rewinddb.cli.certificate_scope import TLS_CERT_VARIABLE
 from rewinddb.cli.click_classes import SERVER, VAULT, SectionOption
-from rewinddb.cli.options import PASSWORD_FILE_VARIABLE, TLS_CERT_VARIABLE
+from rewinddb.cli.options import PASSWORD_FILE_VARIABLE
 
 _ON_VAULT: Final = ("backups", "verify", "drill", "consolidate", "expire", "hold")  # these accept --vault URL
 _ON_SERVER: Final = r"backup|vault (?:list|resume)|replicate(?= rethinkdb://)|writes(?= [^`]*--since \d)"
