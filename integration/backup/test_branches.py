@@ -17,6 +17,7 @@ from rethinkdb import errors, r
 
 from integration.kit.branches import BRANCHES, enter, make
 from integration.kit.clusters import Cluster, free_port_range
+from integration.kit.deployed.deployment import PASSWORD
 from integration.kit.faults.small_disk import SmallDisk
 from integration.kit.replication import follow, in_sync
 from integration.kit.vaults import SYSTEM, moment
@@ -173,13 +174,13 @@ def test_branch_expires(serve):
 
 
 def test_users_get_new_password_and_keep_permissions(serve):
-    conn = connect_with_password(serve(), "theirs")
+    conn = connect_with_password(serve(), PASSWORD)
     r.table_create("t").run(conn)
     SYSTEM.table("users").insert({"id": "ann", "password": "anns"}).run(conn)
     r.table("t").grant("ann", {"read": True}).run(conn)
     row = make(conn, "staging")
     with pytest.raises(errors.ReqlAuthError):
-        enter(row, password="theirs")
+        enter(row, password=PASSWORD)
     assert r.table_list().run(enter(row, password=row["password"])) == ["t"]
     ann = enter(row, user="ann", password=row["password"])
     assert r.table("t").count().run(ann) == 0
@@ -261,7 +262,7 @@ sys.exit(7)
 """
 
 
-@pytest.mark.parametrize("password", ["", "theirs"])
+@pytest.mark.parametrize("password", ["", PASSWORD], ids=["none", "password"])
 def test_run_uses_temporary_branch(serve, tmp_path, password):
     server = serve()
     conn = connect_with_password(server, password) if password else server.connect()
@@ -326,15 +327,21 @@ def test_command_output_and_errors(serve):
     [hint] = re.findall(rf"    (r.connect\(port={port}.*)\nIt will be dropped in 90 minutes.\n", output)
     assert code == 0 and r.table_list().run(eval(hint)) == []
     assert re.search(rf"\nstaging +{port} +awake .* (89|90) minutes\n", said(server, "list")[1])
-    assert said(server, "create", "staging")[::2] == (
-        1,
-        "Error: The branch staging already exists. `rewinddb branch reset staging` recreates it.\n",
-    )
     assert said(server, "create", "x", "--expires", "soon")[0] == 2
     assert said(server, "run", "no-such-command")[0] == 2
     assert f"staging is ready on port {port}" in said(server, "reset", "staging")[1]
     assert said(server, "drop", "staging") == (0, "branch staging dropped\n", "")
     assert said(server, "list") == (0, "The server has no branches.\n", "")
+
+
+@pytest.mark.not_deployed("each member has its own names for branches")
+def test_name_of_a_branch_is_taken_once(serve):
+    server = serve()
+    make(server.connect(), "staging")
+    assert said(server, "create", "staging")[::2] == (
+        1,
+        "Error: The branch staging already exists. `rewinddb branch reset staging` recreates it.\n",
+    )
 
 
 MASK = """

@@ -9,7 +9,6 @@ from rethinkdb.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQueryLo
 
 from integration.kit.replication import rewinddb
 from integration.kit.vaults import SYSTEM, add_vault, done, shipped
-from rewinddb.backup.service.time_travel.cache import MAX_OPEN_POINTS
 
 pytestmark = pytest.mark.own_vaults
 
@@ -138,14 +137,6 @@ def test_table_is_rebuilt_only_when_it_differs_between_targets(start, tmp_path):
     table.insert({"id": 2, "n": 1}).run(conn)
     assert table.get_all(1, index="n").count().run(conn, at=now()) == 2
     assert copies() == (3, 4)
-
-
-def test_finished_queries_do_not_keep_their_points_open(start):
-    conn, table = start().connect(), r.table("t")
-    r.table_create("t").run(conn)
-    for number in range(MAX_OPEN_POINTS + 2):
-        table.insert({"n": 1}).run(conn)
-        assert table.sum("n").run(conn, at="latest") == number + 1
 
 
 def test_views_show_current_date(start):

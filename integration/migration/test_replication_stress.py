@@ -20,6 +20,7 @@ from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
 KEYS = 300
+DROPPED_KEY = -1  # of a row whose change the overflow drops
 WRITERS = 3
 OVERFLOW_ROWS = 15_000  # three times what the patch `short_feeds` lets the source keep for a slow reader
 COUNTED = SHOP.table("counted")  # rows whose numbers only grow
@@ -121,6 +122,7 @@ def overflow(source, copy):
     with source.connect() as conn:
         rows = r.range(OVERFLOW_ROWS).map(lambda at: {"id": at + KEYS, "by": "overflow"})
         assert DELETED.insert(rows, durability="soft").run(conn)["errors"] == 0
+        DELETED.insert({"id": DROPPED_KEY}).run(conn)
         DELETED.between(KEYS, r.maxval).delete(durability="soft").run(conn)
     for reader in readers:
         with suppress(ProcessLookupError):
@@ -150,7 +152,9 @@ def test_replica_converges_with_versions_in_order(source, start, tmp_path, rng, 
         rng.shuffle(faults)
         for fault in faults:
             if fault == "overflow":
+                in_sync(conn, "shop.counted", "shop.deleted")
                 overflow(source, copy)
+                wait_until(lambda: DELETED.get(DROPPED_KEY).run(conn), "the row whose change was dropped")
             elif fault == "kill":
                 kept = dict(sorted(acknowledged))
                 source.kill()

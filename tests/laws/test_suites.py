@@ -5,7 +5,7 @@ from fnmatch import fnmatchcase
 
 from integration import ROOT
 from integration.previous_release.refusals import REFUSALS
-from integration.suites import EXTENDED, REQUIREMENTS
+from integration.suites import EXTENDED, LONGEST, REAL_STARTS, SLOW_RESTARTS
 
 
 def test_every_pattern_matches_an_integration_test():
@@ -14,7 +14,7 @@ def test_every_pattern_matches_an_integration_test():
         for path in (ROOT / "integration").rglob("test_*.py")
         for name in re.findall(r"^(?:async )?def (test_\w+)", path.read_text(encoding="utf-8"), re.MULTILINE)
     ]
-    patterns = [*EXTENDED, *(pattern for _, _, patterns in REQUIREMENTS for pattern in patterns)]
+    patterns = [*EXTENDED, *LONGEST, *REAL_STARTS, *SLOW_RESTARTS]
     by_name = [pattern for pattern in patterns if not pattern.endswith("]")]  # the others select a parameter
     assert [pattern for pattern in by_name if not any(fnmatchcase(test, pattern) for test in tests)] == []
 
