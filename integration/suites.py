@@ -91,6 +91,7 @@ REAL_STARTS = (
     # Some tests of faults, since forks hide a missing import, and cannot be killed during the imports
     "test_changes.py::*random_kills",
     "test_chaos.py*",
+    "test_cutover_faults.py*",
     "test_random_damage.py::*small_volume*",
     "test_rolling_upgrade.py*",
 )
@@ -99,7 +100,6 @@ REAL_STARTS = (
 SLOW_RESTARTS = (
     "test_cluster.py::*linearizable*",
     "test_cutover_crashes.py*",
-    "test_cutover_faults.py*",
     "test_failover_drills.py*",
     "test_load_failover.py*",
     "test_lost_disk.py*",

@@ -43,8 +43,8 @@ def test_change_stream(start, programs):  # noqa: F811
 def test_examples_of_the_manual_compile_and_print_what_their_comments_say(start, programs, tmp_path):  # noqa: F811
     server = start()
 
-    def code_in(language, page="javascript"):
-        code = "".join(block.code for block in read_blocks(f"docs/{page}.md") if block.language == language)
+    def code_in(language, page="javascript.md"):
+        code = "".join(block.code for block in read_blocks(f"docs/{page}") if block.language == language)
         code = code.replace("'localhost', port: 28015", f"'127.0.0.1', port: {server.port}")
         assert "28015" not in code
         return code.replace("~/", f"{tmp_path}/")
@@ -52,8 +52,8 @@ def test_examples_of_the_manual_compile_and_print_what_their_comments_say(start,
     shutil.copy(ROOT / "deploy/rewinddb.d.ts", programs)
     (programs / "bank.mts").write_text(code_in("typescript"))
     (programs / "bank_official.mjs").write_text(code_in("javascript"))
-    (programs / "live.mts").write_text(code_in("typescript", "live-queries"))
-    (programs / "schemas.mts").write_text(code_in("typescript", "schemas"))
+    (programs / "live.mts").write_text(code_in("typescript", "live-queries.md"))
+    (programs / "schemas.mts").write_text(code_in("typescript", "schemas.md"))
     [compiler] = re.findall(r"^npx (tsc .*)", code_in("sh"), re.MULTILINE)
     compiler = compiler.replace("--skipLibCheck", "")  # which would also skip rewinddb.d.ts
     output_of(["npx", "--no", "--", *shlex.split(compiler), "options.mts", "live.mts", "schemas.mts"], programs)

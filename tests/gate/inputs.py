@@ -11,7 +11,7 @@ from hashlib import sha256
 from pathlib import Path
 
 TEST_OR_PAGE = re.compile(r"(?:.*/)?test_\w+\.py|.*\.md")
-FILE_PATTERN = re.compile(r"([\w*.-]*)\.(md|py)$")
+FILE_PATTERN = re.compile(r"(?:[\w*.-]*\.md|\btest_[\w*]+\.py|(?<!\w)\*\.py)$")
 VARIABLES = re.compile(r"RETHINKDB|REWINDDB_\w+|\w+_SEEDS|PYTEST_ADDOPTS")
 
 
@@ -60,5 +60,5 @@ def _references(file, source):
             package = top / (getattr(node, "module", "") or "")
             modules |= {str(package), *(str(package / alias.name) for alias in node.names)}
         elif isinstance(node, ast.Constant) and isinstance(node.value, str):
-            patterns.update(f"*{name}.{suffix}" for name, suffix in FILE_PATTERN.findall(node.value[-100:]))
+            patterns.update(f"*{name}" for name in FILE_PATTERN.findall(node.value[-100:]))
     return {module.replace(".", "/") + end for module in modules for end in (".py", "/__init__.py")}, patterns
