@@ -5,7 +5,7 @@ import os
 import pytest
 
 from integration.app.failover.drill import Drill
-from integration.app.failover.file_drill import FILE_EVENTS, FileDrill
+from integration.app.failover.file_drill import FileDrill
 from rewinddb.backup.vaults.planning.lineage import Lineage
 
 SEEDS = range(*map(int, os.environ.get("FAILOVER_SEEDS", "1:2").split(":")))
@@ -25,7 +25,7 @@ def test_recovery_from_the_file_loses_nothing_silently(tmp_path, seed, pytestcon
     seed += (pytestconfig.getoption("--seed") or 1) - 1
     with FileDrill(tmp_path, seed) as drill:
         drill.set_up(is_aged=False)
-        drill.run_with_file(FILE_EVENTS[seed % len(FILE_EVENTS)])
+        drill.run_with_file(seed)
     record_property("events", ", ".join(drill.events))
 
 

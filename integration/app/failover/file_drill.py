@@ -26,10 +26,12 @@ class FileDrill(Drill):
 
     SECOND_VAULT_CHANCE = 0.1
 
-    def run_with_file(self, event):
+    def run_with_file(self, seed):
+        """Consecutive seeds go through all events and edits."""
+        self._edit = EDITS[seed // len(FILE_EVENTS) % len(EDITS)]
         if self.rng.random() < 0.25:
             self.happen(self.rng.choice(EARLIER_EVENTS + FILE_EVENTS))
-        self.happen(event)
+        self.happen(FILE_EVENTS[seed % len(FILE_EVENTS)])
 
     def happen(self, event):
         self.current.file = settings_for(self.url)
@@ -57,7 +59,7 @@ class FileDrill(Drill):
 
     def edit_file(self):
         site, elsewhere = self.current, self._folder / f"edited{next(self._numbers)}"
-        self.events.append(edit := self.rng.choice(EDITS))
+        self.events.append(edit := self._edit)
         site.wait_until_backed_up()
         site.kill_all()
         if edit == "outdated copy":
