@@ -77,6 +77,8 @@ class FileDrill(Drill):
         wait_until(lambda: site.execute("status")[0] == code, "the verdict of `status`", pause_s=0.5)
         assert (result := site.execute("drill"))[0] == code, result
         self._roll_out(settings_for(self.url))
+        assert ("backup_drill_failed" in site.issues()) == (edit == "missing options")  # where the restore has failed
+        assert (result := site.execute("drill"))[0] == 0, result
 
     def start_on_mount_points(self):
         """The server restores the vault and accepts writes, until its disk returns."""
