@@ -216,13 +216,16 @@ def unidentified_items(old: list[Item], new: list[Item]) -> Iterator[int]:
     """Yields the changed positions of arrays that `have_same_positions`, unless the data shows that the item stayed.
 
     It does by an identifier, or among several items by a distinct, unchanged field that no distinct name contradicts.
+    A distinct value that has moved contradicts it too, since the items may have been reordered and renumbered.
     """
     distinct = _distinct_fields(old, new) if len(old) > 1 else {}
     keys = [name for name, is_unchanged in distinct.items() if is_unchanged and not _ATTRIBUTE.fullmatch(name)]
+    values = {name: {item[name] for item in old} for name in distinct}
     for at, (one, other) in enumerate(zip(old, new, strict=True)):
         if not is_same(one, other) and _identifier(one, other) is None:
             rivals = _changed_names(one, other) & distinct.keys()
-            if not keys or any(map(_is_naming, rivals)):
+            moved = (name for name in rivals if other[name] in values[name] and not _ATTRIBUTE.fullmatch(name))
+            if not keys or any(map(_is_naming, rivals)) or any(moved):
                 yield at
 
 

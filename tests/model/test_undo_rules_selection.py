@@ -160,6 +160,14 @@ def test_distinct_unchanged_field_identifies_several_items(names, key_type):
     assert log.undo(1) == [] and log.row["team"] == team("abb", "xyx")
 
 
+def test_renumbered_position_does_not_identify_reordered_items():
+    def books(isbns, prices):
+        return [{"isbn": isbns[at], "price": prices[at], "position": at} for at in range(2)]
+
+    log = log_of("books", books("AB", (10, 20)), books("AB", (0, 0)), books("BA", (0, 0)))
+    assert log.undo(1) != [] and log.row["books"] == books("BA", (0, 0))
+
+
 LAMP, SPOILED = {"sku": "LAMP", "qty": 1, "price": 10}, {"sku": "lamp", "qty": 1, "price": 12}
 
 
