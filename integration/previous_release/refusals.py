@@ -44,6 +44,7 @@ REFUSALS = {
         "A command fails if REWINDDB_CLIENT_PASSWORD_FILE or REWINDDB_CLIENT_TLS_CERT names no readable file.",
     ),
     "test_settings_of_a_running_member_pass_the_check": (
+        "`--check-config` and a reload fail for a certificate with which a handshake fails.",
         "`--check-config` fails for cluster TLS settings or a `reset_password_file` with which a start would fail.",
         "Declared vaults and schedules need distinct names and readable files, and may name only declared vaults.",
     ),
