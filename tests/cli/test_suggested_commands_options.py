@@ -20,3 +20,8 @@ def test_suggested_command_reaches_the_same_server_and_vault(options):
 def test_command_that_needs_a_server_gets_no_url():
     with verify.make_context("verify", ["--vault", "/mnt/vault"]):
         assert complete_commands("Take one with `rewinddb backup`.") == "Take one with `rewinddb backup`."
+
+
+def test_query_reaches_the_same_server():
+    with verify.make_context("verify", ["-c", "db2:1"]):
+        assert complete_commands("`rewinddb query 'r.now()'`") == "`rewinddb query 'r.now()' --connect db2:1`"
