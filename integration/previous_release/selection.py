@@ -47,6 +47,9 @@ EXPECTED_FAILURES = {
         "A compaction that met one damaged file made the server refuse all writes until a repair. "
         "It now refuses them only until it has reopened its rows, which the test may or may not hit."
     ),
+    "reql/test_resumed_feeds.py::test_rows_older_than_the_log_leave_a_filter_after_a_crash": (
+        "A position expired when the log was trimmed, although the local history still had its entries."
+    ),
 }
 """The tests that expect a wrong result, each with that result. They may pass by chance."""
 
