@@ -14,6 +14,7 @@ from integration import ROOT
 from integration.kit.programs import http_get, monitoring_server
 from integration.kit.waiting import wait_until
 from integration.manual.stateful_set import StatefulSet
+from integration.manual.test_runbooks import INSTALL
 from rewinddb.model.issue import Issue
 from rewinddb.server.alerts.delivery import send
 from rewinddb.server.alerts.messages import AlertSource
@@ -67,10 +68,14 @@ def test_alertmanager_has_one_alert_across_severity_changes(run, tmp_path):
 @pytest.mark.needs("prometheus")
 def test_prometheus_recovers_from_scrapes_before_the_cluster_exists(run, tmp_path):
     servers = StatefulSet(tmp_path)
+    *preparation, apply = INSTALL
+    servers.run(*preparation)
     first = servers.pods[0]
     config = yaml.safe_load((ROOT / "deploy/prometheus.yml").read_text())
     config["global"]["scrape_interval"] = "2s"
     config["scrape_configs"][0]["static_configs"] = [{"targets": [f"127.0.0.1:{first.http_port}"]}]
+    tls = {"ca_file": str(servers.secrets / "ca.pem"), "server_name": "localhost"}
+    config["scrape_configs"][0] |= {"scheme": "https", "tls_config": tls}
     (tmp_path / "prometheus.yml").write_text(yaml.safe_dump(config))
     (tmp_path / "rewinddb-monitor-password").write_text("of monitor")
     shutil.copy(ROOT / "deploy/alerts.yml", tmp_path)
@@ -84,7 +89,7 @@ def test_prometheus_recovers_from_scrapes_before_the_cluster_exists(run, tmp_pat
 
     try:
         servers.vault.rmdir()  # which keeps the cluster from beginning
-        servers.run("kubectl apply -f kubernetes.yaml")
+        servers.run(apply)
         wait_until(lambda: any("503" in error for error in targets("lastError")), "a scrape of the waiting server")
         servers.vault.mkdir(mode=0o700)
         servers.run("kubectl rollout status statefulset rewinddb")
