@@ -28,6 +28,10 @@ def prose(paragraph):
     return textwrap.fill(text.strip().replace("*", r"\*"), 120, break_on_hyphens=False)
 
 
+def flags_of(options):
+    return prose(", ".join(re.search(r"--[\w-]+", option)[0] for option in options))
+
+
 class CommandHelps:
     """`texts` has the help of each command by its full name, with subcommands after their group."""
 
@@ -80,10 +84,13 @@ class CommandHelps:
         """Options that an earlier command has described are only named, if there are several."""
         owners = {option: self._first_described_by.setdefault(tuple(option.split()), name) for option in options}
         references = []
+        connection = [option.split() for option in OPTION.findall(self._shared["connection"])]
+        if same := [option for option in options if option.split() in connection]:
+            options = [option for option in options if option not in same]
+            references.append(f"Connection options: {flags_of(same)}.")
         for other in dict.fromkeys(owners.values()):
             same = [option for option in options if owners[option] == other]
             if other != name and len(same) >= MIN_REPEATED_OPTIONS:
                 options = [option for option in options if option not in same]
-                flags = ", ".join(re.search(r"--[\w-]+", option)[0] for option in same)
-                references.append(f"As in [`{other}`](#{other.replace(' ', '-')}): {prose(flags)}.")
+                references.append(f"As in [`{other}`](#{other.replace(' ', '-')}): {flags_of(same)}.")
         return [fenced(options), *references] if options else references

@@ -32,6 +32,13 @@ def table(header, rows):
     return "\n".join("| " + " | ".join(cell.replace("|", r"\|") for cell in line) + " |" for line in lines)
 
 
+def tables_by_kind(header, rows):
+    """Yields a section for each kind in the (name, kind, text) rows, so that no row repeats its kind."""
+    for kind in sorted({kind for _, kind, _ in rows}):
+        yield f"## {kind.capitalize()}"
+        yield table(header, sorted([name, text] for name, own, text in rows if own == kind))
+
+
 def described(section, names):
     """Returns the descriptions of a section, which must cover exactly these names."""
     mismatched = set(names) ^ set(DESCRIPTIONS[section])
@@ -184,7 +191,7 @@ def issues():
         """An issue is a row of `rethinkdb.current_issues`, with the fields `id`, `type`, `critical`, `description` and
         `info`. All cluster members report the same issues. `rewinddb status` lists them and exits with 1 if one is
         critical, and [alerts](monitoring.md#alerts) send notifications about them.""",
-        table(["Type", "Severity", "Meaning"], rows),
+        *tables_by_kind(["Type", "Meaning"], rows),
     )
 
 
@@ -220,7 +227,7 @@ def metrics():
         [
             f"`rewinddb_{name.removeprefix('rewinddb_')}{'_total' if kind == 'counter' else ''}"
             + ("{" + ", ".join(labels) + "}`" if labels else "`"),
-            kind,
+            f"{kind}s",
             text,
         ]
         for name, kind, labels, text in declared
@@ -231,7 +238,8 @@ def metrics():
         """`/metrics` serves these metrics for [Prometheus](monitoring.md#prometheus-and-grafana), together with the
         standard `process_*` metrics, such as `process_resident_memory_bytes`, `process_cpu_seconds_total` and
         `process_open_fds`. Only the leader reports `rewinddb_source_*`.""",
-        table(["Metric and labels", "Type", "Description"], sorted(rows)),
+        *tables_by_kind(["Metric and labels", "Description"], rows),
+        "## Storage engine",
         table(["Gauge", "Property of RocksDB"], sorted(properties)),
     )
 

@@ -12,9 +12,8 @@ guide.main.serve()  # a stop flushes the rows
 # %% Repair a single server: start
 flip_bit(largest_file(rows_directory(data_dir)))
 wait_until(lambda: "damaged" in guide.sh("rewinddb verify --storage || true"))
+assert "rewinddb repair --data-dir" in guide.sh("rewinddb status || true")
 guide.replace("rewinddb status", "rewinddb status || true")
-
-# %% Repair a single server: after block 1
 guide.main.stop()
 
 # %% A cluster repairs itself: start
