@@ -95,6 +95,8 @@ class BootstrapCheck:
         except RewindError as failure:
             error = failure.message
         if request != self._tried:
+            if self._tried == self._request():
+                return  # a newer check has finished first
             self._backoff.reset()
         self._tried, self._error = request, error
         self._task.postpone(min(self._backoff.next_delay_s(), FAILING_INTERVAL_S if error else MAX_INTERVAL_S))

@@ -83,6 +83,10 @@ def _find_obstacle(request: TryBootstrap, access: VaultAccess) -> str:
     if own.last_index < archived_index:
         return f"It ends at log index {own.last_index}, and the cluster does not archive there."
     check_keys(location := vault.at(own.url))
+    for used in (one for one in request.vaults if one.is_encrypted and base_url(one.url) == base_url(access.url)):
+        key_id, _ = open_vault(used, is_patient=False).keyring.current()  # a new key may not have been used yet
+        if vault.keyring.find(key_id) is None:
+            return f"The cluster encrypts it with key {key_id.hex()}, which is not in the keyring of these settings."
     if own.is_restorable and own.has_data:  # a missing backup has its own issue, as do rivals
         is_chosen = choice or access.url.rstrip("/") != lineage.url
         if is_chosen and (found := cluster_to_recover(lineage, access.url, choice)) and found != own:
