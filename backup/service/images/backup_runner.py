@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec import UNSET
 
-from rewinddb.backup.service.archiver import REFUSED, Archiver
+from rewinddb.backup.service.archiver import REFUSED, STARTING, Archiver
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.documents import VAULTS, BackupJob, StoredImage, VaultDocument, find_vault
 from rewinddb.backup.service.images.image_servers import (
@@ -63,6 +63,7 @@ class BackupRunner:
 
     async def back_up(self, job: Job[BackupJob]) -> BackupJob:
         """Takes a base backup at the same log index into each of the job's vaults."""
+        await self._wait_for_new_vaults(job.row)
         await self._wait_for_lease(self._vaults(job.row))
         selection = [*job.row.databases, *job.row.tables]
         proofs = Proofs() if self.replicated is None else await self.replicated.prove(job, selection)
@@ -153,6 +154,18 @@ class BackupRunner:
         status = self._statuses.get(vault.id)
         return None if status is None else status.label
 
+    async def _wait_for_new_vaults(self, job: BackupJob) -> None:
+        """Lets the archiver open a new vault first. Until then, it would create the vault again if that vanished."""
+
+        def is_being_opened(vault: VaultDocument) -> bool:
+            status = self._statuses.get(vault.id)
+            return not (vault.claimed or vault.pause) and (status is None or status.display_state == STARTING)
+
+        for _ in range(round(LABEL_TIMEOUT_S / POLL_INTERVAL_S)):
+            if not any(map(is_being_opened, self._vaults(job))):
+                return
+            await self._context.sleeper.sleep(POLL_INTERVAL_S)
+
     async def _wait_for_lease(self, vaults: Sequence[VaultDocument]) -> None:
         """Waits while all the vaults may be leased to another server. Raises RewindError once that is certain."""
         while True:
@@ -231,8 +244,7 @@ class BackupRunner:
         images = [_stored_image(vault, image, outcome) for vault, outcome in complete]
         job.row = replace(job.row, images=images)  # even if the job fails: these copies must expire eventually
         for vault, outcome in complete:
-            if not outcome.selection:
-                self._clear_missing(vault, job.row.log_index or 0)
+            self._record_in_vault_row(vault, 0 if outcome.selection else job.row.log_index or 0)
         errors = [error for vault, error in failed if vault.required]
         if errors or not complete:
             raise RewindError(job.row.describe_failure("; ".join(errors or [error for _, error in failed])))
@@ -243,14 +255,19 @@ class BackupRunner:
         warnings += [error for _, error in failed]
         return replace(job.row, rows=totals.rows, bytes=totals.bytes, warnings=warnings, tables_done=totals.tables)
 
-    def _clear_missing(self, seen: VaultDocument, log_index: int) -> None:
-        """Clears a gap in a vault's log that precedes a new whole-server backup, even one found while it was taken."""
+    def _record_in_vault_row(self, seen: VaultDocument, complete_index: int) -> None:
+        """Records that a vault exists, and clears a gap in its log that precedes a new whole-server backup.
 
-        def clear(vault: VaultDocument) -> VaultDocument:
-            is_bridged = vault.url == seen.url and vault.missing is not None and vault.missing[1] <= log_index
-            return replace(vault, missing=None) if is_bridged else vault
+        The gap may have been found while the backup was taken. `complete_index` is 0 for a partial backup.
+        """
 
-        self._context.documents.update(VAULTS, seen.id, clear).addErrback(ignore_logged_failure)
+        def record(vault: VaultDocument) -> VaultDocument:
+            if vault.url != seen.url:
+                return vault
+            is_bridged = vault.missing is not None and vault.missing[1] <= complete_index
+            return replace(vault, claimed=True, missing=None if is_bridged else vault.missing)
+
+        self._context.documents.update(VAULTS, seen.id, record).addErrback(ignore_logged_failure)
 
     def _count_rows(self, selection: Sequence[str]) -> int:
         """Estimates the number of rows to read."""

@@ -61,7 +61,6 @@ class Drill:
         site.run(r.table_create("t"))
         self._write(site)
         site.aging.set_up()
-        site.wait_until_backed_up()  # until its archiver has opened it, a missing vault counts as a new one
         if is_aged:
             site.aging.age()
         if self.rng.random() < self.SECOND_VAULT_CHANCE:
