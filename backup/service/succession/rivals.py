@@ -119,7 +119,7 @@ class Rivals:
         """Says how to copy the writes of other clusters into this one, from the vault that has the most of each."""
         longest = {one.cluster_id: (vault, one) for vault, one in sorted(found, key=lambda pair: pair[1].last_index)}
         return " ".join(
-            _rescue_advice(vault, one, self._driver_address())
+            _rescue_advice(vault, one, self._driver_address(), is_writable=self._fence.stored.is_current)
             for vault, one in longest.values()
             if one.last_index > (one.shared_index or 0)
         )
@@ -240,16 +240,17 @@ def _advice(command: str) -> str:
     return f"If this cluster is the current one, run `{command}`, which makes the other one read-only."
 
 
-def _rescue_advice(vault: VaultDocument, other: Relative, address: str) -> str:
+def _rescue_advice(vault: VaultDocument, other: Relative, address: str, *, is_writable: bool) -> str:
     short_id = other.cluster_id[:ID_DIGITS]
     words = ["rewinddb", "restore", "--vault", f"{base_url(vault.url)}/cluster={short_id}"]
     files = {"key": vault.key_file, "passphrase-file": vault.passphrase_file, "options": vault.options_file}
     words += [word for flag, file in files.items() if file for word in (f"--vault-{flag}", file)]
     since = "TIME" if other.shared_index is None else f"index:{other.shared_index}"
     words += ["--to", "latest", "--since", since, "--into", f"rethinkdb://admin@{address}"]
+    when = "first" if is_writable else "right after promoting this cluster, which is read-only until then,"
     return (
         f"Vault {vault.name} has log entries of {short_id}, up to {other.last_index}, that this cluster lacks. Unless "
-        f"they come from a test, rescue their rows, while this cluster accepts writes, with `{shlex.join(words)}`."
+        f"they come from a test, rescue their rows {when} with `{shlex.join(words)}`."
     )
 
 
