@@ -128,8 +128,10 @@ def _check_handshakes(settings: Settings) -> None:
                 loaded = FileCertificate(tls.certificate_file, tls.key_file, tls.ca_file, is_mutual=name == "cluster")
             except BadSetting:
                 continue  # `_check_certificates` reports it
-            if loaded.problem:
-                raise BadSetting(f"{name}.tls: {tls.certificate_file} cannot be used: {loaded.problem}")
+            try:
+                loaded.check()
+            except BadSetting as error:
+                raise BadSetting(f"{name}.{error.message}") from error
 
 
 def _check_secrets(settings: Settings) -> None:

@@ -66,6 +66,7 @@ class FileCertificate(CertificateOptions):
                 raiseMinimumTo=TLSVersion.TLSv1_2,
             )
             self.expires_s = min(link.not_valid_after_utc.timestamp() for link in chain)
+            self._has_expired = chain[0].not_valid_after_utc.timestamp() < time.time()
             self.ca_expires_s = _issuer_expiry_s(chain, authorities)
             current_file = f"{certificate_file} with {key_file}"
             # Building the context fails now, not when the first peer connects. No port negotiates a protocol, and
@@ -81,12 +82,16 @@ class FileCertificate(CertificateOptions):
         if rejection := _handshake_error(context, is_mutual=is_mutual):
             self.problem = f"{'other servers' if is_mutual else 'clients'} would reject it: {rejection}"
 
+    def check(self) -> None:
+        """Raises BadSetting if peers would reject the certificate that was just loaded."""
+        if self.problem or self._has_expired:
+            raise BadSetting(f"tls: {self.files[0]} cannot be used: {self.problem or 'it has expired'}")
+
     def reload(self) -> None:
         """Reloads the files for new connections. Raises BadSetting, and then keeps the old certificate."""
         try:
             fresh = FileCertificate(*self.files, self._is_mutual)
-            if fresh.problem:
-                raise BadSetting(f"tls: {self.files[0]} cannot be used: {fresh.problem}")
+            fresh.check()
         except BadSetting as error:
             self.problem = error.message.removeprefix("tls: ")
             raise
@@ -99,20 +104,24 @@ def _handshake_error(context: SSL.Context, *, is_mutual: bool) -> str:
     """Connects to `context` in memory, and returns why that fails, or an empty string.
 
     With `is_mutual`, the client is a member with the same files. Otherwise its trust and certificate are unknown, so
-    neither side verifies the other.
+    only the purpose of the server's certificate is verified.
     """
     server, client = SSL.Connection(context), SSL.Connection(context if is_mutual else SSL.Context(SSL.TLS_METHOD))
     server.set_accept_state()
     client.set_connect_state()
     reasons: list[str] = []
 
-    def on_verified(_connection: object, _certificate: object, code: int, _depth: int, is_valid: int) -> bool:
-        if not is_valid and is_mutual:
+    def on_verified(_connection: object, _certificate: object, code: int, depth: int, is_valid: int) -> bool:
+        if not is_mutual:
+            if not is_valid and depth == 0 and code == SSL.X509VerificationCodes.ERR_INVALID_PURPOSE:
+                reasons.append("its key usages do not allow serverAuth")
+            return not reasons
+        if not is_valid:
             reasons.append(_VERIFICATION_ERRORS.get(code, f"`ca_file` does not verify it (X.509 error {code})"))
         return bool(is_valid)
 
-    for end in (client, server):
-        end.set_verify(context.get_verify_mode() if is_mutual else SSL.VERIFY_NONE, on_verified)
+    client.set_verify(context.get_verify_mode() if is_mutual else SSL.VERIFY_PEER, on_verified)
+    server.set_verify(context.get_verify_mode() if is_mutual else SSL.VERIFY_NONE, on_verified)
     try:
         for sender, receiver in [(client, server), (server, client)] * _MAX_ROUND_TRIPS:
             with suppress(SSL.WantReadError):

@@ -100,6 +100,15 @@ def test_failed_reload_is_an_issue_until_fixed(tmp_path):
     assert options.certificate is not shown
 
 
+def test_expired_certificate_does_not_replace_a_valid_one(tmp_path):
+    options = load_certificate(*map(str, pem.make(tmp_path)), "")
+    shown = options.certificate
+    pem.make(tmp_path, until=datetime.datetime(2026, 6, 30, tzinfo=datetime.UTC))
+    with pytest.raises(BadSetting, match="it has expired"):
+        options.reload()
+    assert options.certificate is shown
+
+
 def test_expiry_issues(tmp_path):
     until = datetime.datetime(2026, 6, 30, tzinfo=datetime.UTC)
     options = load_certificate(*map(str, pem.make(tmp_path, until=until)), "")
@@ -121,7 +130,8 @@ def test_members_need_both_usages(tmp_path, usage):
     pem.signed(tmp_path, *ca, "member", [usage])
     reload_certificates()
     assert issues(tmp_path) == [("certificate_unusable", True)]
-    assert reloads == [cluster.certificate] != [driver.certificate]
+    assert reloads == [cluster.certificate]
+    assert (driver.certificate != cluster.certificate) == (usage == Usage.SERVER_AUTH), "drivers need only one"
     assert "clientAuth" in load_certificate(*files, is_mutual=True).problem, "a server still starts"
 
 
