@@ -38,6 +38,7 @@ def alerts() -> None:
 @click.option("--no-starttls", is_flag=True, help="For mail without a login: do not encrypt the connection.")
 @click.option("--proxy", metavar="URL|none", help="HTTP or SOCKS proxy. [https_proxy or http_proxy of the servers]")
 @click.option("--critical-only", is_flag=True, help="Send only critical issues.")
+@click.option("--destructive-queries", is_flag=True, help="Also report drops, and unusual mass deletions and updates.")
 @client_options
 def add(name: str, url: str | None, url_file: str | None, routing_key_file: str | None, **flags: Any) -> None:
     """Add a notification target.
@@ -60,6 +61,7 @@ def add(name: str, url: str | None, url_file: str | None, routing_key_file: str 
             "starttls": False if flags["no_starttls"] else None,
             "proxy": flags["proxy"],
             "critical_only": flags["critical_only"] or None,
+            "destructive_queries": flags["destructive_queries"] or None,
         }
         client.insert(TARGETS_TABLE, without_none(row))
         added = f"alert target {name} added; `{same_server('alerts', 'test', name)}` sends a test message"
@@ -86,6 +88,7 @@ def list_targets(**flags: Any) -> None:
 
 def _format_target(row: Row) -> str:
     issues = "critical issues" if row["critical_only"] else "all issues"
+    issues += " and destructive queries" if row.get("destructive_queries") else ""
     recipients = f" to {', '.join(row['to'])}" if row["to"] else ""
     error = f": {row['error']}" if row["error"] else ""
     return f"{row['name']}: {issues} by {row['kind']}{recipients}, {row['state']}{error}"

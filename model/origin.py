@@ -26,7 +26,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from hashlib import blake2b
@@ -213,6 +213,13 @@ class WritingQuery:
         """Records the position of a write, if it is the query's first."""
         if not self.entry:
             self.entry, self.position = entry, position
+
+
+class ClientQuery(WritingQuery):
+    """A client's query that may write many rows, as opposed to a job of the server."""
+
+    tallies: dict[int, Any] | None = None  # by table ID, for `server/data/destructive_queries`
+    on_last_write: Callable[[], None] | None = None  # for a stream, whose last write is known only afterwards
 
 
 class OriginMarks:

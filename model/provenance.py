@@ -69,6 +69,7 @@ class TableRecord(Document, frozen=True, kw_only=True, omit_defaults=True):
         is_fork: it has the UUID of an earlier table that lived on under another UUID, so it is no undrop of that one.
         is_complete: false for a table of an earlier release, which may have had other names and sources.
         has_unknown_source: an earlier release copied rows into it without recording from where.
+        created_ms: when a client created it, if that is known.
     """
 
     table_id: int
@@ -80,6 +81,7 @@ class TableRecord(Document, frozen=True, kw_only=True, omit_defaults=True):
     replaces: int | None = None
     is_fork: bool = False
     has_unknown_source: bool = False
+    created_ms: int | None = None
 
     @classmethod
     def of(cls, table: Table, is_complete: bool) -> TableRecord:
@@ -140,11 +142,11 @@ def forget_keys_effects(catalog: Catalog) -> Iterator[Effect]:
 
 
 def with_provenance_effects(
-    catalog: Catalog, effects: list[Effect], maybe_yield: MaybeYield = never_yield
+    catalog: Catalog, effects: list[Effect], maybe_yield: MaybeYield = never_yield, created_ms: int | None = None
 ) -> list[Effect]:
     """Extends an entry's effects with the records of the tables that it creates, renames or drops."""
     if any(isinstance(named(effect), CreateTable | AlterTable | DropTable | RenameDatabase) for effect in effects):
-        return [*effects, *_ProvenanceEffects(catalog, effects, maybe_yield).additional_effects()]
+        return [*effects, *_ProvenanceEffects(catalog, effects, maybe_yield).additional_effects(created_ms)]
     return effects
 
 
@@ -181,7 +183,7 @@ class _ProvenanceEffects:
                 database, name = place.get("database", table.database), place.get("name", table.name)
                 self._tables[table.table_id] = Table(table.table_id, table.uuid, database, name, table.primary_key, {})
 
-    def additional_effects(self) -> Iterator[Effect]:
+    def additional_effects(self, created_ms: int | None) -> Iterator[Effect]:
         catalog = self._catalog
         for table_id, table in paced(self._tables.items(), self._maybe_yield):
             if table.database.startswith(SCRATCH_UUID):
@@ -189,7 +191,9 @@ class _ProvenanceEffects:
             before = catalog.tables.get(table_id)
             stored = self._written.get(table_id) or TABLE_RECORDS.get(catalog, str(table_id))
             record = self._written.get(table_id) or record_of(catalog, before or table)
-            if before is not None and not before.database.startswith(SCRATCH_UUID):
+            if before is None:
+                record = replace(record, created_ms=created_ms)
+            elif not before.database.startswith(SCRATCH_UUID):
                 record = record.named(f"{catalog.databases_by_uuid[before.database].name}.{before.name}")
             database = self._databases.get(table.database) or catalog.databases_by_uuid[table.database].name
             record = record.named(f"{database}.{table.name}")

@@ -6,6 +6,7 @@ from rewinddb.model.effect import PUT_ROW, PUT_ROWS, packed_contents
 from rewinddb.model.origin import WritingQuery
 from rewinddb.server.data.commit import CommitGate
 from rewinddb.server.data.constraints import EnforcedConstraints
+from rewinddb.server.data.destructive_queries import DestructiveQueries
 
 
 def batch_of(data, effects, query=None, new=0):
@@ -63,6 +64,7 @@ def gate_before(log):
         SimpleNamespace(wait_for=wait_for),
         SimpleNamespace(reserved_tables=()),
         EnforcedConstraints(),
+        destructive=DestructiveQueries(log, now_ms=int, newest_index=int),
         submit=lambda effects, durability, query, new, is_last: submit_alone(effects, query, None),
         submit_alone=submit_alone,
     )

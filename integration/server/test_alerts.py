@@ -1,5 +1,7 @@
 """Targets are notified of a lost server once, and once when it is back, whichever server leads."""
 
+import re
+import shlex
 import subprocess
 import sys
 
@@ -7,6 +9,7 @@ import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S, ROOT
+from integration.kit.cli import run_cli
 from integration.kit.clusters import Cluster
 from integration.kit.vaults import add_vault
 from integration.kit.waiting import wait_until
@@ -70,3 +73,25 @@ def test_alerts_survive_failovers_and_restarts(cluster, web, tmp_path):
         member.start()
     wait_until(lambda: statuses(web, "cluster_unavailable")[-1] == "resolved", "its end after the restart")
     assert statuses(web, "backup_too_old") == ["firing"]
+
+
+def test_accidents_are_reported_once_by_the_next_leader(cluster, web):
+    leader = cluster.grow(3).leader()
+    follower = cluster.followers()[0]
+    alerts(follower, "add", "hook", web.url, "--destructive-queries", "--critical-only")
+    names = ("orders", "coupons")
+    with follower.connect() as conn:
+        for name in names:
+            r.table_create(name).run(conn)
+            r.table(name).insert([{"id": key, "card": None} for key in range(1500)]).run(conn)
+        r.table("orders").filter(r.row["id"] >= 50).delete().run(conn)
+        r.table_drop("coupons").run(conn)
+        leader.kill()
+        wait_until(lambda: "undrop" in str(web.documents), "the report")
+        for command in re.findall("`rewinddb (un[^`]*)`", str(web.documents)):
+            output = run_cli(*command.split(), "-c", f"127.0.0.1:{follower.driver_port}").output
+            for repair in re.findall("To carry this out: rewinddb (.*)", output):
+                run_cli(*shlex.split(repair))
+        assert [r.table(name).count().run(conn) for name in names] == [1500, 1500]
+    assert str(web.documents).count("Destructive query") == 2
+    assert "deleted 1,450 of the 1,500 rows of test.orders" in str(web.documents)

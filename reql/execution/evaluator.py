@@ -16,7 +16,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.errors import NotLeader, ReqlCompileError, ReqlError, ReqlQueryLogicError
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.json_size import CHECK_JSON_SIZE
-from rewinddb.model.origin import WritingQuery
+from rewinddb.model.origin import ClientQuery, WritingQuery
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the registry
 from rewinddb.reql.compilation.call_runners import call_runner
 from rewinddb.reql.compilation.compiler import Compiler
@@ -455,7 +455,7 @@ class ReqlEvaluator:
             env.data, env.is_atomic = attempt, True
         env.params, env.call = parameters, call
         if shape.writes:
-            env.query = WritingQuery(*context.client, shape.texts.of(parameters))
+            env.query = ClientQuery(*context.client, shape.texts.of(parameters))
         if parts is not None:
             env.divide(parts)
         if shape.notes_time:

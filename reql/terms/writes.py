@@ -453,6 +453,8 @@ def _change(env: Env, target: Any, rule: Any, determinism: int, optargs: dict[st
         for rows in before.chunks(selection.stream, is_isolated):
             keyed = [(primary_key_bytes(row[primary_key]), row) for row in rows]
             _change_rows(env, writer, primary_key, keyed, rule, determinism, stats)
+    if env.may_defer_response and env.query.on_last_write is not None:
+        env.query.on_last_write()
     return stats.result()
 
 

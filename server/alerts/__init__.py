@@ -3,6 +3,7 @@
     documents       targets and alerts as they are stored
     targets_table   the system table `alert_targets`
     state           when a lasting issue becomes an alert, and when that is resolved
+    accidents       which destructive queries become an alert
     service         which target is notified of what, and when
     messages        the payload for each kind of target
     delivery        HTTP and SMTP requests

@@ -10,6 +10,8 @@ from rewinddb.model.documents import Collection, Document
 from rewinddb.server.alerts import TARGETS_TABLE
 from rewinddb.server.jobs.documents import Timestamp
 
+DESTRUCTIVE_QUERY: Final = "destructive_query"  # the type of the alerts that report an event instead of an issue
+
 
 class AlertTarget(Document, frozen=True, kw_only=True):
     """A receiver of notifications. The fields are those of `rethinkdb.alert_targets`."""
@@ -25,6 +27,7 @@ class AlertTarget(Document, frozen=True, kw_only=True):
     starttls: bool = True
     proxy: str = ""
     critical_only: bool
+    destructive_queries: bool = False
     enabled: bool
 
 

@@ -21,7 +21,7 @@ from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.server.alerts.delivery import DeliveryFailed
-from rewinddb.server.alerts.documents import ALERTS, Alert, AlertTarget, Notification, TargetStatus
+from rewinddb.server.alerts.documents import ALERTS, DESTRUCTIVE_QUERY, Alert, AlertTarget, Notification, TargetStatus
 from rewinddb.server.alerts.messages import ALERTMANAGER, PAGERDUTY, AlertSource
 from rewinddb.server.alerts.state import (
     RESOLVED,
@@ -44,6 +44,7 @@ INITIAL_BACKOFF_S: Final = 5.0
 MAX_BACKOFF_S: Final = 300.0
 REPEAT_S: Final = 60.0  # for Alertmanager, which loses its alerts on restart
 TEST_ALERT_MS: Final = 120_000  # long enough for Alertmanager to notify its receivers
+EVENT_ALERT_MS: Final = 3_600_000
 FAILURE_ISSUE_AFTER_S: Final = 300.0  # a target that fails for this long raises an issue itself
 OK: Final = "ok"
 FAILING: Final = "failing"
@@ -270,11 +271,16 @@ class AlertService:
             ]
         if unsent or repeated:
             sent = [notification(alerts[key], name, critical_only, self._now_ms()) for key in (*unsent, *repeated)]
+            sent = [self._as_event(one, target) if one.type == DESTRUCTIVE_QUERY else one for one in sent]
             if delivery.retry is not None and delivery.retry[0] == unsent:
                 target = replace(target, mail_to=list(delivery.retry[1]))
             delivery.task.start(self._deliver, name, delivery, unsent, self._send(target, self._source(), sent))
         elif pending:
             delivery.task.start(self._persist_deliveries, name, delivery)
+
+    def _as_event(self, alert: Notification, target: AlertTarget) -> Notification:
+        """An event fires, and no resolution follows. Alertmanager is told when to stop repeating it."""
+        return replace(alert, until_ms=self._now_ms() + EVENT_ALERT_MS if target.kind == ALERTMANAGER else None)
 
     async def _deliver(
         self, name: str, delivery: _Delivery, states: dict[str, str], sending: Awaitable[object]

@@ -8,6 +8,7 @@ from functools import partial
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.issue import Issue
 from rewinddb.os_calls import monotonic_seconds
+from rewinddb.server.alerts.accidents import AccidentReporter
 from rewinddb.server.alerts.delivery import send
 from rewinddb.server.alerts.documents import TARGETS, Alert
 from rewinddb.server.alerts.messages import AlertSource
@@ -48,8 +49,10 @@ def start_alerting(context: ServerContext, seconds: MonotonicClock = monotonic_s
     local = create_service(local_store, lambda: _leaderless(current_issues(), cluster, local_store.alerts()))
     context.system_tables.add(targets_table(replicated))
     context.issues.add(share_leader_issues(SUBJECT, replicated.issues, cluster, context.shared_status))
+    accidents = AccidentReporter(context.replica.destructive, documents, context.propose, seconds)
 
     def tick() -> None:
+        accidents.tick()
         replicated.tick()
         local.tick()
 

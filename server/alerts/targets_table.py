@@ -45,6 +45,7 @@ SETTABLE: Final = (
     "starttls",
     "proxy",
     "critical_only",
+    "destructive_queries",
     "enabled",
 )
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}\Z")
@@ -120,6 +121,7 @@ def parse_target(key: Any, row: Row) -> AlertTarget:
         starttls=fields.flag("starttls", True),
         proxy=fields.text("proxy", ""),
         critical_only=fields.flag("critical_only", False),
+        destructive_queries=fields.flag("destructive_queries", default=False),
         enabled=fields.flag("enabled", True),
     )
     fields.end()

@@ -40,6 +40,7 @@ CLUSTER_LOCAL_COLLECTIONS: Final = (
     "source_accounts",
     "ended_replication",
     "alerts",
+    "destructive_queries",
     BARRIER_COLLECTION,
 )
 """Collections of system documents that are meaningless outside the old cluster, besides those of jobs."""

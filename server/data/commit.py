@@ -24,6 +24,7 @@ from rewinddb.reql.context.commit import TABLE_DROPPED, JobEffects, RowBatch, Su
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.reql.context.row_check import Refusals, RowCheck
 from rewinddb.server.data.constraints import EnforcedConstraints
+from rewinddb.server.data.destructive_queries import DestructiveQueries
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
 from rewinddb.server.data.transactions import Transactions
 
@@ -54,6 +55,7 @@ class CommitGate:
         transactions: Transactions,
         constraints: EnforcedConstraints,
         *,
+        destructive: DestructiveQueries,
         submit: Submit,
         submit_alone: SubmitAlone,
     ) -> None:
@@ -65,6 +67,7 @@ class CommitGate:
         self._constraints = constraints
         self._is_unconstrained = constraints.options.isdisjoint
         self._changing = constraints.changing
+        self._destructive = destructive
         self._submit = submit
         self._submit_alone = submit_alone
         self._open: GatedBatch | None = None  # the only batch whose checks still hold
@@ -120,10 +123,10 @@ class CommitGate:
             raise WriteDeclined
         self._open = None
         effect = (DELETE_ROW, table_id, key) if new is None else (PUT_ROW, table_id, key, new)
-        applied = self._submit([effect], durability, query, 1 if old is None else 0, is_last)
-        if is_last or applied is None:
-            return applied
-        self._fibers.wait_for(applied)
+        if is_last:
+            return self._submit([effect], durability, query, 1 if old is None else 0, is_last)
+        if applied := self._submit_counted([effect], durability, query, 1 if old is None else 0, is_last=False):
+            self._fibers.wait_for(applied)
         return None
 
     def admit_deletions(self, plan: Callable[[], list[Effect]]) -> list[Effect]:
@@ -147,7 +150,17 @@ class CommitGate:
     ) -> Subscribe | None:
         """Proposes the writes of an atomic query, which `Transactions` has just validated."""
         self._open = None
-        return self._submit(self._with_job(effects, job), durability, query, new, True)
+        return self._submit_counted(self._with_job(effects, job), durability, query, new, is_last=True)
+
+    def _submit_counted(
+        self, effects: list[Effect], durability: str, query: WritingQuery, new: int, *, is_last: bool
+    ) -> Subscribe | None:
+        """Proposes rows of a query that may write many. Like the log, it takes the first `new` ones for inserts."""
+        tallies = self._destructive.count_rows(query, effects[new:]) if len(effects) > new else ()
+        applied = self._submit(effects, durability, query, new, is_last)
+        if tallies:
+            self._destructive.record(query, tallies, is_last=is_last)
+        return applied
 
     def _close(self, batch: GatedBatch) -> None:
         if self._open is not batch:
@@ -195,12 +208,14 @@ class GatedBatch(RowBatch):
         gate = self._gate
         gate._close(self)
         effects = gate._with_job(self.effects, job)
-        if effects and (applied := gate._submit(effects, durability, self._query, self.new, False)) is not None:
+        if effects and (applied := gate._submit_counted(effects, durability, self._query, self.new, is_last=False)):
             gate._fibers.wait_for(applied)
 
     def promise(self, durability: str) -> Subscribe | None:
         gate = self._gate
         gate._close(self)
+        if len(self.effects) > 1 or (self._query.entry and self.effects):
+            return gate._submit_counted(self.effects, durability, self._query, self.new, is_last=True)
         return gate._submit(self.effects, durability, self._query, self.new, True) if self.effects else None
 
     def commit_later(self) -> Callable[[], None]:

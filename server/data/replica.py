@@ -21,7 +21,7 @@ from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, decode_stored, encode
 from rewinddb.model.effect_types import RawEffect, SingleRowEffect, TableEffect
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError, ReqlOpIndeterminateError
-from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, OriginReader, WritingQuery, catalog_mark
+from rewinddb.model.origin import UNKNOWN_MARK, ClientQuery, OriginMarks, OriginReader, WritingQuery, catalog_mark
 from rewinddb.model.pacing import paced
 from rewinddb.model.provenance import with_provenance_effects
 from rewinddb.model.table_definition import lifted_warnings
@@ -35,6 +35,7 @@ from rewinddb.server.data.attempt import DEFAULT_LIMITS, AtomicLimits
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.commit import CommitGate, PreviewBatch, refuse_row_effects
 from rewinddb.server.data.constraints import EnforcedConstraints
+from rewinddb.server.data.destructive_queries import DestructiveQueries
 from rewinddb.server.data.leadership import NOTHING_PROPOSED, Leadership
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows, ReplicatedLog, RetainedEntries, SnapshotRows
 from rewinddb.server.data.schemas import Schemas
@@ -162,12 +163,14 @@ class Replica:
         self.verifying_schema = schemas.verifying
         self._constraints = EnforcedConstraints(schemas, unique, changing=schemas.candidates)
         self.transactions.commit_checks.append(self._constraints.check_attempt)
+        self.destructive = DestructiveQueries(rows, now_ms, lambda: self._leadership.newest[0])
         self._gate = gate = CommitGate(
             rows,
             pending,
             fibers,
             self.transactions,
             self._constraints,
+            destructive=self.destructive,
             submit=self._submit,
             submit_alone=self._submit_alone,
         )
@@ -369,6 +372,7 @@ class Replica:
         `change` may yield. It is refused if another leader could have changed the catalog meanwhile.
         """
         lifted: list[str] = []
+        created_ms = self._now_ms() if isinstance(query, ClientQuery) else None
 
         def propose() -> tuple[tuple[int, int] | None, Any]:
             leadership = self._leadership if self._log.can_serve else None
@@ -386,8 +390,12 @@ class Replica:
                 raise _not_leader_error()
             lifted.extend(lifted_warnings(self.catalog, paced(effects, maybe_yield)))
             effects = with_permission_effects(self.catalog, effects, maybe_yield)
-            effects = with_provenance_effects(self.catalog, effects, maybe_yield)
-            return self._propose(effects, query, are_rows=False), result
+            effects = with_provenance_effects(self.catalog, effects, maybe_yield, created_ms)
+            drops = self.destructive.count_drops(query, effects)
+            position = self._propose(effects, query, are_rows=False)
+            if query is not None:
+                self.destructive.record(query, drops, is_last=True)
+            return position, result
 
         result = self._under_catalog_lock(propose)
         for warning in lifted:

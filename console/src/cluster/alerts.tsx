@@ -46,6 +46,7 @@ function AddTarget({ taken, onClose, onDone }: { taken: string[]; onClose: () =>
   const [proxy, setProxy] = useState('');
   const [usesStarttls, setUsesStarttls] = useState(true);
   const [isCritical, setCritical] = useState(false);
+  const [hasDestructive, setDestructive] = useState(false);
   const { urlLabel, hint, example } = KINDS[kind]!;
   const isTaken = taken.includes(name);
   const add = async (): Promise<void> => {
@@ -55,9 +56,8 @@ function AddTarget({ taken, onClose, onDone }: { taken: string[]; onClose: () =>
         : kind === 'pagerduty'
           ? { routing_key: key, proxy }
           : { proxy };
-    await write(
-      system('alert_targets').insert({ name, kind, critical_only: isCritical, ...(urlLabel ? { url } : {}), ...more }),
-    );
+    const subjects = { critical_only: isCritical, ...(hasDestructive ? { destructive_queries: true } : {}) };
+    await write(system('alert_targets').insert({ name, kind, ...subjects, ...(urlLabel ? { url } : {}), ...more }));
     onDone();
   };
   return (
@@ -133,6 +133,15 @@ function AddTarget({ taken, onClose, onDone }: { taken: string[]; onClose: () =>
         <input type="checkbox" checked={isCritical} onChange={event => setCritical(event.currentTarget.checked)} />
         Critical issues only
       </label>
+      <label class="check">
+        <input
+          type="checkbox"
+          name="destructive"
+          checked={hasDestructive}
+          onChange={event => setDestructive(event.currentTarget.checked)}
+        />
+        Also report destructive queries, such as drops and mass deletions
+      </label>
     </Dialog>
   );
 }
@@ -178,6 +187,7 @@ export function Alerts() {
               <span class="truncate muted">
                 {[KINDS[target.kind]?.title, destinationOf(target)].filter(Boolean).join(', ')}
                 {target.critical_only && ', critical issues only'}
+                {target.destructive_queries && ', with destructive queries'}
               </span>
               {!target.enabled && <Pill>paused</Pill>}
             </div>

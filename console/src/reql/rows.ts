@@ -24,6 +24,7 @@ export interface AlertTarget {
   starttls: boolean;
   proxy: string;
   critical_only: boolean;
+  destructive_queries: boolean;
   enabled: boolean;
 }
 

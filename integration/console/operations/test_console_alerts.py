@@ -52,6 +52,7 @@ def test_proxy_and_starttls_are_saved(conn, page, web):
         browser.fill(".dialog label:nth-of-type(2) input", "chat")
         browser.fill(".dialog label:nth-of-type(3) input", f"{web.url}/hook")
         browser.fill(".dialog [name=proxy]", "none")
+        browser.click(".dialog [name=destructive]")
         browser.click("text=Add")
         browser.until_gone(".dialog")
         browser.click("text=Add a target")
@@ -65,5 +66,6 @@ def test_proxy_and_starttls_are_saved(conn, page, web):
         browser.until_gone(".dialog")
         assert targets.get("chat")["proxy"].run(conn) == "none"
         assert targets.get("relay")["starttls"].run(conn) is False
+        assert targets.order_by("name")["destructive_queries"].run(conn) == [True, False]
     finally:
         targets.delete().run(conn)

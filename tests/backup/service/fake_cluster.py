@@ -131,6 +131,8 @@ class FakeMember(FakeServer):
             system_tables=self.system,
             issues=self.issues,
             documents=self.service.documents,
+            replica=self.data,
+            propose=self._propose_late,
         )
         self.send_alerts = start_alerting(context, self.clock.seconds)  # type: ignore[arg-type]
 

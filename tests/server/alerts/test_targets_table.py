@@ -57,6 +57,7 @@ def world():
 def test_rows_and_defaults(world):
     assert world.run(TABLE.insert({"name": "hook", "url": "https://example.com/secret"}))["inserted"] == 1
     assert world.run(TABLE.get("hook")) == {
+        "destructive_queries": False,
         "name": "hook",
         "kind": "webhook",
         "url": "https://example.com/secret",
@@ -144,6 +145,11 @@ def test_target_stored_by_a_released_version_gets_the_newer_defaults(world):
     stored = {"name": "m", "kind": "mail", "url": "smtp://x", "routing_key": "", "from": "a@x", "to": ["b@x"]}
     stored |= {"password_file": "", "tls_ca_file": "", "critical_only": False, "enabled": True}
     world.apply((Kind.PUT_SYSTEM, TARGETS.name, "m", stored))
-    assert world.run(TABLE.get("m").without("state", "error", "delivered")) == {**stored, "starttls": True, "proxy": ""}
+    assert world.run(TABLE.get("m").without("state", "error", "delivered")) == {
+        **stored,
+        "starttls": True,
+        "proxy": "",
+        "destructive_queries": False,
+    }
     world.run(TABLE.get("m").update({"enabled": False}))
     assert world.machine.catalog.documents(TARGETS.name)["m"] == {**stored, "enabled": False}

@@ -1,0 +1,156 @@
+"""Reports destructive queries that are not routine, with the commands that repair them.
+
+One log entry deletes the findings of a burst, adds them to the history of their shapes and creates their alert. So
+each is reported once, whichever member leads. The alert is no issue: it has ended when it is created.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Final
+from uuid import uuid4
+
+from twisted.internet.defer import Deferred, maybeDeferred
+
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.clocks import MonotonicClock
+from rewinddb.model.documents import Collection, Document, replace
+from rewinddb.model.effect import Effect
+from rewinddb.model.escaping import escape_line
+from rewinddb.model.formatting import format_time, plural
+from rewinddb.server.alerts.documents import ALERTS, DESTRUCTIVE_QUERY, TARGETS, Alert
+from rewinddb.server.data.destructive_queries import DAY_MS, DROPPED, FINDINGS, DestructiveQueries, DestructiveQuery
+from rewinddb.server.host.background_task import document_update_task
+from rewinddb.server.jobs.documents import SystemDocuments
+
+log = logging.getLogger("rewinddb.server")
+
+QUIET_S: Final = 5.0  # a burst ends after this long without a finding
+MAX_BURST_S: Final = 30.0
+HISTORY_DAYS: Final = 35
+ROUTINE_DAYS: Final = 2
+UNUSUAL_GROWTH: Final = 10
+MAX_REMEMBERED: Final = 1000  # shapes, and reported queries that may still run
+MAX_LISTED: Final = 10
+
+
+class ShapeHistory(Document, frozen=True, kw_only=True):
+    """The destructive queries of one shape, as (Unix day, the rows of that day's largest)."""
+
+    days: Sequence[tuple[int, int]] = ()
+
+    def is_routine(self, found: DestructiveQuery) -> bool:
+        today = found.time_ms // DAY_MS
+        earlier = (rows for day, rows in self.days if today - HISTORY_DAYS <= day < today)
+        return sum(found.rows < UNUSUAL_GROWTH * rows for rows in earlier) >= ROUTINE_DAYS
+
+    def including(self, found: DestructiveQuery) -> ShapeHistory:
+        today = found.time_ms // DAY_MS
+        days = {day: rows for day, rows in self.days if abs(today - day) <= HISTORY_DAYS}
+        days[today] = max(found.rows, days.get(today, 0))
+        return ShapeHistory(days=sorted(days.items()))
+
+
+SHAPES: Final = Collection("destructive_shapes", ShapeHistory)
+
+
+class AccidentReporter:
+    """Stores findings, and turns them into alerts on the leader. Call `tick` once per second.
+
+    `propose` must not wait for the catalog lock, which a drop holds until it is acknowledged.
+    """
+
+    def __init__(
+        self,
+        queries: DestructiveQueries,
+        documents: SystemDocuments,
+        propose: Callable[[list[Effect]], Deferred[None]],
+        seconds: MonotonicClock,
+    ) -> None:
+        queries.on_found = self._record
+        self._queries = queries
+        self._documents = documents
+        self._propose = propose
+        self._seconds = seconds
+        self._burst: Mapping[str, DestructiveQuery] = {}
+        self._began_s = self._grew_s = 0.0
+        self._reported: deque[str] = deque(maxlen=MAX_REMEMBERED)
+        self._reporting = document_update_task("the report of destructive queries")
+
+    def tick(self) -> None:
+        grown, now_s = self._queries.take_unrecorded(), self._seconds()
+        if not self._documents.is_leader():
+            self._burst = {}
+            return
+        if grown:
+            self._record(grown)
+        if not self._burst:
+            self._began_s = now_s
+        if (findings := self._documents.all(FINDINGS)) != self._burst:
+            self._burst, self._grew_s = findings, now_s
+        if findings and now_s >= min(self._grew_s + QUIET_S, self._began_s + MAX_BURST_S):
+            self._burst = {}
+            self._reporting.start(self._documents.change, self._report)
+
+    def _record(self, findings: Sequence[DestructiveQuery]) -> None:
+        catalog = self._documents.catalog()
+        effects = [
+            FINDINGS.put(catalog, one.key, replace(one, is_reported=one.key in self._reported)) for one in findings
+        ]
+        maybeDeferred(self._propose, effects).addErrback(
+            lambda failure: log.warning("could not record that %s (%s)", _describe(findings[0]), failure.value)
+        )
+
+    def _report(self, catalog: Catalog) -> Iterator[Effect]:
+        shapes, accidents = dict(SHAPES.all(catalog)), []
+        for found in sorted(FINDINGS.all(catalog).values(), key=lambda found: found.time_ms):
+            history = shapes.get(found.shape, ShapeHistory())
+            if not found.is_reported and not history.is_routine(found):
+                log.warning("destructive query: %s", _describe(found))
+                accidents.append(found)
+                self._reported.append(found.key)
+            shapes[found.shape] = history.including(found)
+            yield FINDINGS.delete(found.key)
+        newest = sorted(shapes.items(), key=lambda item: item[1].days[-1])[-MAX_REMEMBERED:]
+        yield from SHAPES.changes(catalog, dict(newest))
+        targets = [name for name, one in TARGETS.all(catalog).items() if one.enabled and one.destructive_queries]
+        if accidents and targets:
+            alert = _alert(accidents, targets, self._documents.now_ms())
+            yield ALERTS.put(catalog, alert.id, alert)
+
+
+def _alert(accidents: Sequence[DestructiveQuery], targets: Sequence[str], now_ms: int) -> Alert:
+    listed = sorted(accidents, key=lambda found: -found.rows)[:MAX_LISTED]
+    sentences = [f"Destructive query: {_describe(found)}" for found in accidents if found in listed]
+    if len(accidents) > MAX_LISTED:
+        sentences.append(f"The server's log has {len(accidents) - MAX_LISTED} more.")
+    return Alert(
+        id=str(uuid4()),
+        type=DESTRUCTIVE_QUERY,
+        critical=True,
+        description=" ".join(sentences),
+        info={"queries": len(accidents), "rows": sum(found.rows for found in accidents)},
+        since_ms=min(accidents[0].time_ms, now_ms),
+        until_ms=now_ms,
+        times=1,
+        delivered=dict.fromkeys(targets),
+    )
+
+
+def _describe(found: DestructiveQuery) -> str:
+    user = escape_line(found.user).replace("`", "'")  # only commands are in backticks
+    who, when = f"{user} from {found.address}", format_time(found.time_ms)
+    total = plural(found.total_rows, "row", grouped=True)
+    if found.action == DROPPED:
+        kind, name = "table" if "." in found.name else "database", found.name
+        arguments = f"--drop {found.query} -- {name}" if name.startswith("-") else f"{name} --drop {found.query}"
+        return (
+            f"{who} dropped the {kind} {name} with {total} at {when}. To restore it, run `rewinddb undrop {arguments}`."
+        )
+    share = "all" if found.rows == found.total_rows else f"{'' if found.is_final else 'at least '}{found.rows:,} of the"
+    return (
+        f"{who} {found.action} {share} {total} of {found.name} at {when}. "
+        f"To preview the repair, run `rewinddb undo {found.query} --dry-run`."
+    )
