@@ -63,7 +63,6 @@ class BackupRunner:
 
     async def back_up(self, job: Job[BackupJob]) -> BackupJob:
         """Takes a base backup at the same log index into each of the job's vaults."""
-        await self._wait_for_new_vaults(job.row)
         await self._wait_for_lease(self._vaults(job.row))
         selection = [*job.row.databases, *job.row.tables]
         proofs = Proofs() if self.replicated is None else await self.replicated.prove(job, selection)
@@ -154,17 +153,10 @@ class BackupRunner:
         status = self._statuses.get(vault.id)
         return None if status is None else status.label
 
-    async def _wait_for_new_vaults(self, job: BackupJob) -> None:
-        """Lets the archiver open a new vault first. Until then, it would create the vault again if that vanished."""
-
-        def is_being_opened(vault: VaultDocument) -> bool:
-            status = self._statuses.get(vault.id)
-            return not (vault.claimed or vault.pause) and (status is None or status.display_state == STARTING)
-
-        for _ in range(round(LABEL_TIMEOUT_S / POLL_INTERVAL_S)):
-            if not any(map(is_being_opened, self._vaults(job))):
-                return
-            await self._context.sleeper.sleep(POLL_INTERVAL_S)
+    def _is_being_created(self, vault: VaultDocument) -> bool:
+        """Whether the archiver has yet to open a new vault. It would create it again if it vanished after a backup."""
+        status = self._statuses.get(vault.id)
+        return not (vault.claimed or vault.pause) and (status is None or status.state == STARTING)
 
     async def _wait_for_lease(self, vaults: Sequence[VaultDocument]) -> None:
         """Waits while all the vaults may be leased to another server. Raises RewindError once that is certain."""
@@ -179,13 +171,14 @@ class BackupRunner:
     async def _servers(self, vaults: Sequence[VaultDocument]) -> list[ImageServer]:
         """Returns the servers to try, this one last. Others qualify only if they can verify the vaults' labels."""
         others = list(self._others())
-        waited_s = 0.0
-        while others and any(self._label(vault) is None for vault in vaults):
-            if waited_s >= LABEL_TIMEOUT_S or any(vault.pause for vault in vaults):
-                others.clear()
-            else:
-                await self._context.sleeper.sleep(POLL_INTERVAL_S)
-                waited_s += POLL_INTERVAL_S
+        for _ in range(round(LABEL_TIMEOUT_S / POLL_INTERVAL_S)):
+            unlabelled = [vault for vault in vaults if self._label(vault) is None]
+            may_delegate = others and not any(vault.pause for vault in vaults)
+            if not any(may_delegate or self._is_being_created(vault) for vault in unlabelled):
+                break
+            await self._context.sleeper.sleep(POLL_INTERVAL_S)
+        if any(self._label(vault) is None for vault in vaults):
+            others.clear()
         return [*others, LocalImageServer(self._own_name(), self._context, self._source)]
 
     async def _capture(
