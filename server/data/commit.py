@@ -214,7 +214,7 @@ class GatedBatch(RowBatch):
     def promise(self, durability: str) -> Subscribe | None:
         gate = self._gate
         gate._close(self)
-        if len(self.effects) > 1 or (self._query.entry and self.effects):
+        if len(self.effects) > 1 or (self._query and self._query.entry and self.effects):
             return gate._submit_counted(self.effects, durability, self._query, self.new, is_last=True)
         return gate._submit(self.effects, durability, self._query, self.new, True) if self.effects else None
 
