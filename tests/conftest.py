@@ -101,6 +101,9 @@ def pytest_collection_modifyitems(config, items):
     _mark_later_seeds(items)
     _mark_unsampled_cases(items)
     _mark_repeated_cases(items)
+    for item in items:
+        if item.get_closest_marker("costly"):
+            item.add_marker(pytest.mark.slow)
     _shift_repeated_seeds(items, config.getoption("--new-seeds") * SEED_PERIOD)
 
 

@@ -27,6 +27,7 @@ def test_the_limit_is_raised_as_far_as_the_system_allows():
     assert allowed(3000).stdout.split() == ["3000", "3000"]
 
 
+@pytest.mark.slow
 def test_too_low_limit_is_rejected():
     output = allowed(MIN_LIMIT - 1).stderr
     assert f"is {MIN_LIMIT - 1}" in output and f"at least {MIN_LIMIT}" in output

@@ -211,6 +211,7 @@ def filled(tmp_path, directory, label):
     return ref(directory)
 
 
+@pytest.mark.slow
 def test_held_backup_is_deleted_only_after_its_release(directory, filled):
     first, second, third = image_names(directory)
     assert vault_jobs.hold(SetHolds(vault=filled, **TOOL, images=[first], held=True), Pipe()) == HoldReport(

@@ -183,6 +183,7 @@ async def test_crash_during_reset_leaves_old_or_new_branch(world):
     assert ([branch.record for branch in world.branches], world.files()) == (records, ["a", "b"])
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_count_and_size_limits(world):
     for name in ("a", "b", "c"):

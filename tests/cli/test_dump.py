@@ -216,6 +216,7 @@ def test_line_breaks_are_removed_from_rows() -> None:
     assert remove_line_breaks(b'{"a":\n1}') == remove_line_breaks(b'{"a":\r1}') == b'{"a": 1}'
 
 
+@pytest.mark.slow
 def test_progress_bar_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     class Terminal(StringIO):
         def isatty(self) -> bool:

@@ -60,6 +60,7 @@ def test_damaged_backup_falls_back_to_previous(tmp_path: Path, history: History)
     assert list(tmp_path.glob("new*")) == [tmp_path / "new"]
 
 
+@pytest.mark.slow
 def test_dry_run_creates_nothing(tmp_path: Path, history: History) -> None:
     result = restore(tmp_path, "--to", "index:150", "--data-dir", str(tmp_path / "new"), "--dry-run")
     assert result["image"] and not (tmp_path / "new").exists()

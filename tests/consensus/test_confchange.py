@@ -82,6 +82,7 @@ def test_a_configuration_survives_a_snapshot(steps: list[tuple[str, list[MemberC
     }
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(200))
 @given(st.lists(CHANGE, max_size=5))
 def test_joint_change_equals_sequential_changes(changes: list[MemberChange]) -> None:

@@ -86,6 +86,7 @@ def test_wire_format_matches_earlier_versions() -> None:
     ]
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.binary(max_size=300) | st.integers(-2, 2).map(lambda more: bytes(link_protocol.LARGE_FRAME_BYTES + more)),

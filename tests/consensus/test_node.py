@@ -1025,6 +1025,7 @@ def test_read_index_waits_for_earlier_commits(reactor, group):
     assert reads == [None] * 3
 
 
+@pytest.mark.slow
 def test_unconfirmed_read_times_out(reactor, group):
     reads = []
     group.links.cut = {1, 2, 3}
@@ -1157,6 +1158,7 @@ def test_snapshot_completes_pending_read(reactor, left_behind):
     assert results == [None]
 
 
+@pytest.mark.slow
 def test_failed_install_stops_member_and_succeeds_after_restart(reactor, left_behind):
     first, _, third = left_behind
     third.options["snapshots"].error = DiskFull("no room for the snapshot")

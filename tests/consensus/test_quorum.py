@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import combinations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -61,6 +62,7 @@ def test_vote_result(voters: frozenset[int], votes: dict[int, bool]) -> None:
     assert vote_result(voters, votes) is naive_vote(voters, votes)
 
 
+@pytest.mark.slow
 @given(VOTERS, VOTERS, VOTES)
 def test_joint_vote_result_needs_both_halves(
     first: frozenset[int], second: frozenset[int], votes: dict[int, bool]

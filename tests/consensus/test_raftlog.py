@@ -141,6 +141,7 @@ def test_entries_before_pending_snapshot_are_compacted() -> None:
         log.term(3)
 
 
+@pytest.mark.slow
 def test_unsynced_entries_are_not_applied() -> None:
     log = log_of(1, 1)
     log.append([Entry(3, 1), Entry(4, 1)])

@@ -156,6 +156,7 @@ def server(tmp_path_factory):
         yield server
 
 
+@pytest.mark.slow
 @in_thread
 def test_wrong_password_has_a_hint(server):
     server.ask(r.db("rethinkdb").table("users").insert({"id": "ann", "password": "secret"}))

@@ -77,6 +77,7 @@ def test_concurrent_writes_are_not_included(tmp_path):
     assert server.run(ORDERS.count()) == 0
 
 
+@pytest.mark.slow
 def test_users_are_only_in_a_full_dump():
     server = populated_server()
     for arguments, has_users in (((), True), (("-e", "shop", "-e", "logs"), False)):
@@ -161,6 +162,7 @@ def test_codec_follows_file_name_or_option(tmp_path):
     assert gzip.decompress(file.read_bytes()).startswith(b"rethinkdb_dump_") and file.stat().st_size > 10_000
 
 
+@pytest.mark.slow
 def test_messages_go_to_stderr_when_archive_goes_to_stdout(tmp_path):
     server = populated_server(has_views=False)
     for _ in range(2):

@@ -83,6 +83,7 @@ def test_empty_table_reports_no_missing_field(tmp_path):
     assert files_in(tmp_path)["files/shop/empty.csv"] == b"a,b\r\n"
 
 
+@pytest.mark.slow
 def test_any_query_failure_leaves_nothing(tmp_path):
     server = populated_server(has_views=False)
     server.command(dump.export, "-d", tmp_path / "whole", "-e", "shop.orders")

@@ -70,6 +70,7 @@ def test_any_member_order_is_restored(restore, tmp_path, form, way):
     assert server.accounts() == (dumped().accounts if is_ours else FakeServer().accounts())
 
 
+@pytest.mark.slow
 def test_missing_checksums_are_reported(restore):
     assert restore(FakeServer(), members(), "-i", "logs").stderr == ""
     assert "no checksums" in restore(FakeServer(), members("rows first"), "-i", "logs").stderr

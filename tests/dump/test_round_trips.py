@@ -282,6 +282,7 @@ def test_count_mismatch_is_reported(server, tmp_path, monkeypatch):
     assert server.ask(r.db_list()) == ["rethinkdb", "test"]
 
 
+@pytest.mark.slow
 @in_thread
 def test_container_is_unwrapped_but_object_sequence_is_rows(server, tmp_path):
     fill(server)
@@ -302,6 +303,7 @@ def test_duplicate_keys_are_reported_with_force(server, tmp_path):
     assert "Duplicate primary key" in command(server, dump.import_, *into, code=1)
 
 
+@pytest.mark.slow
 @in_thread
 def test_partial_load_into_existing_table_is_reported(server, tmp_path):
     fill(server)
@@ -407,6 +409,7 @@ def test_indexes_are_rebuilt(server):
     assert state(server) == before
 
 
+@pytest.mark.slow
 @in_thread
 def test_progress_is_complete_when_indexes_are_ready(server, monkeypatch):
     """Even if they take a while and the server's reported progress goes backwards."""

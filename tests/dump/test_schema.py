@@ -54,6 +54,7 @@ def test_new_table_has_settings_and_is_ready(settings):
     assert "Wait" in server.kinds(), "a new table of RethinkDB takes no rows for a while"
 
 
+@pytest.mark.slow
 def test_created_and_loaded_tables_are_recorded():
     server, made, new = populated_server(), CreatedObjects(), TableName("new", "t")
     plans = [TableLoadPlan(name, name, TableInfo()) for name in (new, T, TableName("shop", "orders"))]

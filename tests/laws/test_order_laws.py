@@ -77,6 +77,7 @@ def test_a_prefix_range_holds_the_entries_of_one_key(datum, other, after):
     assert (low <= index_key_bytes(other) + after < high) == equal(datum, other)
 
 
+@pytest.mark.slow
 @given(bounds, bounds, keys, st.booleans(), st.booleans(), st.binary(max_size=6))
 def test_a_key_range_holds_what_lies_between(low, high, datum, low_open, high_open, after):
     first, end = key_range(low, high, low_open, high_open)

@@ -32,6 +32,7 @@ def test_several_lines() -> None:
     assert escape_indented("a\nError: b") == "a\n    Error: b"
 
 
+@pytest.mark.slow
 @given(st.text())
 def test_json_stays_json(text: str) -> None:
     document = json.dumps({"name": text}, ensure_ascii=False)

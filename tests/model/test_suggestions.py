@@ -25,6 +25,7 @@ def test_only_close_names_are_suggested(given, near):
     assert did_you_mean(given, TABLES) == (f"Did you mean `{near}`?" if near else "")
 
 
+@pytest.mark.slow
 def test_a_near_name_is_found_among_many_others():
     others = (f"db.{'t' * 40}{number}" for number in range(100_000))
     assert did_you_mean("db.peple", [*others, "db.people"]) == "Did you mean `db.people`?"

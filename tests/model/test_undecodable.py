@@ -40,6 +40,7 @@ def test_invalid_bytes_raise_documented_error(read, error, data):
         read(data)
 
 
+@pytest.mark.slow
 def test_undecodable_covers_msgspec_errors():
     for decode_json in (False, True):
         decoder = (msgspec.json if decode_json else msgspec.msgpack).Decoder()

@@ -105,6 +105,7 @@ def test_a_field_is_reverted_only_if_no_later_write_changed_it(rows):
     assert text(log.row) == text({field: value for field, value in expected.items() if value is not None})
 
 
+@pytest.mark.slow
 @given(ROWS, st.data())
 def test_a_repeated_undo_changes_nothing(rows, draws):
     """Whatever other undos came before, and also if it then covers its own first run, as `--by` does."""
@@ -128,6 +129,7 @@ def test_undoing_an_undo_restores_the_row_and_makes_the_undo_possible_again(rows
         assert set(log.undo(*targets, **options)) == set(conflicts) and text(log.row) == undone
 
 
+@pytest.mark.slow
 @given(ROWS)
 def test_writes_can_be_undone_one_by_one_newest_first(rows):
     log = RowLog(*rows)
@@ -151,6 +153,7 @@ def leaves(value: Any) -> set[bytes]:
     return {d.dumps(value)}
 
 
+@pytest.mark.slow
 @given(MAYBE, MAYBE, MAYBE, st.sampled_from([(), ("a",), ("*",)]))
 def test_every_value_is_an_old_or_a_current_one(before, after, now, overwrite):
     log = RowLog(before, after, now)
@@ -343,6 +346,7 @@ def test_delta_reverts_a_counter_that_an_undo_of_an_undo_left_alone():
     assert log.undo(2, delta=["n"]) == [] and log.row == {"a": 2, "n": 12}
 
 
+@pytest.mark.slow
 def test_the_cost_of_a_repeated_undo_grows_with_the_number_of_writes():
     def calls(writes):
         log, targets = log_of("n", *range(2 * writes + 1)), range(1, 2 * writes, 2)

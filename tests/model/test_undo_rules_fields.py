@@ -30,6 +30,7 @@ def test_selected_field_ends_as_in_a_whole_undo_and_others_stay(rows, fields, dr
     assert [part.row.get(name) for name in "abc"] == [whole.row.get("a"), rows[-1].get("b"), rows[-1].get("c")]
 
 
+@pytest.mark.slow
 @given(ALL_ROWS, st.lists(SELECTIONS, min_size=1, max_size=3))
 @example([{"a": 2}, {"a": {"x": {"x": 1, "y": 2}, "y": 1}}], [only("a.x.y"), only("a.x")])
 def test_another_undo_reverts_the_rest(rows, selections):
@@ -40,6 +41,7 @@ def test_another_undo_reverts_the_rest(rows, selections):
         assert log.undo(1) == [] and text(log.row) == text(rows[0])
 
 
+@pytest.mark.slow
 @given(ALL_ROWS, SELECTIONS, st.data())
 def test_undo_can_be_repeated_and_undone(rows, fields, draws):
     log = RowLog(*rows)
@@ -116,6 +118,7 @@ def test_another_overwrite_reverts_the_rest(name):
         assert log.undo(*targets, overwrite="*") == [] and log.row == versions[0]
 
 
+@pytest.mark.slow
 @given(st.lists(FLAT_ROWS, min_size=2, max_size=2), st.lists(st.none() | FLAT_ROWS, max_size=3), SELECTIONS)
 def test_overwrite_in_two_steps_gives_each_changed_field_its_old_value(rows, later, fields):
     log = RowLog(*rows, *later)

@@ -121,6 +121,7 @@ def history_of(first, *versions, unit=""):
     return builder.history
 
 
+@pytest.mark.slow
 @given(st.lists(NAMES, min_size=2, max_size=4, unique=True), st.sampled_from(["", "*"]), st.data())
 def test_flags_are_obeyed_whatever_the_fields_are_called(names, overwrite, draws):
     item = st.fixed_dictionaries(dict.fromkeys(names, VALUES))
@@ -151,6 +152,7 @@ def test_flags_are_obeyed_whatever_the_fields_are_called(names, overwrite, draws
             assert items == [one | {name: source[at][name]} if n == at else one for n, one in enumerate(base)]
 
 
+@pytest.mark.slow
 @given(st.lists(UNKNOWN_NAMES | st.just("user_id"), min_size=3, max_size=3, unique=True), st.sampled_from([int, str]))
 def test_distinct_unchanged_field_identifies_several_items(names, key_type):
     def team(roles, visits):

@@ -53,6 +53,7 @@ async def test_other_server_authenticates_and_this_one_serves(serving):
     assert here.clients.pending_logins == {}
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_wrong_passwords_are_rate_limited(serving):
     there = await serving()

@@ -144,6 +144,7 @@ def test_close_closes_the_wrapped_cursor(machine):
     assert rows.is_closed
 
 
+@pytest.mark.slow
 @given(
     count=st.integers(1, 9000),
     batch=st.integers(1, 2000),

@@ -147,6 +147,7 @@ def test_build_step_compiles_only_what_it_builds_and_deletes_no_empty_range(monk
     assert machine.store.view().index_ready(201) and not before.index_ready(201)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(5))
 def test_snapshots_and_forks_are_independent(seed, monkeypatch):
     monkeypatch.setattr(catalogs, "MAX_REPLAYED_EFFECTS", 8)

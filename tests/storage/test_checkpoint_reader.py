@@ -67,6 +67,7 @@ def test_blocks_are_the_tables_in_order(log: AppliedLog, image: CheckpointReader
     assert resumed.keys[0] == rows[100][0]
 
 
+@pytest.mark.slow
 def test_blocks_respect_size_and_bounds(image: CheckpointReader) -> None:
     whole = [row for block in image.blocks(1) for row in zip(block.keys, block.rows, strict=True)]
     for low, high in ((b"", b""), (b"00100", b""), (b"", b"00200"), (b"00100", b"02900")):
@@ -124,6 +125,7 @@ def test_bulk_load_reproduces_state(
     assert not list(tmp_path.glob("*.loading"))
 
 
+@pytest.mark.slow
 def test_directory_appears_only_when_complete(image: CheckpointReader, tmp_path: Path) -> None:
     directory = tmp_path / "new"
     loading = BulkLoad(directory, SMALL)
@@ -204,6 +206,7 @@ def test_machine_switches_engine(log: AppliedLog, image: CheckpointReader, tmp_p
     assert view.count(1) == 3001 and view.applied_index == machine.applied_index
 
 
+@pytest.mark.slow
 def test_adopted_files_load_like_rows(image: CheckpointReader, tmp_path: Path) -> None:
     """Other processes write some of the files. Tables come in any order, each contiguously."""
     loading = BulkLoad(tmp_path / "new", SMALL)
@@ -275,6 +278,7 @@ def test_unsorted_rows_are_rejected(tmp_path: Path) -> None:
     assert not list(tmp_path.glob("new*"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("file_bytes", [10_000, 1 << 30])
 def test_load_uses_few_files_of_bounded_size(
     image: CheckpointReader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file_bytes: int

@@ -71,6 +71,7 @@ def test_rows_that_are_each_larger_than_a_part(log: AppliedLog, monkeypatch: pyt
     assert dict(log.machine.store.scan(1)) == rows and log.machine.store.count(1) == 5
 
 
+@pytest.mark.slow
 def test_rows_that_replace_others_are_not_counted_twice(log: AppliedLog) -> None:
     store = log.machine.store
     log.add(put(1, b"000003", id="old"), put(1, b"000004", id="old"), delete(1, b"000004"))
@@ -204,6 +205,7 @@ def test_engine_switch_during_partial_entry(tmp_path: Path) -> None:
     assert machine.store.count(1) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stops", range(1, 7))
 def test_a_crash_between_two_parts_loses_and_doubles_nothing(tmp_path: Path, stops: int) -> None:
     """The engine may have flushed any number of parts, and the entry is replayed over them."""

@@ -159,6 +159,7 @@ def test_damage_is_reported_by_view_and_row_reader(damaged: Path) -> None:
     engine.close()
 
 
+@pytest.mark.slow
 def test_short_scan_does_not_mistake_damage_for_end(damaged: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     engine, keys = RocksEngine(damaged, SMALL), [b"r%06d" % number for number in range(20_000)]
     bad = 0
@@ -531,6 +532,7 @@ def test_memtables_are_a_part_of_the_cache(tmp_path: Path) -> None:
     assert 4 << 20 <= sizes["memtable_bytes"] <= sizes["cache_bytes"] <= settings.cache_bytes
 
 
+@pytest.mark.slow
 def test_open_engine_shrinks_its_caches(tmp_path: Path) -> None:
     large = RocksSettings(cache_bytes=4 << 30)
     engine = RocksEngine(tmp_path / "db", large)
@@ -620,6 +622,7 @@ def test_compactions_run_at_low_priority_and_flushes_do_not(tmp_path: Path) -> N
     assert niceness["rocksdb:high"] == os.getpriority(os.PRIO_PROCESS, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compression", ["lz4", "zstd"])
 def test_bottom_level_uses_configured_compression(tmp_path: Path, compression: str) -> None:
     rng = random.Random(5)

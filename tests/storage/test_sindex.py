@@ -159,6 +159,7 @@ def test_stall_delays_build_without_losing_rows(engine: Engine, monkeypatch: pyt
     assert entries(log) == expected(log) and len(entries(log)) == 300
 
 
+@pytest.mark.slow
 def test_rows_with_many_keys_each_are_written_a_few_at_a_time(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
     """A large write would block other threads."""
     log = table_of_rows(Machine(engine, index_function), 0)
@@ -329,6 +330,7 @@ def test_an_index_that_is_far_ahead_does_not_wait(engine: Engine, monkeypatch: p
         assert entries(log, index_id) == expected(log, index_id) != []
 
 
+@pytest.mark.costly
 @pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(20))
 def test_staggered_builds_match_rows_up_to_cursor(engine: Engine, seed: int) -> None:
@@ -390,6 +392,7 @@ def roomy_engine(tmp_path: Path) -> Iterator[Engine]:
     engine.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("text_bytes", "row_s", "read_s"), [(50_000, 0, 0), (10, 1e-4, 0), (10, 1e-6, 0.1)])
 def test_build_reads_each_row_about_once_in_bounded_chunks(
     roomy_engine: Engine, monkeypatch: pytest.MonkeyPatch, text_bytes: int, row_s: float, read_s: float

@@ -54,6 +54,7 @@ def test_omitted_rows_are_outside_the_keys_of_the_index():
     assert [key_from_bytes(primary_key_of(*entry)) for entry in entries] == [2, 0, 1, 3]
 
 
+@pytest.mark.slow
 def test_omitted_rows_are_listed_again_after_an_earlier_release_has_written(tmp_path, monkeypatch):
     rng, model = random.Random(1), {}
     with closing(Machine(rocks.RocksEngine(tmp_path), index_function)) as machine:

@@ -147,6 +147,7 @@ def cursor(monkeypatch: pytest.MonkeyPatch) -> Clock:
     return cursor
 
 
+@pytest.mark.slow
 @given(STEPS.filter(bool), st.tuples(KEYS, KEYS), st.booleans())
 def test_search_can_record_every_empty_range(
     steps: list[tuple[bytes, ...]], bounds: tuple[bytes, bytes], reverse: bool

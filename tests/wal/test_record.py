@@ -35,6 +35,7 @@ def test_records_round_trip(groups, segment):
     assert [data[offset : offset + 4] for offset in decoded.offsets] == [MAGIC] * len(decoded.records)
 
 
+@pytest.mark.slow
 @given(groups, st.integers(HEADER_BYTES, 9000))
 def test_zeros_mark_end_of_log(groups, zeros):
     data, _ = written(7, groups)

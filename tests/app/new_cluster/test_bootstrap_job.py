@@ -81,6 +81,7 @@ def test_a_vault_without_a_backup_is_refused(world, bootstrap):
         bootstrap(access_for_url(world.url("main")))
 
 
+@pytest.mark.slow
 def test_backups_without_a_label_are_not_an_empty_vault(world, bootstrap):
     access = fill(world)
     Path(access.url.removeprefix("file://"), "vault.json").unlink()
@@ -88,6 +89,7 @@ def test_backups_without_a_label_are_not_an_empty_vault(world, bootstrap):
         bootstrap(access)
 
 
+@pytest.mark.slow
 def test_vault_of_a_running_cluster_is_refused(world, bootstrap, tmp_path):
     def write(seconds):
         world.pass_time(1)
@@ -108,6 +110,7 @@ def test_an_encrypted_vault_needs_its_passphrase(world, bootstrap, tmp_path):
     assert bootstrap(replace(access, passphrase_file=str(tmp_path / "passphrase"))).rebuilt.rows == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["main", "bootstrap"])
 def test_the_successor_archives_into_the_copy_that_it_came_from(world, bootstrap, said, tmp_path, name):
     fill(world, options={"auto_mkdir": False})
@@ -123,6 +126,7 @@ def test_the_successor_archives_into_the_copy_that_it_came_from(world, bootstrap
     assert any(line.startswith(f"Warning: {world.url('copy')}") for line in said)
 
 
+@pytest.mark.slow
 def test_paused_vault_gets_a_warning(world, bootstrap, said):
     access = fill(world)
     world.ask(SYSTEM.table("vaults").update({"pause": True}))
@@ -139,6 +143,7 @@ def test_incomplete_copy_is_not_an_empty_vault(world, bootstrap, tmp_path):
         bootstrap(access_for_url(world.url("copy")))
 
 
+@pytest.mark.slow
 def test_vault_that_is_behind_the_declared_one_is_restored_only_on_request(world, bootstrap, tmp_path):
     declared = [fill(world)]
     shutil.copytree(tmp_path / "main", tmp_path / "former")
@@ -151,6 +156,7 @@ def test_vault_that_is_behind_the_declared_one_is_restored_only_on_request(world
     assert bootstrap(access, cluster=refusal.value.hint.split()[-1].rstrip("."), declared=declared).rebuilt.rows == 1
 
 
+@pytest.mark.slow
 def test_copy_is_restored_if_no_declared_vault_is_known_to_be_ahead(world, bootstrap, said, tmp_path):
     main = fill(world)
     world.stop_children()

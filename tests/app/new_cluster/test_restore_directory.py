@@ -117,6 +117,7 @@ def test_new_disk_behind_a_link_is_filled_in_place(source, tmp_path, monkeypatch
         new.stop()
 
 
+@pytest.mark.slow
 def test_failed_restore_is_cleaned_up_and_killed_one_restarts(source, tmp_path, monkeypatch):
     plan = plan_of(source)
     block = plan.plan.image.tables[0].blocks[0].name

@@ -323,6 +323,7 @@ def test_promotion_needs_a_quiet_vault_and_counts_the_time_before_the_request(si
     assert site.slept_s == 25
 
 
+@pytest.mark.slow
 def test_promotion_is_refused_beside_a_successor_without_a_claim(site, monkeypatch):
     (site.folder / "vault/vault.json").unlink()
     site.vault.claim("a" * 8, 1)  # a location needs an ID of eight digits, which the segments do not have

@@ -122,6 +122,7 @@ def test_failure_in_a_worker_is_raised(large, tmp_path, monkeypatch):
     assert active_children() == []
 
 
+@pytest.mark.slow
 def test_dead_worker_fails_the_backup(large, tmp_path, monkeypatch):
     monkeypatch.setattr(capturing, "MIN_PARALLEL_ROWS", 0)
     monkeypatch.setattr(capturing, "spare_worker_count", lambda: 1)
@@ -159,6 +160,7 @@ def test_half_of_the_cores_are_left_to_the_server(monkeypatch):
         assert spare_worker_count() == workers
 
 
+@pytest.mark.slow
 def test_worker_reads_each_row_once(large, tmp_path, monkeypatch):
     monkeypatch.setattr(capturing, "BLOCK_BYTES", 2000)
     monkeypatch.setattr(capturing, "RANGE_BYTES", 10_000)
@@ -181,6 +183,7 @@ def test_worker_reads_each_row_once(large, tmp_path, monkeypatch):
     assert reported == [len(expected), sum(map(len, expected.values()))]
 
 
+@pytest.mark.slow
 def test_rate_limit_is_kept_and_progress_is_still_reported(large, tmp_path, monkeypatch):
     """Otherwise the server would mistake a slow backup for a stalled one."""
     clock = SimpleNamespace(now_s=50.0)

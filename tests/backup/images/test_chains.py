@@ -83,6 +83,7 @@ def test_retention_keeps_ancestors_but_not_their_log(vault, history):
     assert listed == [("full", None), ("incremental", taken[2]), ("incremental", taken[3])]
 
 
+@pytest.mark.slow
 def test_hold_keeps_ancestors_and_not_dependants(vault, history):
     taken = take(history, vault, "FIIF")
     holds.hold(vault, taken[1])
@@ -95,6 +96,7 @@ def test_hold_keeps_ancestors_and_not_dependants(vault, history):
     assert names(vault) == taken[3:]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("chosen", [(0,), (1,), (0, 1), (0, 2)])
 def test_dependants_are_consolidated_under_their_names_before_a_deletion(vault, history, chosen):
@@ -127,6 +129,7 @@ def test_crash_while_a_parent_is_deleted_loses_no_other_backup(vault, history):
     assert step > 5 and names(vault) == taken[1:]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(("keep_full", "first"), [(1, 5), (2, 2), (3, 0), (4, 0)])
 def test_retention_by_full_backups_keeps_whole_chains_with_their_log(vault, history, keep_full, first):
@@ -150,6 +153,7 @@ def test_log_does_not_expire_on_the_strength_of_a_damaged_incremental_backup(vau
     assert plan_from_vault(vault, parse_recovery_target("latest", 0)).plan.image.image == taken[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("writer", ["consolidate", "synthesise", "copy"])
 def test_old_state_that_is_being_written_is_not_abandoned(vault, history, tmp_path, monkeypatch, writer):
     take(history, vault, "FI")
@@ -186,6 +190,7 @@ def test_consolidation_fails_if_its_blocks_are_deleted_meanwhile(vault, history)
     assert names(vault) == taken
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damaged", ["block", "manifest"])
 def test_damaged_backup_is_deleted_by_name_only_with_its_dependants(vault, history, damaged):
     taken = take(history, vault, "FIIF")
@@ -206,6 +211,7 @@ def test_backup_that_finishes_during_expiry_keeps_its_parent(vault, history):
     assert names(vault) == taken
 
 
+@pytest.mark.slow
 def test_running_backup_keeps_a_parent_that_was_consolidated_meanwhile(vault, history):
     """Its manifest could appear between the last check of an expiry and the first deletion."""
     taken = take(history, vault, "FFI")
@@ -234,6 +240,7 @@ def wrong_chain(vault, history, tmp_path) -> list[str]:
     return taken
 
 
+@pytest.mark.slow
 def test_backup_with_wrong_rows_lets_nothing_expire(vault, wrong_chain):
     before = objects(vault)
     with pytest.raises(UnfitArchive, match="Nothing is deleted"):
@@ -243,6 +250,7 @@ def test_backup_with_wrong_rows_lets_nothing_expire(vault, wrong_chain):
     assert names(vault) == wrong_chain[:1]
 
 
+@pytest.mark.slow
 def test_backup_with_wrong_rows_is_restored_only_by_name(vault, wrong_chain):
     def base(target: str, image: str | None = None) -> str:
         return plan_from_vault(vault, parse_recovery_target(target, 0), image).plan.image.image
@@ -267,6 +275,7 @@ def test_nothing_expires_on_the_strength_of_a_backup_whose_parent_is_damaged(vau
     assert [bool(image.damage) for image in list_vault(vault).images] == [False, True, True]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("finder", ["verify", "drill", "consolidate"])
 def test_damage_marks_all_dependants_until_it_is_repaired(vault, history, tmp_path, finder):
     taken = take(history, vault, "FIII")
@@ -286,6 +295,7 @@ def test_damage_marks_all_dependants_until_it_is_repaired(vault, history, tmp_pa
     assert not any(image.damage for image in list_vault(vault).images)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("harm", [OfflineVault.delete, corrupt_object])
 def test_backups_without_their_parent_are_never_restored(vault, history, harm):
     taken = take(history, vault, "FFII")
@@ -308,6 +318,7 @@ def test_manifest_that_does_not_fit_its_chain_is_damaged(vault, history, field):
     assert (names(vault), len(list_contents(vault).damaged)) == (taken[:1], 1)
 
 
+@pytest.mark.slow
 def test_restore_falls_back_past_all_dependants_of_a_damaged_backup(vault, history, tmp_path):
     taken, target, retries = take(history, vault, "FFII"), parse_recovery_target("latest", 0), []
     corrupt_object(vault, first_block(vault, taken[1]))
@@ -320,6 +331,7 @@ def test_restore_falls_back_past_all_dependants_of_a_damaged_backup(vault, histo
     assert (planned.plan.image.image, len(retries)) == (taken[0], 1)
 
 
+@pytest.mark.slow
 def test_copy_of_one_backup_includes_its_ancestors(vault, history):
     taken, target = take(history, vault, "FFII"), OfflineVault("memory://copy")
     assert copy_vault(vault, target, no_progress, [taken[2]]).images == 2

@@ -186,6 +186,7 @@ def test_interrupted_deletion_leaves_complete_images_and_is_finished_later(tmp_p
     assert len({name.split("/")[1] for name, _ in OfflineVault(url).names("images")}) == 2
 
 
+@pytest.mark.slow
 def test_damaged_image_can_be_deleted_by_name(tmp_path, history):
     vault = filled(f"file://{tmp_path}/vault", history)
     names = [image.image for image in list_contents(vault).images]
@@ -312,6 +313,7 @@ def test_only_restorable_images_count_as_kept(tmp_path, rows, damage, is_verifie
     assert [image.image for image in list_contents(vault).images] == [names[2]]
 
 
+@pytest.mark.slow
 def test_checked_image_counts_until_verify_finds_damage(tmp_path, rows):
     """So expiry need not read it again. The record of the check is deleted with the backup."""
     folder = tmp_path / "vault"
@@ -332,6 +334,7 @@ def test_checked_image_counts_until_verify_finds_damage(tmp_path, rows):
     assert [image.image for image in list_contents(vault).images] == names[2:]
 
 
+@pytest.mark.slow
 def test_base_of_the_window_must_be_intact(tmp_path, rows):
     folder = tmp_path / "vault"
     vault = filled(f"file://{folder}", rows)
@@ -345,6 +348,7 @@ def test_base_of_the_window_must_be_intact(tmp_path, rows):
     assert [image.image for image in list_contents(vault).images] == [image.image for image in images[1:]]
 
 
+@pytest.mark.slow
 def test_empty_segment_is_reported_and_expires_with_its_neighbors(tmp_path, rows):
     vault = filled(f"file://{tmp_path}/vault", rows)
     first, *_, last = list_contents(vault).segments

@@ -106,6 +106,7 @@ def test_files_are_adopted_only_in_key_order(tmp_path: Path) -> None:
     load.cancel()
 
 
+@pytest.mark.slow
 def test_worker_writes_one_file_per_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(image_loading, "RUN_BYTES", 1)
     vault = OfflineVault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))

@@ -107,6 +107,7 @@ POWERLESS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", POWERLESS)
 def test_nothing_is_deleted_without_a_settled_claim(first, kind):
     member = POWERLESS[kind](first)
@@ -127,6 +128,7 @@ SETTLED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", SETTLED)
 def test_settled_predecessor_expires_once_its_successor_has_a_backup(first, kind):
     member, before = SETTLED[kind](first).work(), first.data()
@@ -182,6 +184,7 @@ def test_deletion_stops_when_the_predecessor_is_promoted_meanwhile(first):
     assert first.data() == before
 
 
+@pytest.mark.slow
 def test_discarded_cluster_and_staging_keep_their_backups(first):
     others = [first.fail_over(C), first.recover(D)]
     before = [(one.back_up(), one.data())[1] for one in others]
@@ -202,6 +205,7 @@ def test_backup_after_the_fork_does_not_replace_the_one_before_it(first):
     assert expire(second).expiry.images == ("image-3", "image-7")
 
 
+@pytest.mark.slow
 def test_hold_keeps_a_backup_of_the_predecessor_and_prevents_a_purge(first):
     second = first.switch_over(B)
     image = second.back_up()

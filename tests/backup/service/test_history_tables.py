@@ -102,6 +102,7 @@ def test_activity(source):
     assert source.ask(SYSTEM.table("activity").get(["-15m", "latest", 1]))
 
 
+@pytest.mark.slow
 def test_vault_contents(source):
     found = source.ask(SYSTEM.table("vault_contents").get("main"))
     assert (found["id"], found["url"], len(found["images"])) == ("main", source.url("main"), 1)

@@ -59,6 +59,7 @@ def test_vault_that_lacks_released_log_needs_a_new_backup(backed):
     world.until(lambda: alarms(world) == {} and world.vault()["state"] == "ok")
 
 
+@pytest.mark.slow
 def test_exceeding_the_log_limit_is_reported(backed):
     world = backed
     world.ask(SYSTEM.table("vaults").update({"pause": True}))
@@ -75,6 +76,7 @@ def reopen_vault(world):
     world.ask(SYSTEM.table("vaults").update({"pause": False}))
 
 
+@pytest.mark.slow
 def test_vault_readable_by_others_is_reported(backed):
     world = backed
     (world.path / "main").chmod(0o755)
@@ -115,6 +117,7 @@ def test_unwritable_vault_is_reported(backed):
     assert why == f"backup failed: {alarms(world)['backup_failed'].removeprefix('The last backup failed: ')}"
 
 
+@pytest.mark.slow
 def test_old_backup_is_reported(backed):
     world = backed
     world.now_ms += 47 * 3_600_000
@@ -191,6 +194,7 @@ def test_backup_that_a_tool_deleted_is_expired_and_a_vanished_one_is_lost(backed
     assert (flags[deleted], flags[vanished], flags[kept]) == ({"expired"}, {"lost"}, set())
 
 
+@pytest.mark.slow
 def test_changed_vault_does_not_lag_by_the_uptime_of_its_server(backed):
     world = backed
     world.shipped()
@@ -201,6 +205,7 @@ def test_changed_vault_does_not_lag_by_the_uptime_of_its_server(backed):
     assert world.vault()["gap"] < 5 and alarms(world) == {}
 
 
+@pytest.mark.slow
 def test_failed_expiry_of_a_removed_vault_is_no_issue_of_the_next_one(world):
     world.add_vault(retention={"keep_images": 1})
     world.launcher.hanging.add("expire")

@@ -118,6 +118,7 @@ def test_retention_runs_after_each_backup(filled):
     assert not any(row["images"][0].get("lost") for row in rows)
 
 
+@pytest.mark.slow
 def test_deleted_image_is_reported_as_lost(filled):
     world = filled
     assert "backup_too_old" in alarms(world) and not alarms(world)["backup_too_old"].is_critical
@@ -185,6 +186,7 @@ def test_recovery_window_is_shown(filled):
     assert row["description"].startswith("Queries of the last ")
 
 
+@pytest.mark.slow
 def test_recovery_window_needs_a_contiguous_log(filled):
     """A vault was paused for so long that the server has released the entries that it lacks."""
     world = filled
@@ -289,6 +291,7 @@ def test_vault_tasks(filled):
     assert not list((world.folder.path / "backup").glob("scratch*"))
 
 
+@pytest.mark.slow
 def test_schedules_create_jobs(filled):
     world = filled
     schedules = SYSTEM.table("backup_schedules")
@@ -339,6 +342,7 @@ def test_scratch_files_are_removed_at_startup(world):
     assert not folder.exists() or list(folder.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_leader_drops_the_leftovers_of_a_crashed_restore(filled):
     world = filled
     leftover, running = SCRATCH_UUID + "1", SCRATCH_UUID + "2"
@@ -355,6 +359,7 @@ def test_leader_drops_the_leftovers_of_a_crashed_restore(filled):
     assert "t" in world.ask(r.table_list())
 
 
+@pytest.mark.slow
 def test_dropping_leftovers_is_retried_if_the_log_is_full(filled, monkeypatch):
     world = filled
     world.apply((Kind.CREATE_DATABASE, SCRATCH_UUID + "1", f"{SCRATCH_NAME}1"))
@@ -372,6 +377,7 @@ def test_dropping_leftovers_is_retried_if_the_log_is_full(filled, monkeypatch):
     assert len(tried) == 3
 
 
+@pytest.mark.slow
 def test_summary_reaches_other_members(filled):
     world = filled
     world.do("backups")

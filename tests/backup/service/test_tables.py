@@ -218,6 +218,7 @@ def test_only_admin_may_restore(quiet):
     assert world.ask(SYSTEM.table("restores").count()) == 0
 
 
+@pytest.mark.slow
 def test_deleting_a_job_cancels_it(world):
     """Whether it is running or queued. Its waiters are notified."""
     world.ask(r.table_create("t"))
@@ -250,6 +251,7 @@ def test_deleting_a_job_cancels_it(world):
     assert world.ask(SYSTEM.table("backup_tasks").get("first").delete())["skipped"] == 1
 
 
+@pytest.mark.slow
 def test_deleting_a_finished_job_only_removes_its_row(world):
     world.ask(r.table_create("t"))
     world.add_vault()
@@ -260,6 +262,7 @@ def test_deleting_a_finished_job_only_removes_its_row(world):
     assert len(list((world.path / "main" / "images").iterdir())) == 1
 
 
+@pytest.mark.slow
 def test_vault_update_keeps_the_state_of_its_location(world):
     world.add_vault("main", retention={"keep_images": 3})
     table = SYSTEM.table("vaults").filter({"name": "main"})
@@ -284,6 +287,7 @@ def test_vault_update_keeps_the_state_of_its_location(world):
     assert world.stored("vaults") == {}
 
 
+@pytest.mark.slow
 def test_pausing_records_the_archived_position(world):
     world.ask(r.table_create("t"))
     world.add_vault()

@@ -62,6 +62,7 @@ def test_uncreatable_directory_is_rejected_on_request(world):
     assert "check_place" not in world.vault("other")
 
 
+@pytest.mark.slow
 def test_unresponsive_location_is_accepted(world):
     """The server waits for a hung network file system for only a few seconds."""
     world.add_vault()

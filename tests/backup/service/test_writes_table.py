@@ -63,6 +63,7 @@ def test_writes_and_catalog_changes_are_listed(written):
     assert not [secret for secret in ("hunter2", "sesame") if secret in str([newest, second, *others])]
 
 
+@pytest.mark.slow
 def test_document_versions_name_their_writer(written):
     """Also after a base backup, where the origin was defined before it."""
     world = written

@@ -88,6 +88,7 @@ def test_basic_operations(vault, tmp_path):
     assert [path.name for path in (tmp_path / "vault" / "images").iterdir()] == []
 
 
+@pytest.mark.slow
 def test_only_the_owner_can_read_a_vault(vault, tmp_path):
     """It contains the users' credentials."""
     before = os.umask(0o022)
@@ -226,6 +227,7 @@ def test_vault_of_a_newer_format_is_refused(tmp_path):
         OfflineVault(f"file://{tmp_path}/vault").label()
 
 
+@pytest.mark.slow
 def test_sftp_syncs_and_renames(far, sftp, tmp_path):
     far.put_stored("log/a", b"entries")
     assert [call for call in sftp.calls if call != "remove"] == ["fsync", "posix_rename"]
@@ -257,6 +259,7 @@ def test_reconnect_uses_the_current_credentials(sftp, options, tmp_path):
     assert pickle.loads(pickle.dumps(OfflineVault(sftp.url(f"{tmp_path}/vault"), options))).exists("log/b")
 
 
+@pytest.mark.slow
 def test_unknown_host_key_is_refused(sftp, options, tmp_path, monkeypatch):
     url = sftp.url(f"{tmp_path}/vault")
     monkeypatch.setenv("HOME", str(tmp_path))
@@ -272,6 +275,7 @@ def test_unknown_host_key_is_refused(sftp, options, tmp_path, monkeypatch):
     assert not OfflineVault(url, {**options, "known_hosts": None}).exists("log/a")
 
 
+@pytest.mark.slow
 def test_unlistable_sftp_directory_is_not_empty(far, sftp):
     far.put_stored("log/a", b"entries")
     sftp.refuses = {"scandir": asyncssh.SFTPFailure("Input/output error")}
@@ -379,6 +383,7 @@ def test_s3_store_that_refuses_checksums_gets_a_hint_that_works(status, code):
             write(**json.loads(hint[0]))
 
 
+@pytest.mark.slow
 def test_end_of_a_directory_is_listed_and_several_objects_are_deleted(vault):
     for name in "abcd":
         vault.put_stored(f"log/{name}", b"x")
@@ -470,6 +475,7 @@ def test_links_are_followed_and_a_dangling_one_is_an_error(vault, tmp_path):
         vault.names("images")
 
 
+@pytest.mark.slow
 def test_sftp_listing_without_attributes_is_completed_by_stat(far, tmp_path, monkeypatch):
     for name in ("images/a", "images/goes", "images/one/0"):
         far.put_stored(name, b"rows")
@@ -484,6 +490,7 @@ def test_sftp_listing_without_attributes_is_completed_by_stat(far, tmp_path, mon
     assert far.names("images") == [("images/one/0", 4)] and far.files("images") == ["images/a", "images/one/0"]
 
 
+@pytest.mark.slow
 def test_sftp_without_fsync_is_accepted_but_a_failed_fsync_is_not(far, sftp, tmp_path):
     sftp.refuses = {"fsync": asyncssh.SFTPOpUnsupported("no such extension")}
     far.put_stored("log/a", b"entries")

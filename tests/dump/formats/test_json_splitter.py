@@ -72,6 +72,7 @@ def test_truncated_array_is_detected(rows: list[Any], size: int, chunk: int) -> 
         cut(data[: min(size, len(data) - 1)], [chunk])
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=80) | st.text('[]{},:"\\ \n\t1ae', max_size=60).map(str.encode), st.integers(1, 20))
 @example(b'[{"a":1},{}]', 3)
 def test_every_result_is_an_object(data: bytes, chunk: int) -> None:

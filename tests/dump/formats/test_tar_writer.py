@@ -108,6 +108,7 @@ def test_gzip_accepts_the_checksum(out: Callable[[], io.BytesIO]) -> None:
     assert len(data) < 100_000
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(30))
 @given(
     st.lists(st.binary(max_size=2000) | st.lists(st.binary(max_size=2000), max_size=4), max_size=6),

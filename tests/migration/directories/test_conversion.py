@@ -83,6 +83,7 @@ def test_damage_is_named_and_leaves_nothing(clean, tmp_path, cause):
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("server", ["a", "c"])
 def test_member_of_a_cluster_is_refused(recorded, tmp_path, server):
     with pytest.raises(ConversionRefused, match=r"RethinkDB cluster.*rewinddb restore"):

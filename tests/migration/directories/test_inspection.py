@@ -52,11 +52,13 @@ def test_lost_leaf_is_reported_with_count_and_key_range(clean, at):
     assert finding.key_ranges[0] != ("r.minval", "r.maxval")
 
 
+@pytest.mark.slow
 def test_lost_blob_is_reported_by_its_key(clean):
     reading, (row,) = read_damaged(clean, ORDERS, lambda block: block.startswith(b"lar"))
     assert reading.report.endswith(f"1 row is lost\n  the key {row['id']:.0f}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("table", "is_victim"),
     [(ORDERS, lambda block: block.startswith(b"inte")), (PEOPLE, is_primary_leaf)],
@@ -67,11 +69,13 @@ def test_rows_are_rescued_from_other_blocks(clean, table, is_victim):
     assert lost == [] and [finding.lost_rows for finding in reading.findings] == [0]
 
 
+@pytest.mark.slow
 def test_rows_survive_their_superblock_but_cannot_be_counted(clean):
     reading, lost = read_damaged(clean, ORDERS, lambda block: block.startswith(b"supf"))
     assert lost == [] and [finding.lost_rows for finding in reading.findings] == [None]
 
 
+@pytest.mark.slow
 def test_row_that_a_leaf_no_longer_lists_is_noticed_by_the_counter(clean):
     block = next(block for _, block in blocks_of(clean.file(ORDERS)) if is_primary_leaf(block))
     fewer = struct.pack("<H", int.from_bytes(block[4:6], "little") - 3)
@@ -157,6 +161,7 @@ def definitions(reading):
     return source.directories[0].tables, source.table_names, source.users, source.databases
 
 
+@pytest.mark.costly
 @pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(12))
 def test_overwritten_or_truncated_file_gives_the_right_rows_a_report_or_a_refusal(recorded, seed):

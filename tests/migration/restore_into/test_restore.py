@@ -292,6 +292,7 @@ def test_read_is_retried_after_lost_connection(past, then):
     assert past.side.rows([primary_key_bytes(3)]) == [b'{"key":3,"n":3}']
 
 
+@pytest.mark.slow
 def test_past_table_has_row_count_and_sync_gap(past, then):
     assert (past.name, past.primary_key, past.rows, past.gap) == (TableName("test", "t"), "key", len(THEN), None)
     gap = {"since": "2026-03-01T12:00:00.001Z", "until": None}

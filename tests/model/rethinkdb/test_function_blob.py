@@ -63,6 +63,7 @@ def test_index_function_round_trips(function: FunctionBlob) -> None:
     assert decode_index_function(encode_index_function(function)) == function
 
 
+@pytest.mark.slow
 @given(functions)
 def test_write_hook_round_trips(function: FunctionBlob) -> None:
     hook = FunctionBlob(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -25,6 +26,7 @@ def test_digits(value: float) -> None:
 TEXTS = st.text('1.5e7-+,:"\\{}[]', max_size=8)
 
 
+@pytest.mark.slow
 @given(st.lists(st.one_of(doubles, st.integers(-(10**9), 10**9), TEXTS)), TEXTS)
 @example(["9" * 400 + ".5"], "1e999")
 def test_numbers_in_arrays_and_objects_are_written_as_they_are_alone(items: list[float | str], key: str) -> None:

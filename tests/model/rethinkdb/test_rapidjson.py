@@ -59,6 +59,7 @@ def test_large_whole_numbers_in_objects_are_doubles():
     assert repr(parse('{"a":123456789012345678901234567890}')) == "{'a': 1.2345678901234568e+29}"
 
 
+@pytest.mark.slow
 @given(st.recursive(st.none() | st.booleans() | st.integers() | st.text(), lambda inner: st.lists(inner), max_leaves=5))
 def test_json_is_read(value):
     assert parse(json.dumps(value)) == json.loads(json.dumps(value), parse_int=float)
@@ -77,6 +78,7 @@ def test_every_invalid_text_has_a_reason(text):
 ROWS = ", ".join(f'{{"id": {at}, "name": "a\\"b"}}' for at in range(30_000))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "message"),
     [
@@ -119,6 +121,7 @@ def test_error_after_many_values_is_found_in_few_steps(text, message):
     assert len(lines) < 50_000
 
 
+@pytest.mark.slow
 def test_long_text_follows_same_rules():
     with pytest.raises(ReqlQueryLogicError, match="Duplicate key"):
         parse(f'[{ROWS}, {{"a": 1, "a": 2}}]')

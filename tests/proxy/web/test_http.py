@@ -218,6 +218,7 @@ async def test_oversized_bodies_are_rejected(web):
     await in_thread(session)
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_login_is_required_when_admin_has_a_password(web):
     server = await web()
@@ -330,6 +331,7 @@ async def test_console_and_metrics(web):
     assert metrics["rewinddb_client_connections"] == 1
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_probes_need_no_login(web):
     server = await web(is_public=True, path="/db")

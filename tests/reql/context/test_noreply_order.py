@@ -46,6 +46,7 @@ def test_delete_spares_later_inserts(server, optargs):
     assert not server.clients.evaluator._queues
 
 
+@pytest.mark.slow
 def test_later_update_wins(server):
     driver = server.connect()
     send(driver, 1, T.update({"n": 1}), noreply=True)
@@ -74,6 +75,7 @@ def test_write_that_waits_for_changes_delays_nothing(server):
     assert [token for token, _ in driver.read_responses()] == [2]
 
 
+@pytest.mark.slow
 def test_failed_or_stopped_write_lets_the_next_one_run(server):
     driver = server.connect()
     send(driver, 1, T.update({"n": 1}), noreply=True)

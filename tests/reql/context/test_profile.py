@@ -63,6 +63,7 @@ def test_per_row_accesses_share_one_task(profile: Callable[..., list[Any]]) -> N
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "query",
     [

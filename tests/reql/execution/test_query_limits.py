@@ -159,6 +159,7 @@ def test_long_search_runs_in_a_thread(run: Any, world: Any) -> None:
     assert len(ran) == 1
 
 
+@pytest.mark.slow
 def test_index_function_over_the_step_limit_skips_its_row() -> None:
     function = compile_function(orjson.loads(ReQLEncoder().encode(r.expr(lambda row: r.range(row["n"]).count()))))
     assert index_values(function, False, {"n": 1000}) == [1000]

@@ -89,6 +89,7 @@ def test_slow_write_is_committed_in_smaller_batches():
     assert world.data.applied_index - began >= ROWS / 10
 
 
+@pytest.mark.slow
 def test_split_over_the_array_limit_is_rejected():
     world = SmallWorld()
     for text in ("a" * 100_001, "é" * 100_001):

@@ -84,6 +84,7 @@ def test_limit_feed_never_overflows():
     assert found == [{"old_val": {"id": 0, "a": 0}, "new_val": {"id": 1, "a": 1}}]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(10))
 def test_copy_of_a_lagging_reader_matches_the_query(seed):
     rng, server = random.Random(seed), Server()

@@ -204,6 +204,7 @@ def test_entries_beyond_the_limit_produce_no_steps(server: Server) -> None:
     assert ids(write_and_drain(server, driver, M.get(3).update({"a": [5, 0, -2, -2]}))) == [(3, 3), (2, 3)]
 
 
+@pytest.mark.costly
 @pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(30))
 @pytest.mark.parametrize("kind", ["primary", "single", "multi"])

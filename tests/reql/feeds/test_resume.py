@@ -371,6 +371,7 @@ UNIONS = {
 }
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(10))
 @pytest.mark.parametrize("name", UNIONS)
 def test_union_keeps_rows_that_are_erased_and_written_again(world, name, seed):

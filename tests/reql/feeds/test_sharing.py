@@ -120,6 +120,7 @@ def test_newcomer_joins_a_ranking_without_reading_the_table():
     assert ([one["new_val"]["id"] for one in initial], reads.call_count) == ([99, 8, 7], 0)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(10))
 def test_shared_ranking_stays_correct_when_its_subscribers_yield_lag_and_leave(seed, monkeypatch):
     for name, value in (("feeds.limit.MAX_STEPS", 6), ("terms.changes.MAX_STEPS", 6), ("feeds.ranking.MARGIN", 1)):

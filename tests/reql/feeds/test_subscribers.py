@@ -294,6 +294,7 @@ def test_identical_feeds_share_their_output():
     assert is_shared(T.filter({"a": 8}).changes(squash=False), T.filter({"a": 8}).changes(squash=False))
 
 
+@pytest.mark.slow
 def test_different_feeds_do_not_share_output():
     assert not is_shared(T.filter(r.row["a"] > 1).changes(), T.filter(r.row["a"] > 2).changes())
     assert not is_shared(T.pluck("a").changes(), T.pluck("id").changes())

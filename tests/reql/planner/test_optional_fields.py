@@ -98,6 +98,7 @@ def test_pages_are_those_of_the_scan(seed, budgets):
         assert outcome(world, query, True, atomic=rng.random() < 0.2) == outcome(world, query, False), query
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(5))
 def test_filters_sorts_and_limits_pass_only_the_steps_that_keep_their_fields(seed, budgets):
     rng = random.Random(seed)
@@ -119,6 +120,7 @@ def test_filters_sorts_and_limits_pass_only_the_steps_that_keep_their_fields(see
         assert outcome(world, query, True) == outcome(world, query, False), query
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(5))
 def test_joins_are_those_of_the_nested_loop(seed, budgets):
     rng = random.Random(seed)
@@ -197,6 +199,7 @@ def test_query_reads_only_the_rows_of_its_result(large, query, extra_rows):
     assert rows and large.start(query).rows_read == len(rows) + extra_rows
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(10))
 def test_whether_a_query_fails_does_not_depend_on_its_plan(seed, monkeypatch):
     rng = random.Random(seed)
@@ -233,6 +236,7 @@ def test_whether_a_query_fails_does_not_depend_on_its_plan(seed, monkeypatch):
         assert scanned == first or isinstance(scanned, type), query
 
 
+@pytest.mark.slow
 def test_range_of_times_skips_nulls_however_many_rows_match(large):
     for end in (EARLY, time(900_000)):
         assert large.run(T.filter(AT.during(time(0), end)).count()) == large.run(

@@ -149,6 +149,7 @@ def test_planned_rows_are_those_of_the_scan(seed, budgets):
     assert world.machine.store.open_views == 0
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(10))
 def test_planned_writes_change_what_the_scan_would(seed, budgets):
     worlds, rng = [random_world(random.Random(seed)) for _ in range(2)], random.Random(seed)

@@ -63,6 +63,7 @@ def test_chunked_parse_matches_orjson(query, is_spaced):
     assert outcome(loads_large, text) == outcome(orjson.loads, text)
 
 
+@pytest.mark.slow
 @given(st.lists(JSON, max_size=6), BAD_ITEMS, st.lists(JSON, max_size=6), st.booleans())
 @example([1], b"1e999", [], False)
 def test_invalid_json_fails_as_in_orjson(before, bad, after, is_key):
@@ -76,6 +77,7 @@ def test_invalid_json_fails_as_in_orjson(before, bad, after, is_key):
         assert outcome(loads_large, text) == outcome(orjson.loads, text)
 
 
+@pytest.mark.slow
 @given(st.lists(JSON, max_size=6), st.one_of(st.just(b"1"), BAD_ITEMS), st.sampled_from([None, 1]))
 def test_dense_parse_matches_orjson(values, item, indent):
     members = json.dumps(values, indent=indent, ensure_ascii=False).encode()

@@ -47,6 +47,7 @@ def test_batch_insert_matches_individual_inserts(world: Any, table: Any, conflic
     assert len(many["generated_keys"]) == 1
 
 
+@pytest.mark.slow
 def test_insert_spanning_several_commits(run: Any, table: Any) -> None:
     table("t", [{"id": 1300, "old": True}])
     documents = [{"id": at % 1500} for at in range(2000)]

@@ -128,6 +128,7 @@ def test_duplicates_are_not_shown_to_a_user_who_cannot_read(world, run, table):
         run(T.index_create("u", unique=True))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("users")
 def test_constraint_follows_a_rename_and_a_rebuild_but_not_the_name(run):
     run(T.index_rename("u", "v"))
@@ -173,6 +174,7 @@ def random_write(rng):
     return rng.choice([T.insert(row), T.insert(row, conflict="replace"), T.get(row["id"]).delete()])
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(10))
 def test_writes_are_decided_at_the_end_of_the_log(seed, monkeypatch):
     """Each write is proposed before the next starts, but applied much later. Its outcome must be that of the model."""
@@ -205,6 +207,7 @@ def test_writes_are_decided_at_the_end_of_the_log(seed, monkeypatch):
     assert {row["id"]: row for row in server.run(T)} == model
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(20))
 def test_no_duplicate_survives_a_build_beside_plain_and_atomic_writes(seed):
     rng = Random(seed)

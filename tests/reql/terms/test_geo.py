@@ -235,6 +235,7 @@ def test_only_points_are_deterministic_across_servers(failure, run, table):
     assert message == "Could not prove function deterministic.  Index functions must be deterministic."
 
 
+@pytest.mark.slow
 def test_large_circle_yields(world, monkeypatch):
     yields = []
     monkeypatch.setattr(world.fibers, "maybe_yield", lambda: yields.append(1), raising=False)
@@ -244,6 +245,7 @@ def test_large_circle_yields(world, monkeypatch):
     assert points[0] == world.run(r.circle([5, 5], 1000, num_vertices=32).to_geojson()["coordinates"][0][0])
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(
     "relate",

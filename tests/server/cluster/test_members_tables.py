@@ -209,6 +209,7 @@ def test_invalid_invitation_is_refused(world, wrong):
     assert invite(world, **wrong)["errors"] == 1
 
 
+@pytest.mark.slow
 def test_invitations_are_limited_and_expire(world):
     for number in range(MAX_INVITATIONS):
         assert invite(world, f"i{number}", hours=1)["inserted"] == 1

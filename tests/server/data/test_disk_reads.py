@@ -200,6 +200,7 @@ def test_query_has_the_same_result_without_reading_on_the_serving_thread(cold, n
     assert prefetching.run(table.union(unique, interleave=False)) == plain.run(table.union(unique, interleave=False))
 
 
+@pytest.mark.slow
 def test_reverse_scan_reads_little_on_the_serving_thread(cold):
     server = cold()
     before = read_bytes()
@@ -239,6 +240,7 @@ def test_gets_skip_the_block_cache_only_while_they_miss_it(cold):
     assert waited[0] and waited[MISS_STREAK:].count(False) > len(waited[MISS_STREAK:]) / 2
 
 
+@pytest.mark.slow
 def test_scans_of_a_table_are_checked_unless_it_had_only_hits_for_a_period(cold):
     server = cold()
     for is_cold in (True, False):
@@ -251,6 +253,7 @@ def test_scans_of_a_table_are_checked_unless_it_had_only_hits_for_a_period(cold)
     assert server.disk.is_cold(server.table_id)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(5))
 def test_queries_on_a_row_keep_their_order_whichever_load_ends_first(cold, monkeypatch, seed):
     server, rng = cold(), random.Random(seed)

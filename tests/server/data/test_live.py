@@ -190,6 +190,7 @@ def test_results_are_those_of_the_plain_query_in_order(server, monkeypatch, seed
     assert not machine.watched
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("indexes", [["at"], ["user", "at"], ["both"]], ids="+".join)
 @pytest.mark.parametrize("seed", range(3))
 def test_page_runs_only_for_the_rows_of_its_user(server, monkeypatch, indexes, seed):

@@ -379,6 +379,7 @@ def test_long_query_commits_beside_constant_writes_and_none_is_lost():
     assert server.run(T.get(0)["n"]) == len(writers) + 1
 
 
+@pytest.mark.slow
 def test_time_limit_ends_a_reservation_but_not_the_queries_that_wait_for_it():
     server = Server(time_ms=1000)
     holder = server.reserve_forever()

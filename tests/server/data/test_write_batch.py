@@ -54,6 +54,7 @@ def test_shared_entries_are_tracked_until_applied(world):
     assert not replica.is_shared(1)
 
 
+@pytest.mark.slow
 def test_late_waiter_gets_the_outcome(world):
     log, _, replica = world
     begin, outcomes = promise(replica, ROW, "hard"), []

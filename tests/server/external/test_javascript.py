@@ -43,6 +43,7 @@ async def test_calls_stop_at_the_first_failure(engines):
     ]
 
 
+@pytest.mark.slow
 async def test_worker_survives_a_script_timeout(engines):
     assert await ask(engines, "while (true) {}", limit_ms=30) == [["timeout"]]
     assert await ask(engines, "1") == [["value", "1"]]

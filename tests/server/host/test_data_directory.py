@@ -39,6 +39,7 @@ def test_second_holder_is_refused(tmp_path):
     DataDirectory(tmp_path).close()
 
 
+@pytest.mark.slow
 def test_lock_is_released_on_process_exit(tmp_path):
     code = """if True:
         import os, pathlib, sys

@@ -104,6 +104,7 @@ def test_io_error_counts_only_if_it_lasts(tmp_path):
     assert [confirmed(), confirmed(failed), confirmed(failed), confirmed(failed)] == [[], [], [], [failed]]
 
 
+@pytest.mark.slow
 def test_file_of_a_checkpoint_is_read_once_and_blames_no_rows(machine, tmp_path):
     checkpoints = tuple((tmp_path / name, machine.checkpoint(tmp_path / name)) for name in "ab")
     size = start(machine).finish().read_bytes

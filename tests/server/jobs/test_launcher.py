@@ -101,6 +101,7 @@ async def test_reported_failure_keeps_its_fields(workers):
     assert (error.kind, error.message, error.hint, error.is_of_source) == ("K", "m", "h", True)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(
     ("script", "named"),
@@ -128,6 +129,7 @@ async def test_missing_program_is_a_failure_and_leaks_nothing(request_type):
     assert len(ended) <= 2
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_kill_and_stop_end_the_process(workers, request_type, monkeypatch):
     monkeypatch.setattr(launcher, "KILL_TIMEOUT_S", 1000.0)
@@ -202,6 +204,7 @@ async def test_forked_workers_share_a_fork_server_and_fail_independently(workers
     assert await waiting.done == parent
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_fork_server_is_restarted_after_it_was_killed(workers):
     def kill_fork_server(event):
@@ -213,6 +216,7 @@ async def test_fork_server_is_restarted_after_it_was_killed(workers):
     assert await workers.start(Forked()).done
 
 
+@pytest.mark.slow
 @pytest_twisted.ensureDeferred
 async def test_idle_fork_server_exits(workers, monkeypatch):
     monkeypatch.setattr(fork_client, "IDLE_TIMEOUT_S", 0)

@@ -119,6 +119,7 @@ def test_few_rows_in_small_chunks_are_split():
     assert world.peers[0].done
 
 
+@pytest.mark.slow
 def test_point_reads_shorten_parts():
     done = []
     for point_read_count in (int, itertools.count().__next__):
@@ -237,6 +238,7 @@ def test_parallel_result_equals_sequential_result(rows, scan, before, at_the_end
         assert outcome(world.run, query, **options) == outcome(world.run_whole, query, **options)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(
     "query",

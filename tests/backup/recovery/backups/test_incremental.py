@@ -57,6 +57,7 @@ def test_chains_equal_the_model(vault, tmp_path, monkeypatch, seed, selection):
             history.check_restore(vault, history.rng.randrange(images[2].log_index, images[5].log_index))
 
 
+@pytest.mark.slow
 def test_workers_load_a_chain_in_parts(vault, history, monkeypatch):
     monkeypatch.setattr(capture_tables, "BLOCK_BYTES", 500)
     monkeypatch.setattr(capture_changes, "BLOCK_BYTES", 500)
@@ -72,6 +73,7 @@ def test_workers_load_a_chain_in_parts(vault, history, monkeypatch):
     history.check_restore(vault, history.last_index, workers=2)
 
 
+@pytest.mark.slow
 def test_scattered_changes_cost_little_and_read_no_earlier_block(vault, history):
     fetched = []
 
@@ -148,6 +150,7 @@ def test_table_that_mostly_changed_is_stored_whole(vault, history, monkeypatch):
     history.check_image(vault, image)
 
 
+@pytest.mark.slow
 def test_chain_ends_when_half_of_the_data_is_obsolete_but_not_for_inserts(vault, history, monkeypatch):
     monkeypatch.setattr(incremental, "SMALL_OBSOLETE_BYTES", 0)
     lengths = [len(history.back_up(vault).ancestors)]
@@ -249,6 +252,7 @@ def test_log_of_a_copy_of_the_data_directory_is_not_used(vault, history):
     assert image.depends_on is None and "not this server's history" in history.reason
 
 
+@pytest.mark.slow
 def test_verification_of_rows_finds_a_change_that_an_incremental_backup_lacks(vault, history, tmp_path):
     history.back_up(vault)
     index = history.write((PUT_ROW, BASE, primary_key_bytes(5), b'{"id":5}'))

@@ -130,6 +130,7 @@ def test_any_flipped_bit_is_found(vault, tmp_path):
     assert problems(vault, ROWS, tmp_path) == []
 
 
+@pytest.mark.slow
 def test_swapped_objects_are_found(vault, tmp_path):
     blocks = sorted(path for path in (tmp_path / "vault" / "images").rglob("0*") if path.is_file())
     first, second = blocks[0].read_bytes(), blocks[-1].read_bytes()
@@ -172,6 +173,7 @@ def test_intact_image_does_not_hide_damage_in_the_next(vault):
     assert list(find_damaged(vault, images, nothing)) == [last.image]
 
 
+@pytest.mark.slow
 def test_gap_in_the_log_is_reported(vault, tmp_path):
     pieces = list_contents(vault).segments
     inside = pieces[len(pieces) // 2]
@@ -180,6 +182,7 @@ def test_gap_in_the_log_is_reported(vault, tmp_path):
     assert f"to {inside.last_index}: points in time in between cannot be restored" in problem
 
 
+@pytest.mark.slow
 def test_lack_of_space_is_reported_before_writing(vault, tmp_path, monkeypatch):
     import shutil
 
@@ -188,6 +191,7 @@ def test_lack_of_space_is_reported_before_writing(vault, tmp_path, monkeypatch):
         drill(vault, tmp_path / "scratch", nothing)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["kill", "killed", "before", "half", "full", "flip"])
 def test_image_is_complete_or_not_listed(tmp_path, history, kind):
@@ -314,6 +318,7 @@ class Late(OfflineVault):
         return [] if folder == "log" else super().names(folder)
 
 
+@pytest.mark.slow
 def test_copy_tolerates_concurrent_archiving_to_the_target(vault, tmp_path, keyring):
     target = Late(f"memory://{tmp_path}/copy", keyring=keyring, level=9)
     target.claim(CLUSTER, 1)
@@ -327,6 +332,7 @@ def test_copy_tolerates_concurrent_archiving_to_the_target(vault, tmp_path, keyr
         copy_vault(vault, other, nothing)
 
 
+@pytest.mark.slow
 def test_image_deleted_during_a_listing_is_omitted(vault):
     names = [image.image for image in list_contents(vault).images]
 
@@ -460,6 +466,7 @@ def of_the_first_format(vault, name):
     return head + body + end
 
 
+@pytest.mark.slow
 def test_wrong_block_content_is_found(vault, tmp_path):
     """The block is sealed correctly, but one row differs from what was hashed."""
     newest = list_contents(vault).images[-1]
@@ -598,6 +605,7 @@ def test_failed_rebuild_is_a_problem_but_an_unreachable_vault_is_an_error(vault,
     assert not list(tmp_path.glob("scratch*"))
 
 
+@pytest.mark.slow
 def test_read_only_vault_can_be_verified(vault, tmp_path):
     def refuse_writes(operation):
         if operation in WRITES:
@@ -638,6 +646,7 @@ def test_drill_compares_the_newest_image_if_no_log_follows(tmp_path, history):
     ]
 
 
+@pytest.mark.slow
 def test_segment_removed_during_a_copy_fails_it(vault, tmp_path, keyring):
     """The copy would otherwise have an unreported gap."""
     lost = list_contents(vault).segments[1].name

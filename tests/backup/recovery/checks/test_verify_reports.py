@@ -190,6 +190,7 @@ def test_rebuild_needs_spare_space(
     assert list(tmp_path.glob("not*")) == []
 
 
+@pytest.mark.slow
 def test_drill_replays_the_log_from_the_previous_full_backup(past: ScriptedHistory, scratch: Path) -> None:
     for index, selection in ((1, []), (3, []), (4, ["shop.notes"]), (5, [])):
         past.image(index, *selection)

@@ -140,6 +140,7 @@ def test_predecessor_does_not_add_its_local_log_to_its_successor(first):
     assert row_in(planned.source) == row_of(1, -7)
 
 
+@pytest.mark.slow
 def test_listing_verification_and_drill_cover_a_successor_without_a_backup(first, tmp_path):
     vault = fork(first, 6, B, 9).vault
     write_claim(first.vault, ClaimName(A, 1, B), Claim(A))
@@ -151,6 +152,7 @@ def test_listing_verification_and_drill_cover_a_successor_without_a_backup(first
     assert (drilled.log_index, drilled.rows, drilled.problems) == (9, 1, [])
 
 
+@pytest.mark.slow
 def test_erasure_hides_all_versions_in_predecessors_unless_its_cluster_is_discarded(first):
     middle = fork(first, 6, B, 9)
     last = fork(middle, 7, C, 10)

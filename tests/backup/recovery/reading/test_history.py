@@ -255,6 +255,7 @@ def test_span_after_gap_is_found_after_several_images(tmp_path: Path) -> None:
     assert [(span.base.log_index, span.last_index) for span in spans(vault)] == [(3, 5), (6, 6)]
 
 
+@pytest.mark.slow
 def test_since_omits_earlier_spans(tmp_path: Path) -> None:
     vault = OfflineVault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, 40, entries=200)
@@ -355,6 +356,7 @@ class Renaming(History):
             super().step()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(8))
 def test_truncated_log_knows_tables_created_since(tmp_path: Path, seed: int) -> None:
     """Only the current databases are known; which of them predate the log must be inferred."""
@@ -411,6 +413,7 @@ def test_truncated_log_counts_incomparable_tables(tmp_path: Path) -> None:
     assert found["older_tables"] == 1
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(50, 52))
 def test_documents_match_model(tmp_path: Path, seed: int) -> None:
     vault = OfflineVault(f"file://{tmp_path}/vault")

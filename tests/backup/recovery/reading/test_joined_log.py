@@ -119,6 +119,7 @@ def test_latest_includes_local_entries(tmp_path: Path, vault: Vault) -> None:
     server.close()
 
 
+@pytest.mark.slow
 def test_damaged_segment_is_read_locally(tmp_path: Path, vault: Vault) -> None:
     server = written(tmp_path, vault, 110, 100)
     first, *_, last = (chunk for chunk in list_contents(vault).segments if chunk.first_index > IMAGE)
@@ -272,6 +273,7 @@ def test_each_entry_is_yielded_once_despite_damaged_segment(tmp_path: Path) -> N
                 list(known.with_local_log(past.place(first + 1)).log.read(2, 8))
 
 
+@pytest.mark.slow
 def test_histories_are_compared_at_last_common_entry(tmp_path: Path) -> None:
     """The vault has entries 1 to 6, and the local log diverges at 4."""
     other, server = ScriptedHistory(tmp_path).fill(6), ScriptedHistory(tmp_path).fill(3)
@@ -351,6 +353,7 @@ def random_entries(rng: random.Random) -> list[LogEntry]:
     return [LogEntry(at, 1, *((at, b"%d" % at) if rng.random() < share else (0, b""))) for at in range(1, 81)]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(5))
 def test_random_forks_are_rejected_before_any_entry(seed: int) -> None:
     """After the fork, both sides have the same terms, and Raft's own entries are equal."""
@@ -370,6 +373,7 @@ def test_random_forks_are_rejected_before_any_entry(seed: int) -> None:
     assert outcomes == {True, False}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(5))
 def test_joined_log_equals_a_list_despite_gaps_damage_and_released_segments(seed: int) -> None:
     """It yields a range exactly if each entry is readable in either log, and otherwise a prefix and an error."""

@@ -117,6 +117,7 @@ def test_every_target_matches_model(tmp_path: Path, seed: int) -> None:
     history.close()
 
 
+@pytest.mark.slow
 def test_checkpoint_on_another_file_system_is_copied(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Hard links are impossible there. Files other than the checkpoint's rows are not copied."""
     history = CheckpointedHistory(tmp_path, 61)
@@ -282,6 +283,7 @@ class Abandoned(CheckpointedHistory):
             self.keep()
 
 
+@pytest.mark.slow
 def test_local_log_adjacent_to_vault_leaves_no_gap(tmp_path: Path) -> None:
     history = Abandoned(tmp_path, 83)
     own = local_history(log_info(history.job("latest")["log"]))
@@ -290,6 +292,7 @@ def test_local_log_adjacent_to_vault_leaves_no_gap(tmp_path: Path) -> None:
     history.close()
 
 
+@pytest.mark.slow
 def test_target_before_oldest_checkpoint_is_rejected(tmp_path: Path) -> None:
     history = CheckpointedHistory(tmp_path, 81)
     with pytest.raises(NoBaseImage, match=r"1970-01-01T00:0\d:\d\d"):

@@ -194,6 +194,7 @@ def test_only_requested_indexes_are_built_and_each_once(tmp_path):
     assert reopened(tmp_path / "rows") == built_online(tmp_path / "online", *rows)
 
 
+@pytest.mark.slow
 def test_each_row_is_decoded_once_for_all_indexes(tmp_path, monkeypatch):
     decoded, joint_decoder = [], index_files.joint_decoder
 
@@ -209,6 +210,7 @@ def test_each_row_is_decoded_once_for_all_indexes(tmp_path, monkeypatch):
     assert decoded == [row[3] for row in rows]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["drop", "overflow", "failure"])
 def test_online_build_takes_over_from_an_obsolete_one(cause, tmp_path):
     rows, late = numbered_rows(50), [put(1, at, {"a": "late"}) for at in range(20)]
@@ -283,6 +285,7 @@ def test_unusable_scratch_directory_is_reported_and_nothing_is_ready(tmp_path):
     assert reopened(tmp_path / "rows")[0] == ([], [])
 
 
+@pytest.mark.slow
 def test_build_stops_before_the_disk_is_full(tmp_path, monkeypatch):
     open_log(tmp_path / "rows", *numbered_rows(100)).machine.close()
     monkeypatch.setattr(shutil, "disk_usage", lambda path: SimpleNamespace(free=5000))

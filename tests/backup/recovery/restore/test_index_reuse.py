@@ -122,6 +122,7 @@ def test_backups_that_are_built_in_the_vault_follow_its_setting(history, how, is
     assert restore(history, vault).reused == ALL * is_on
 
 
+@pytest.mark.slow
 def test_size_of_the_entries_is_what_a_vault_without_them_saves(history):
     on, off = (summarize_image(history.back_up(new_vault(index_entries=is_on))) for is_on in (True, False))
     assert off.index_bytes == 0 < on.index_bytes == on.stored_bytes - off.stored_bytes

@@ -153,6 +153,7 @@ def test_missing_data_is_reported(tmp_path: Path, vault: Vault, shop: History) -
     shop.close()
 
 
+@pytest.mark.slow
 def test_tables_are_followed_into_other_databases(tmp_path: Path, vault: Vault, shop: History) -> None:
     shop.write((int(Kind.CREATE_DATABASE), "a", "archive"), (int(Kind.CREATE_DATABASE), "u", "unrelated"))
     shop.image(vault, "shop")
@@ -206,6 +207,7 @@ def test_partial_plan_is_only_a_fallback(vault: Vault, shop: History) -> None:
     assert isinstance(planned, RestorePlan) and planned.plan.image.image == whole
 
 
+@pytest.mark.slow
 def test_damaged_backup_leaves_nothing_and_suggests_older_one(tmp_path: Path, vault: Vault, shop: History) -> None:
     older = shop.image(vault, "shop")
     shop.write(put(1, 1))
@@ -225,6 +227,7 @@ def test_damaged_backup_leaves_nothing_and_suggests_older_one(tmp_path: Path, va
     assert rebuild_from_partial_backups(again, tmp_path / "back", ignore_progress)[0].rows == 4
 
 
+@pytest.mark.slow
 def test_each_table_comes_from_newest_backup(tmp_path: Path) -> None:
     """The older backup may be damaged there. Missing tables are listed under their newest known name."""
     past = ScriptedHistory(tmp_path)

@@ -127,6 +127,7 @@ def test_only_segments_that_touch_table_are_read(tmp_path: Path) -> None:
     history.close()
 
 
+@pytest.mark.slow
 def test_partial_image_restores_its_tables(tmp_path: Path) -> None:
     vault = OfflineVault(f"file://{tmp_path}/vault")
     history = shop(tmp_path)
@@ -173,6 +174,7 @@ def test_invalid_rows_are_rejected(tmp_path: Path, row: bytes) -> None:
     history.close()
 
 
+@pytest.mark.slow
 def test_damaged_block_leaves_nothing(tmp_path: Path) -> None:
     vault = OfflineVault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, 20, entries=200)
@@ -246,6 +248,7 @@ def target_of(rebuilt: RebuildResult) -> tuple[int, int, int, int]:
     return rebuilt.log_index, rebuilt.raft_term, rebuilt.time_ms, rebuilt.entries
 
 
+@pytest.mark.slow
 def test_result_position_is_last_entry_or_image(tmp_path: Path) -> None:
     past = ScriptedHistory(tmp_path)
     past.raft_term = 3

@@ -166,6 +166,7 @@ def sealed(name: str, body: bytes) -> bytes:
     return stored + _hash(VERSION, name, stored)
 
 
+@pytest.mark.slow
 def test_decompression_bombs(forge: Forge) -> None:
     claims_much = zstandard.ZstdCompressor().compress(b"x" * 100)
     frame = bytearray(claims_much)
@@ -292,6 +293,7 @@ def test_segments_that_contradict_their_names(forge: Forge) -> None:
         forge.vault.delete(name.name)
 
 
+@pytest.mark.slow
 def test_search_in_unordered_blocks_terminates(tmp_path: Path) -> None:
     forge, rng = Forge(tmp_path), random.Random(2)
     blocks = []

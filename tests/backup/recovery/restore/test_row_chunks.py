@@ -161,6 +161,7 @@ def test_unordered_or_missing_blocks_are_rejected(tmp_path: Path, monkeypatch: p
     history.close()
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("keys", [[], [new_key()]])
 @pytest.mark.parametrize("are_own", [False, True])

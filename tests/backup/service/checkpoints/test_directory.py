@@ -84,6 +84,7 @@ def test_retained_log_is_unused_without_terms(server, text):
     assert first > 100 and server.kept == [301]
 
 
+@pytest.mark.slow
 def test_concurrently_deleted_file_is_not_counted(server, monkeypatch):
     server.put(*range(500))
     server.pass_time(3700)

@@ -38,6 +38,7 @@ def test_new_server_needs_no_checkpoint(server):
     assert server.kept == [0]
 
 
+@pytest.mark.slow
 def test_hourly_checkpoint_only_after_writes(server):
     for hour in range(3):
         last = server.put(hour)
@@ -108,6 +109,7 @@ def test_open_segment_counts_toward_replay_time(server, monkeypatch):
     assert server.kept == [0, 4] and len(server.store.segments) == 1
 
 
+@pytest.mark.slow
 def test_checkpoint_holds_all_rows(server):
     server.put(1, 2, value=1)
     server.pass_time(3700)
@@ -120,6 +122,7 @@ def test_checkpoint_holds_all_rows(server):
         assert all(b'"value":1' in row for row in block.rows)
 
 
+@pytest.mark.slow
 def test_shared_files_take_no_space(server):
     server.put(*range(2000), value=1)
     server.pass_time(3700)
@@ -184,6 +187,7 @@ def test_full_disk_deletes_all_checkpoints(server):
     assert len(server.folder.checkpoints()) == 1
 
 
+@pytest.mark.slow
 def test_no_checkpoints_without_hard_links(server, monkeypatch, caplog):
     """The engine would copy all rows and block the server."""
 
@@ -248,6 +252,7 @@ def test_excess_log_is_deleted_while_checkpoint_is_in_progress(server):
     assert sum(file.size for file in server.folder.log_files()) <= server.disk_bytes // 5
 
 
+@pytest.mark.slow
 def test_snapshot_invalidates_earlier_checkpoints(server):
     server.put(1)
     server.pass_time(3700)
@@ -280,6 +285,7 @@ def test_no_checkpoint_between_snapshot_and_log_reset(server, caplog):
     assert server.kept == [500]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("part", "other"), [("-00000001-", "-00000005-"), ("0002-", "0009-")])
 def test_checkpoint_of_another_history_is_deleted(server, part, other):
     """Its entry has another term, or is beyond the end of the log."""
@@ -296,6 +302,7 @@ def test_checkpoint_of_another_history_is_deleted(server, part, other):
     assert server.folder.checkpoints() == []
 
 
+@pytest.mark.slow
 def test_term_is_checked_for_checkpoint_just_before_log(server):
     server.put(1)
     server.pass_time(3700)
@@ -323,6 +330,7 @@ def test_incomplete_directories_are_removed_at_startup(server):
     assert list((server.path / "checkpoints").iterdir()) == []
 
 
+@pytest.mark.slow
 def test_zero_percent_disables_checkpoints(tmp_path):
     server = CheckpointServer(tmp_path / "data", CheckpointLimits(0, DAY_MS))
     server.create_table()

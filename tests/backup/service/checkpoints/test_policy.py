@@ -2,6 +2,7 @@
 
 from itertools import pairwise
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -78,6 +79,7 @@ def test_only_deleting_oldest_releases_log():
     assert left == there[2:]
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.tuples(st.integers(1, 10**6), st.integers(1, 10 * HOUR_MS), st.integers(0, 1000)), max_size=30),
     st.integers(0, 10_000),

@@ -61,6 +61,7 @@ def test_restore_table(world, then):
     assert row["warnings"] == []
 
 
+@pytest.mark.slow
 def test_restore_documents(world, then):
     row = world.do("restores", to=then, table="test.t", keys=[3, 5, 77])
     assert row["state"] == "successful", row
@@ -68,6 +69,7 @@ def test_restore_documents(world, then):
     assert [row.get("price") for row in world.rows("t")][:7] == [0, 0, 0, 33, 0, 5, 0]
 
 
+@pytest.mark.slow
 def test_undrop(world, then):
     world.ask(r.table_drop("t"))
     assert world.do("restores", undrop="test.t")["state"] == "successful"

@@ -175,6 +175,7 @@ def test_history_and_diff_skip_damaged_image(world, is_newest):
     assert (table["inserted"], table["changed"], table["deleted"]) == (0, 1, 0)
 
 
+@pytest.mark.slow
 def test_truncated_log_does_not_mask_damaged_vault(world):
     """That it knows no older tables must not be reported as there being none."""
     fill(world, "main")
@@ -315,6 +316,7 @@ def test_diff_counts_older_renamed_and_dropped_tables(world):
         world.ask(SYSTEM.table("differences").get([f"index:{then}", "latest", ["test.same"]]))
 
 
+@pytest.mark.slow
 def test_activity_reports_gap_before_local_log(world):
     world.data._now_ms = lambda: world.now_ms
     fill(world, "main")
@@ -327,6 +329,7 @@ def test_activity_reports_gap_before_local_log(world):
     assert gap[0] <= last < gap[1] == begin
 
 
+@pytest.mark.slow
 def test_writes_reports_start_of_complete_history(world):
     world.data._now_ms = lambda: world.now_ms
     fill(world, "main")
@@ -440,6 +443,7 @@ def test_document_known_only_from_local_log_is_not_new(world):
     assert changes(3) == [("created", {"id": 3})]
 
 
+@pytest.mark.slow
 def test_drop_after_gap_uses_name_from_vault(world):
     world.data._now_ms = lambda: world.now_ms
     fill(world, "main")

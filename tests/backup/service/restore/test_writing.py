@@ -285,6 +285,7 @@ def test_failure_at_any_commit_changes_nothing(data: DirectData, tmp_path: Path)
     assert data.rows(TableName("shop", "orders")) == some_rows(3000)
 
 
+@pytest.mark.slow
 def test_overloaded_log_is_retried(data: DirectData) -> None:
     whole, refused = data.propose, []
 
@@ -406,6 +407,7 @@ def test_cancelled_restore_leaves_nothing(data: DirectData, table_id: int) -> No
     assert sorted(data.catalog.databases) == ["shop"] and not data.catalog.tables
 
 
+@pytest.mark.slow
 def test_existing_table_is_replaced_only_on_request(data: DirectData) -> None:
     live = "22222222-2222-4333-8444-555555555555"
     granted = {"tables": {live: {"read": True}, "other": {"read": True}}, "global": {"connect": True}}
@@ -522,6 +524,7 @@ def test_copy_keeps_denials_of_original(data: DirectData, place: str, to: str) -
     assert may(data, "bob", to) == ["read", "write", "config"]
 
 
+@pytest.mark.slow
 def test_denials_survive_replace_and_drop(data: DirectData) -> None:
     put_user(data, "eve", **{"global": EVERYTHING, "tables": {UUID[:-1] + "7": {"read": False}}})
     for _ in range(2):
@@ -532,6 +535,7 @@ def test_denials_survive_replace_and_drop(data: DirectData) -> None:
     assert may(data, "eve", "shop.orders") == ["write", "config"]
 
 
+@pytest.mark.slow
 def test_later_grant_on_replaced_table_is_kept(data: DirectData) -> None:
     put_user(data, "eve", **{"global": EVERYTHING, "tables": {UUID[:-1] + "7": {"read": False}}})
     restore(data, target(7, "shop.orders"))
@@ -559,6 +563,7 @@ def create(data: DirectData, name: str) -> None:
     data.change_catalog(lambda catalog, unused: ([effect], None))
 
 
+@pytest.mark.slow
 def test_grants_of_dropped_table_are_restored(data: DirectData) -> None:
     restore(data, target(7, "shop.orders"))
     for user in ("eve", "bob", "kim"):
@@ -576,6 +581,7 @@ def test_grants_of_dropped_table_are_restored(data: DirectData) -> None:
     assert UUID[:-1] + "7" not in data.catalog.documents(DROPPED_GRANTS.name), "the table exists again"
 
 
+@pytest.mark.slow
 def test_revoked_grant_is_not_restored(data: DirectData) -> None:
     restore(data, target(7, "shop.orders"))
     put_user(data, "eve")
@@ -590,6 +596,7 @@ def test_revoked_grant_is_not_restored(data: DirectData) -> None:
     assert may(data, "eve", "shop.orders") == []
 
 
+@pytest.mark.slow
 def test_denial_applies_when_replacing_namesake(data: DirectData) -> None:
     restore(data, target(7, "shop.orders"))
     for user in ("pat", "kim"):
@@ -610,6 +617,7 @@ def test_denial_applies_when_replacing_namesake(data: DirectData) -> None:
     assert restoring.opened == [reported]
 
 
+@pytest.mark.slow
 def test_later_denial_applies_to_past_rows(data: DirectData) -> None:
     restore(data, target(7, "shop.orders"))
     old = HistoricalTable("d1", "shop", data.catalog.databases["shop"].tables["orders"].uuid, "orders")

@@ -66,6 +66,7 @@ def test_query_history_attributes_new_rows_to_their_table(bank, table, counts):
     assert [line[name] for name in ("inserted", "changed", "deleted")] == counts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("later_amount", [5, 10], ids=["another value", "the old value by coincidence"])
 def test_conflict_in_one_row_keeps_the_whole_query(bank, later_amount):
     query = transfer(bank, 0, 1)
@@ -167,6 +168,7 @@ def test_balances_match_the_ledger_after_any_undos(bank, seed):
         assert books(bank)[0] == expected
 
 
+@pytest.mark.slow
 def test_selected_fields_are_one_unit_and_another_undo_reverts_the_rest(bank):
     before = bank.rows("accounts")
     query = written(bank, ACCOUNTS.update({"balance": 0, "note": "x"}), atomic=True)
@@ -178,6 +180,7 @@ def test_selected_fields_are_one_unit_and_another_undo_reverts_the_rest(bank):
     assert (undo(bank, query)["kept"], bank.rows("accounts")) == ([], before)
 
 
+@pytest.mark.slow
 def test_fields_that_leave_out_whole_rows_need_no_atomic(bank):
     query = transfer(bank, 0, 1)
     for dry_run in (True, False):

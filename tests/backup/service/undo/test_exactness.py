@@ -41,6 +41,7 @@ def test_a_write_between_the_preview_and_the_undo_is_a_conflict(world):
     assert world.ask(ITEMS.get(9)["price"]) == 0
 
 
+@pytest.mark.slow
 def test_writes_while_the_undo_runs_are_conflicts(world):
     begin(world, world.wrong, rows=1)
     change_and_change_back(world, LAST)
@@ -89,6 +90,7 @@ def test_counters_and_arrays_are_reverted_once_whatever_interrupts(world, interr
     assert not world.ask(UNDOS.has_fields("reverted").count())
 
 
+@pytest.mark.slow
 def test_a_repeated_undo_by_user_does_not_undo_its_first_run(world):
     assert undo(world, user="anna", since="-1h", asker="anna")["changed"] == ROWS - 1
     rows = world.rows("items")
@@ -120,6 +122,7 @@ def test_writes_to_a_restored_table_and_what_the_restore_changed_are_later_write
     assert [conflict["key"] for conflict in undo(world, world.wrong)["conflicts"]] == [5, 8, 9]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("is_rewound", "expected"), [(True, 9), (False, 8)])
 def test_delta_does_not_subtract_a_change_that_a_restore_has_discarded(world, is_rewound, expected):
     before = f"index:{world.log.applied_index}"
@@ -130,6 +133,7 @@ def test_delta_does_not_subtract_a_change_that_a_restore_has_discarded(world, is
     assert world.ask(ITEMS.get(9)["stock"]) == expected
 
 
+@pytest.mark.slow
 def test_a_dropped_and_restored_table_has_no_conflicts_from_its_stand_in(world):
     world.ask(r.table_drop("items"))
     world.ask(r.table_create("items"))
@@ -138,6 +142,7 @@ def test_a_dropped_and_restored_table_has_no_conflicts_from_its_stand_in(world):
     assert undo(world, world.wrong)["in_conflict"] == {"price": 1}
 
 
+@pytest.mark.slow
 def test_an_undo_fails_if_its_table_is_restored_while_it_runs(world):
     world.launcher.hanging.add("read_row_histories")
     world.ask(UNDOS.insert({"id": "u", "query": world.wrong}))
@@ -150,6 +155,7 @@ def test_an_undo_fails_if_its_table_is_restored_while_it_runs(world):
     assert world.rows("items") == rows
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("user", ["admin", "anna"])
 def test_writes_finds_a_table_by_its_present_name_after_a_rename_and_a_restore(world, user):
     restore_in_place(world)
@@ -160,6 +166,7 @@ def test_writes_finds_a_table_by_its_present_name_after_a_rename_and_a_restore(w
 # --- filters
 
 
+@pytest.mark.slow
 def test_tables_and_keys_limit_an_undo(world):
     world.ask(r.table_create("more"))
     both = written(world, r.expr([ITEMS.update({"stock": 0}), r.table("more").insert({"id": 7})]).for_each(lambda x: x))
@@ -181,6 +188,7 @@ def test_the_id_of_a_filtered_line_leaves_the_rest_of_its_query_alone(world):
 # --- permissions
 
 
+@pytest.mark.slow
 def test_bypassing_a_write_hook_takes_config_even_if_the_hook_is_set_meanwhile(world):
     begin(world, world.wrong, asker="anna")
     world.ask(ITEMS.set_write_hook(lambda context, old, new: r.error("frozen")))
@@ -192,6 +200,7 @@ def test_bypassing_a_write_hook_takes_config_even_if_the_hook_is_set_meanwhile(w
     assert world.ask(ITEMS.filter({"price": 0}).count()) == 0
 
 
+@pytest.mark.slow
 def test_into_an_existing_table_keeps_its_grants_and_respects_its_hook(world):
     world.ask(r.table_create("queue"))
     world.ask(ITEMS.grant("bob", {"read": False}))
@@ -204,6 +213,7 @@ def test_into_an_existing_table_keeps_its_grants_and_respects_its_hook(world):
     assert world.ask(SYSTEM.table("permissions").coerce_to("array")) == grants
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change", [r.table("copy").grant("anna", {"write": False}), r.table("copy").insert({"id": LAST})], ids=str
 )
@@ -233,6 +243,7 @@ def test_a_cancelled_preview_is_not_logged_and_a_failed_one_is_no_failed_undo(wo
     assert world.ask(SYSTEM.table("backup_log")["event"]) == ["undo preview failed"]
 
 
+@pytest.mark.slow
 def test_all_conflicts_can_be_read_in_pages_by_their_user_only(world, monkeypatch):
     monkeypatch.setattr(conflict_files, "PAGE_BYTES", 2000)
     world.ask(ITEMS.update({"price": "x" * 300}), "bob")
@@ -255,6 +266,7 @@ def test_all_conflicts_can_be_read_in_pages_by_their_user_only(world, monkeypatc
     assert world.ask(first) is None and not list((world.folder.path / "backup").glob("*"))
 
 
+@pytest.mark.slow
 def test_an_incomplete_list_of_conflicts_is_not_served(world):
     begin(world, world.wrong, keep_conflicts=True)
     world = world.again()

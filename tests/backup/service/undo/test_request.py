@@ -76,6 +76,7 @@ def test_invalid_request_is_rejected(row, why):
         parse(row)
 
 
+@pytest.mark.slow
 def test_long_ids_fit_into_job_name():
     tables = "+".join(map(str, range(1, 100)))
     assert len(undo_name(parse({"queries": [f"{entry}:t{tables}" for entry in range(1, 1001)]}))) <= 200

@@ -67,6 +67,7 @@ def test_field_that_the_query_did_not_change_gets_a_warning(shop, options):
     assert [warning.split("`")[1] for warning in done["warnings"]] == ["pri", "stock"]
 
 
+@pytest.mark.slow
 def test_nested_field_is_matched_through_its_parent_or_child(shop):
     shop.ask(ITEMS.get(0).update({"size": {"cm": 1}}))
     query = written(shop, ITEMS.get(0).update({"size": {"cm": 2}, "maker": {"name": "x"}}))
@@ -74,6 +75,7 @@ def test_nested_field_is_matched_through_its_parent_or_child(shop):
     assert [warning.split("`")[1] for warning in done["warnings"]] == ["size.mm"]
 
 
+@pytest.mark.slow
 def test_only_the_query_is_reverted(shop):
     done = undo(shop, shop.wrong)
     assert not list((shop.folder.path / "backup").glob("*")), "no chunk files are left"
@@ -101,6 +103,7 @@ def test_undo_can_be_undone(shop):
     assert shop.rows("items") == right(shop)
 
 
+@pytest.mark.slow
 def test_dry_run_matches_undo_and_changes_nothing(shop):
     rows, index = shop.rows("items"), shop.log.applied_index
     planned = undo(shop, shop.wrong, dry_run=True)
@@ -113,6 +116,7 @@ def test_dry_run_matches_undo_and_changes_nothing(shop):
     assert reported == ["undo planned", "undo successful"]
 
 
+@pytest.mark.slow
 def test_dry_run_shows_restored_values(shop):
     shop.ask(ITEMS.get(0).delete(), "bob")
     gone = written(shop, ITEMS.get_all(8, 9).delete(), "bob")
@@ -152,6 +156,7 @@ def test_into_accepts_existing_empty_table(shop):
     assert shop.rows("empty") == right(shop)
 
 
+@pytest.mark.slow
 def test_into_table_keeps_denials(shop):
     shop.ask(r.table("items").grant("bob", {"read": False}))
     assert "does not have the required `config` permission on test.copy" in undo(
@@ -163,12 +168,14 @@ def test_into_table_keeps_denials(shop):
         shop.ask(r.table("copy").count(), "bob")
 
 
+@pytest.mark.slow
 def test_overwrite_resolves_conflicts(shop):
     done = undo(shop, shop.wrong, overwrite=["price"])
     assert shop.ask(ITEMS.get(5)["price"]) == 6
     assert (done["in_conflict"], done["changed"]) == ({}, ROWS)
 
 
+@pytest.mark.slow
 def test_deletes_and_inserts_are_reverted(shop):
     gone = written(shop, ITEMS.filter(r.row["id"] < 30).delete(), "bob")
     made = written(shop, ITEMS.insert([{"id": number} for number in range(100, 120)]), "bob")
@@ -268,6 +275,7 @@ def test_failure_before_first_row_reports_no_reverted_rows(shop):
     assert undo(shop, shop.wrong) == "undo failed: The disk is full."
 
 
+@pytest.mark.slow
 def test_failure_reports_reverted_rows(shop):
     begin(shop, shop.wrong)
     shop.data.shortage = "The disk is full."
@@ -281,6 +289,7 @@ def test_failure_reports_reverted_rows(shop):
     assert shop.rows("items") == right(shop)
 
 
+@pytest.mark.slow
 def test_overloaded_log_is_retried(shop):
     """The retry sees a concurrent write."""
     refused = []
@@ -305,6 +314,7 @@ def test_overloaded_log_is_retried(shop):
     assert (len(refused), done["rows"], done["changed"]) == (3, ROWS, ROWS - 1)
 
 
+@pytest.mark.slow
 def test_progress_and_yielding(shop, monkeypatch):
     """Both happen every few rows, regardless of the size of an entry."""
     for module in (undo_targets, row_histories):
@@ -331,6 +341,7 @@ def test_progress_and_yielding(shop, monkeypatch):
     assert sorted({rows for _, _, rows in shown}) == list(range(0, ROWS + 1, 3))
 
 
+@pytest.mark.slow
 def test_concurrent_writes_are_not_lost(shop):
     """Another client increments every row throughout."""
     begin(shop, shop.wrong, rows=1)
@@ -346,6 +357,7 @@ def test_concurrent_writes_are_not_lost(shop):
 # --- changed tables
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_crashed", [False, True])
 def test_undo_fails_if_into_table_is_dropped(shop, has_crashed):
     rows = shop.rows("items")
@@ -358,6 +370,7 @@ def test_undo_fails_if_into_table_is_dropped(shop, has_crashed):
     assert world.rows("items") == rows and world.ask(r.table_list()) == ["items"]
 
 
+@pytest.mark.slow
 def test_renamed_table_is_followed_and_dropped_one_reported(shop):
     shop.ask(r.table("items").config().update({"name": "goods"}))
     undo(shop, shop.wrong)
@@ -370,6 +383,7 @@ def test_renamed_table_is_followed_and_dropped_one_reported(shop):
 # --- permissions
 
 
+@pytest.mark.slow
 def test_users_undo_and_see_only_their_own(shop):
     other = written(shop, ITEMS.get(9).update({"stock": 0}), "bob")
     assert "Only `admin` may undo queries of others" in undo(shop, other, asker="anna")
@@ -385,6 +399,7 @@ def test_users_undo_and_see_only_their_own(shop):
         shop.ask(SYSTEM.table("restores").count(), "anna")
 
 
+@pytest.mark.slow
 def test_values_are_hidden_after_read_is_revoked(shop):
     undo(shop, shop.wrong, asker="anna", dry_run=True)
     values = SYSTEM.table("undos").nth(0).pluck("returned", "conflicts")
@@ -399,6 +414,7 @@ def test_values_are_hidden_after_read_is_revoked(shop):
     assert shop.ask(values) == seen
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("denied", ["read", "write"])
 def test_undo_stops_when_permission_is_revoked(shop, denied):
     begin(shop, shop.wrong, asker="anna")
@@ -423,6 +439,7 @@ def test_pending_undos_per_user_are_limited(shop):
     assert shop.ask(table.insert({"queries": [shop.wrong]}), "anna")["inserted"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("denied", ["read", "write"])
 def test_undo_needs_read_and_write(shop, denied):
     shop.ask(r.table("items").grant("anna", {denied: False}))

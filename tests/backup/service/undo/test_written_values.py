@@ -4,6 +4,7 @@ import tracemalloc
 from collections import Counter
 from unittest import mock
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -28,6 +29,7 @@ def test_counts_agree_with_a_counter(texts):
     assert most_frequent(texts, 31)[0].rows == max(counts.values())
 
 
+@pytest.mark.slow
 def test_late_value_is_found_among_many_long_ones_in_bounded_memory():
     tracemalloc.start()
     top, other = most_frequent(("null" if n >= 2000 and n % 10 == 0 else f"{n:5000}" for n in range(4000)), 100)

@@ -339,6 +339,7 @@ def test_older_copy_of_the_vault_is_noticed_before_the_next_segment(tmp_path):
     check_log(simulation)
 
 
+@pytest.mark.slow
 def test_expired_segments_do_not_return_from_memory(tmp_path):
     simulation = Simulation(tmp_path, lambda second: 300 * (second % 3 == 1))
 
@@ -355,6 +356,7 @@ def test_expired_segments_do_not_return_from_memory(tmp_path):
 # -- what is stored
 
 
+@pytest.mark.slow
 def test_merged_and_large_segments_have_filters_and_others_have_none(tmp_path, small):
     simulation = Simulation(tmp_path, lambda second: 6000 if second == 200 else 300 * (second % 12 == 1 < second < 400))
     simulation.run(1000)

@@ -523,6 +523,7 @@ def test_superseded_holder_deletes_its_token_and_stops(small):
     assert list_tokens(vault) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["writers/new", "marks/new", segment_name(8, 9).name])
 def test_any_change_restarts_and_lengthens_the_wait(small, name):
     vault, lease = OfflineVault(small.url), small.server(small.folder("a"))

@@ -166,6 +166,7 @@ def test_any_single_fault_is_recovered_from(url, log, kind):
         assert shipper.shipped_index == shipped_entries(OfflineVault(place)) == 20
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["kill", "killed"])
 def test_next_process_resumes_after_a_crash_at_any_point(url, log, kind):
@@ -375,6 +376,7 @@ LOSSES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("befell", LOSSES)
 def test_lost_segments_in_the_middle_are_repaired(tmp_path, befell):
     log, time = Log(), Time()

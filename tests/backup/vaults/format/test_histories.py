@@ -164,6 +164,7 @@ def test_history_cannot_be_named_without_a_fork(vault):
         plan_from_vault(vault, parse_recovery_target("latest", 0), history="abcd")
 
 
+@pytest.mark.slow
 def test_healthy_vault_needs_no_reads(vault, monkeypatch):
     server = Server(vault)
     server.write(300, 1, 0)

@@ -152,6 +152,7 @@ def test_claim_does_not_replace_a_competing_one(first):
     assert spread_claim(second.vault, CLAIM, no_progress).cluster_id == C and len(list_claims(first.vault)) == 1
 
 
+@pytest.mark.slow
 def test_expiry_in_the_source_does_not_excuse_a_gap_in_the_copy(first, tmp_path):
     second, copy = first.switch_over(B), OfflineVault((tmp_path / "copy").as_uri())
     second.back_up()

@@ -92,6 +92,7 @@ def test_jump_and_its_reversal(by, per_slice):
     assert all(abs(last - at) <= 2 for at, last in enumerate(found, 1)), "moments in the leap, by a second or two"
 
 
+@pytest.mark.slow
 def test_two_jumps_and_a_small_one():
     log = Log(each_second(90, [(20, 26, DAY), (50, 52, HOUR), (70, 71, 2 * SECOND)]))
     found = [log.last_at(at * SECOND + 500) for at in range(1, 90)]
@@ -144,6 +145,7 @@ def test_time_before_the_first_entry():
     assert last_entry_at([5000, 6000], 5000, str) == 0
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.integers(0, 30 * SECOND), min_size=3, max_size=60),
     st.integers(1, 58),

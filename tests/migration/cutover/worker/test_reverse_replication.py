@@ -219,6 +219,7 @@ def test_failed_entry_is_retried_by_next_worker(there, here):
     assert contents(there.ask) == contents(here.ask)
 
 
+@pytest.mark.slow
 @in_thread
 def test_rejected_rows_do_not_advance_position(there, here, monkeypatch):
     """The write block rejects them, because the worker assumes a version without write hooks."""

@@ -227,6 +227,7 @@ def test_new_table_inherits_layout():
     assert [pair.there.run(SHOP.table(name).config()["shards"].count()) for name in ("items", "new")] == [3, 2]
 
 
+@pytest.mark.slow
 def test_user_without_write_access_to_system_tables_renames_by_copying():
     pair = Pair()
     pair.there.run(USERS.insert({"id": "mover", "password": False}))
@@ -248,6 +249,7 @@ def accepts(world, name, password):
     return Credential.from_document(users.USERS.get(world.machine.catalog, name)).matches(password)
 
 
+@pytest.mark.slow
 def test_users_passwords_and_grants_are_replicated():
     pair = Pair()
     pair.change(r.db_create("shop"), SHOP.table_create("items"))

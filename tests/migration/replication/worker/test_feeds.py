@@ -233,6 +233,7 @@ def test_feed_stopped_while_connecting_is_not_opened(source, worker):
     assert (len(target.connections), target.still_open) == (1, [])
 
 
+@pytest.mark.slow
 @in_thread
 def test_open_feed_frees_its_slot(source, worker):
     table, target = new_table(source), ConnectionParams("127.0.0.1", source.port)

@@ -57,6 +57,7 @@ def server(tmp_path):
         yield server
 
 
+@pytest.mark.slow
 @in_thread
 def test_query_counters_of_running_server(server):
     server.ask(r.db("rethinkdb").table("users").insert({"id": "eve", "password": False}))

@@ -172,6 +172,7 @@ def test_silent_source_ends_the_worker(source, monkeypatch):
         run(source)
 
 
+@pytest.mark.slow
 @in_thread
 def test_timeout_counts_from_the_last_poll(source, monkeypatch):
     now_s = [0.0]

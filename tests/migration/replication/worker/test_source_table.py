@@ -141,6 +141,7 @@ def test_busy_source_is_read_in_small_batches(source, monkeypatch):
             batches.clear()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("max_bytes_per_s", [0, 100 * RATE_LIMITED_BATCHES_PER_S])
 @in_thread
 def test_rate_limit_splits_range_into_batches(source, monkeypatch, max_bytes_per_s):

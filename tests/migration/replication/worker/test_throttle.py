@@ -58,6 +58,7 @@ def test_tail_latency_rises_little(seed):
     assert fmean(shares) > MIN_SHARE
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(10))
 def test_unaffected_source_is_read_at_high_share(seed):
     _, shares = scan(Source(seed, slice_s=0.0005), LatencyThrottle(), 5000)

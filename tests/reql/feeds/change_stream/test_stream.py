@@ -211,6 +211,7 @@ def test_renamed_database_needs_a_new_snapshot(world):
         world.stream(resume_after=position)
 
 
+@pytest.mark.slow
 def test_invalid_requests_are_refused(world):
     position = world.current_position()
     for query in (
